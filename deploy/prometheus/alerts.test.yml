@@ -119,7 +119,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
-              summary: "the KMS of node 1 of us is unhealthy: reads and writes of payloads are failing or will fail soon"
+              summary: "the key provider of node 1 of us is unhealthy: reads and writes of payloads are failing or will fail soon"
               action: "see /usr/share/doc/pi-secrets/operating/sealing.md"
   - interval: 1m
     input_series:
@@ -164,7 +164,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "m1", job: "pi-kubelet", severity: "ticket" }
             exp_annotations:
-              summary: "the kubelet on m1 gets no heartbeat acknowledgements from its region, so it pulls no images"
+              summary: "pi-kubelet on m1 gets no heartbeat acknowledgements from its region, so it pulls no images"
               action: "see /usr/share/doc/pi-secrets/operating/kubelets.md"
   - interval: 1m
     input_series:
@@ -190,7 +190,7 @@ tests:
         exp_alerts:
           - exp_labels: { region: "us", severity: "ticket" }
             exp_annotations:
-              summary: "3 secrets in us have a registry credential that expires soon"
+              summary: "3 secrets in us have a registry login that expires soon"
               action: "tenants can find the secrets with `pi secret list -A -r us`, and renew them with `pi secret update`"
   # A token expires in minute 8, and is renewed in minute 69.
   - interval: 1m
@@ -205,7 +205,7 @@ tests:
         exp_alerts: &expired
           - exp_labels: { region: "us", severity: "ticket" }
             exp_annotations:
-              summary: "1 secrets in us have an expired registry credential: pulls with it fail"
+              summary: "1 secrets in us have an expired registry login: pulls with it fail"
               action: "tenants can find the secrets with `pi secret list -A -r us`, and renew or delete them; see /usr/share/doc/pi-secrets/renewing.md"
       - eval_time: 68m
         alertname: PiSecretsExpired

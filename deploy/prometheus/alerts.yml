@@ -172,7 +172,7 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "the KMS of node {{ $labels.node }} of {{ $labels.region }} is unhealthy: reads and writes of payloads are failing or will fail soon"
+          summary: "the key provider of node {{ $labels.node }} of {{ $labels.region }} is unhealthy: reads and writes of payloads are failing or will fail soon"
           action: "see /usr/share/doc/pi-secrets/operating/sealing.md"
       - alert: PiRegionClocksDiffer
         # Each node compares the others' clocks with its own; a pair is named once.
@@ -235,7 +235,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "the kubelet on {{ $labels.instance }} gets no heartbeat acknowledgements from its region, so it pulls no images"
+          summary: "pi-kubelet on {{ $labels.instance }} gets no heartbeat acknowledgements from its region, so it pulls no images"
           action: "see /usr/share/doc/pi-secrets/operating/kubelets.md"
   - name: pi-backups
     rules:
@@ -276,7 +276,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} secrets in {{ $labels.region }} have a registry credential that expires soon"
+          summary: "{{ $value }} secrets in {{ $labels.region }} have a registry login that expires soon"
           action: "tenants can find the secrets with `pi secret list -A -r {{ $labels.region }}`, and renew them with `pi secret update`"
       - alert: PiApiCredentialsExpire
         expr: >-
@@ -295,7 +295,7 @@ groups:
           unless on (region, node) pi_region_member == 0) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} secrets in {{ $labels.region }} have an expired registry credential: pulls with it fail"
+          summary: "{{ $value }} secrets in {{ $labels.region }} have an expired registry login: pulls with it fail"
           action: "tenants can find the secrets with `pi secret list -A -r {{ $labels.region }}`, and renew or delete them; see /usr/share/doc/pi-secrets/renewing.md"
   - name: pi-sync
     rules:

@@ -227,7 +227,7 @@ pub enum Command {
         #[arg(long)]
         stale: bool,
     },
-    /// Manage the API credentials of users, kubelets and operators
+    /// Manage the API credentials of users, machines and operators
     ///
     /// These commands apply to all regions unless you pass -r. If you have run `pi config
     /// use-context --operator`, they use that context by default.

@@ -18,7 +18,7 @@ use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 pub use accept::{Accepted, accept, refusal};
 pub use doubts::{doubts, looks_wrong};
 
-const NO_CREDENTIAL: &str = "no credential specified. Use one of these:\n  \
+const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
      --docker-server and --docker-username (prompts for the password)\n  \
      --from-file\n  \
      --from-docker-config";
@@ -41,7 +41,7 @@ pub fn check_one_server(args: &CredentialArgs) -> Result {
     let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
     if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
         return Err(Failure::usage(
-            "--docker-server takes one registry, not a list. Store the credential for the first one. Then \
+            "--docker-server takes one registry, not a list. Store the login for the first one. Then \
              add each other one by an update with --merge, --docker-server and --docker-username",
         ));
     }
@@ -152,7 +152,7 @@ fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
 
     if args.docker_server.is_none() {
         host.note(&format!(
-            "note: the credential is for Docker Hub ({DEFAULT_SERVER}). For another registry, use \
+            "note: the login is for Docker Hub ({DEFAULT_SERVER}). For another registry, use \
              --docker-server"
         ));
     }

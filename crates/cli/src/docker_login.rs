@@ -195,7 +195,7 @@ impl Sources {
                 Err(why) if keys.is_empty() => return Err(Failure::local(why)),
                 Err(why) => {
                     self.notes.push(format!(
-                        "skipped the credentials that are only in Docker's credential store {store}, \
+                        "skipped the logins that are only in Docker's credential store {store}, \
                          because the store cannot be listed: {why}"
                     ));
                     self.left_out.is_list_missing = true;
@@ -272,8 +272,8 @@ impl Sources {
         let credential = to_credential(lookup, auth)?;
         if missing.is_some() {
             self.notes.push(format!(
-                "Docker's credential store {helper} has no credential for {key}. Unlike Docker, pi falls \
-                 back to the credential in config.json"
+                "Docker's credential store {helper} has no login for {key}. Unlike Docker, pi falls \
+                 back to the login in config.json"
             ));
         }
 
@@ -299,7 +299,7 @@ impl Sources {
         let name = registry(used);
         if name != registry(&lookup.server) {
             self.notes.push(format!(
-                "no Docker credential found for {}; using the credential for {used} instead",
+                "no Docker login found for {}; using the login for {used} instead",
                 lookup.server
             ));
         }
@@ -326,7 +326,7 @@ impl Sources {
 
         let entries: Vec<_> = self.variable.iter().chain(&self.config.auths).filter(is_path).collect();
         match entries.as_slice() {
-            [] => Err("Docker has no credential or credential helper for this registry".to_owned()),
+            [] => Err("Docker has no login or credential helper for this registry".to_owned()),
             [(key, auth)] => {
                 let key = key.clone();
                 let credential = to_credential(lookup, auth)?;
@@ -336,7 +336,7 @@ impl Sources {
             several => {
                 let keys: Vec<_> = several.iter().map(|(key, _)| key.as_str()).collect();
                 Err(format!(
-                    "Docker has several credentials for this registry, each for a different repository path. \
+                    "Docker has several logins for this registry, each for a different repository path. \
                      Choose one of these paths: {}",
                     keys.join(", ")
                 ))
@@ -345,7 +345,7 @@ impl Sources {
     }
 
     fn nothing_usable(&self, path: &Path) -> Failure {
-        let mut text = format!("no usable registry credential in {}", path.display());
+        let mut text = format!("no usable registry login in {}", path.display());
         for note in &self.notes {
             text.push_str(&format!("\n  {note}"));
         }

@@ -347,7 +347,7 @@ pub(crate) fn neutral_cause(details: &Details) -> Option<&'static str> {
         (reason::NO_LEADER, _) => "the region has no reachable leader",
         (reason::OVERLOADED, _) => "the region or the gateway is overloaded",
         (reason::RATE_LIMITED, _) => "the rate limit was exceeded",
-        (reason::SEAL_UNAVAILABLE, _) => "the region cannot use its encryption keys",
+        (reason::SEAL_UNAVAILABLE, _) => "the region cannot use its encryption seeds",
         (reason::STORAGE_FULL, _) => "the region's disks are full",
         (reason::UPGRADE_NOT_FINAL, _) => "the region's upgrade is not finalized",
         (reason::REQUEST_TOO_OLD, _) => {

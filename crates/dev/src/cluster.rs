@@ -118,7 +118,7 @@ impl Cluster {
 
         self.start_stopped(&[Role::Kubelet], progress)?;
         for kubelet in self.state.with_role(Role::Kubelet) {
-            progress(&format!("waiting for {} to register as a worker machine", kubelet.name()));
+            progress(&format!("waiting for {} to register as a machine", kubelet.name()));
             self.await_machine(kubelet).await?;
         }
         Ok(())

@@ -123,7 +123,7 @@ impl Agent {
             tracing::warn!(
                 pods,
                 "pausing image pulls and pod status reports, because the region did not acknowledge this \
-                 kubelet's heartbeats in time"
+                 pi-kubelet's heartbeats in time"
             );
         }
 

@@ -21,7 +21,7 @@ use crate::plan::Policy;
 
 /// Prefix of environment variables: `PI_KUBELET_REGION`, `PI_KUBELET_PULL__CONCURRENT`.
 pub const ENV_PREFIX: &str = "PI_KUBELET";
-/// Default of `pull.timeout_ms` if the kubelet pulls: 24 hours.
+/// Default of `pull.timeout_ms` if pi-kubelet pulls: 24 hours.
 const OWN_PULL_TIMEOUT_MS: u64 = 86_400_000;
 /// Default of `pull.timeout_ms` if a container runtime pulls: 30 minutes.
 const RUNTIME_PULL_TIMEOUT_MS: u64 = 1_800_000;
@@ -30,7 +30,7 @@ const RUNTIME_PULL_TIMEOUT_MS: u64 = 1_800_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The cluster's name, as configured on its nodes. The kubelet's tokens are valid only in that
+    /// The cluster's name, as configured on its nodes. pi-kubelet's tokens are valid only in that
     /// cluster.
     pub cluster: ClusterName,
     /// The region that this machine belongs to.
@@ -38,7 +38,7 @@ pub struct Config {
     /// This machine's name. Must match the name that its credential was created for
     /// (`pi credential create NAME --kubelet MACHINE`).
     pub node_name: NodeName,
-    /// Gateway addresses (`host:port`), in order of preference. The kubelet keeps using the first
+    /// Gateway addresses (`host:port`), in order of preference. pi-kubelet keeps using the first
     /// one that responds.
     pub gateways: Vec<String>,
     /// An HTTP proxy for the connections to gateways: `http://[USER:PASSWORD@]HOST:PORT`.
@@ -49,9 +49,9 @@ pub struct Config {
     /// non-loopback address requires `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
-    /// Directory for images, and for the lock that prevents a second kubelet from using it.
+    /// Directory for images, and for the lock that prevents a second pi-kubelet from using it.
     pub data_dir: PathBuf,
-    /// The kubelet's credential file, from `pi credential create`; mode 0600.
+    /// pi-kubelet's credential file, from `pi credential create`; mode 0600.
     pub credential: PathBuf,
     /// PEM file with the CA certificates used to verify gateways. Required unless
     /// `insecure_plaintext` is on.
@@ -68,14 +68,14 @@ pub struct Config {
     #[serde(default = "pods_max")]
     pub pods_max: u32,
     /// Socket of the container runtime that pulls images, such as
-    /// `unix:///run/containerd/containerd.sock`. By default the kubelet pulls images itself, into
+    /// `unix:///run/containerd/containerd.sock`. By default pi-kubelet pulls images itself, into
     /// `data_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cri: Option<String>,
-    /// How the kubelet fetches pull secrets.
+    /// How pi-kubelet fetches pull secrets.
     #[serde(default)]
     pub secrets: Secrets,
-    /// How the kubelet pulls images.
+    /// How pi-kubelet pulls images.
     #[serde(default)]
     pub pull: Pull,
     /// Logging.

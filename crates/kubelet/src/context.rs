@@ -31,12 +31,12 @@ pub fn client(config: &Config) -> anyhow::Result<Client> {
         "To create a credential: `pi credential create NAME --kubelet {node_name} --region {region}`"
     );
     let Grant::Kubelet { node_name: its_name, region: its_region } = &key.grant else {
-        bail!("configuration key `credential`: {file} is not a kubelet credential. {remedy}");
+        bail!("configuration key `credential`: {file} is not a credential of pi-kubelet. {remedy}");
     };
     if (its_name, its_region) != (node_name, region) {
         let its = format!("machine {its_name} in region {its_region}");
         bail!(
-            "configuration key `credential`: the credential in {file} is for {its}, but this kubelet is \
+            "configuration key `credential`: the credential in {file} is for {its}, but this pi-kubelet is \
              configured as machine {node_name} in region {region}. {remedy}"
         );
     }

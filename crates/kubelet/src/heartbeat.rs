@@ -42,7 +42,7 @@ pub async fn run(context: Arc<Context>) -> anyhow::Result<()> {
             Ok(answer) => {
                 last_error = None;
                 delays.reset();
-                tracing::info!(node_name = %config.node_name, "registered this worker machine in the region");
+                tracing::info!(node_name = %config.node_name, "registered this machine in the region");
                 if let Err(error) = instance.registered() {
                     tracing::warn!(%error, "cannot write the lock file");
                 }
@@ -91,11 +91,11 @@ fn failed(context: &Context, error: &Error, last_error: &mut Option<String>) {
         context.lease.send_replace(None);
     }
     if is_new_error(last_error, error) {
-        tracing::warn!(%error, "the region did not acknowledge this kubelet's heartbeat");
+        tracing::warn!(%error, "the region did not acknowledge this pi-kubelet's heartbeat");
         if error.reason() == Some(reason::UNAUTHENTICATED) {
             tracing::warn!(
                 credential = %context.config.credential.display(),
-                "this kubelet's credential was rejected. Ask an operator to check it with `pi credential \
+                "this pi-kubelet's credential was rejected. Ask an operator to check it with `pi credential \
                  list` and to replace the credential file"
             );
         }

@@ -69,12 +69,12 @@ pub async fn run(config: config::Config, shutdown: Shutdown) -> anyhow::Result<(
     }
     tracing::info!(%region, %node_name, "serving");
     pi_runtime::notify::ready();
-    let stopped = supervisor.run(DRAIN).await.context("the kubelet stopped");
+    let stopped = supervisor.run(DRAIN).await.context("pi-kubelet stopped");
     // All tasks have stopped, so the next kubelet need not wait for the heartbeat timeout.
     if let Err(error) = context.instance.end() {
         tracing::warn!(
             %error,
-            "cannot record the clean shutdown in the lock file. After a restart, the kubelet may have to \
+            "cannot record the clean shutdown in the lock file. After a restart, pi-kubelet may have to \
              wait for the heartbeat timeout before it pulls images"
         );
     }

@@ -45,15 +45,15 @@ impl Metrics {
         registry.register_with_unit("pull_duration", help, Unit::Seconds, durations.clone());
 
         let [pods, pods_waiting, watching, acting]: [Gauge; 4] = Default::default();
-        registry.register("pods", "Number of pods bound to this worker machine", pods.clone());
+        registry.register("pods", "Number of pods bound to this machine", pods.clone());
         registry.register("pods_waiting", "Number of pods waiting for a pull secret", pods_waiting.clone());
-        registry.register("watching", "1 if the kubelet's watch of its pods is connected", watching.clone());
-        let help = "1 if the region acknowledges the kubelet's heartbeats, otherwise 0. While it is 0, the \
-             kubelet pauses image pulls and status reports";
+        registry.register("watching", "1 if pi-kubelet's watch of its pods is connected", watching.clone());
+        let help = "1 if the region acknowledges pi-kubelet's heartbeats, otherwise 0. While it is 0, \
+             pi-kubelet pauses image pulls and status reports";
         registry.register("acting", help, acting.clone());
 
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("build", "The kubelet's version", version);
+        registry.register("build", "pi-kubelet's version", version);
         Self { registry, shutdown, pulls, durations, pods, pods_waiting, watching, acting }
     }
 
@@ -76,13 +76,13 @@ impl Monitored for Metrics {
     }
 
     fn checks(&self) -> Vec<Check> {
-        let unacknowledged = "the region does not acknowledge this kubelet's heartbeats; check that a gateway is reachable \
-             and that no other kubelet runs for this machine";
+        let unacknowledged = "the region does not acknowledge this pi-kubelet's heartbeats; check that a gateway is reachable \
+             and that no other pi-kubelet runs for this machine";
         vec![
             Check::new(
                 "running",
                 !self.shutdown.is_requested(),
-                CheckResult::Unready("the kubelet is shutting down"),
+                CheckResult::Unready("pi-kubelet is shutting down"),
             ),
             Check::new("acknowledged", self.acting.get() == 1, CheckResult::Unready(unacknowledged)),
             Check::new(

@@ -40,8 +40,8 @@ Examples:
 
 Usage: docker-credential-pi [OPTIONS] get|list|store|erase|version
 
-  get       Read a registry name from standard input, and print its credential
-  list      List the registries that have a credential, with their usernames
+  get       Read a registry name from standard input, and print its login
+  list      List the registries that have a login, with their usernames
   store     Save a `docker login` in the login secret (PI_LOGIN_SECRET, or set in the context)
   erase     Remove a login from the login secret, for `docker logout`
   version   Print the version
@@ -122,7 +122,7 @@ async fn store(arguments: &Arguments) -> Result<(), Fault> {
     let (_, registry) = server(login.server.as_bytes())?;
     let server = escaped(&login.server);
     let elsewhere = format!(
-        "To store this credential outside Pi, set DOCKER_CONFIG to another directory for this login and its \
+        "To store this login outside Pi, set DOCKER_CONFIG to another directory for `docker login` and its \
          pulls. With Docker, but not with oras, you can instead set \"credHelpers\": {{\"{server}\": \"\"}} in \
          ~/.docker/config.json"
     );
@@ -136,9 +136,8 @@ async fn store(arguments: &Arguments) -> Result<(), Fault> {
         Ok(())
     };
 
-    let failed = |fault: Fault| {
-        format!("cannot store the credential for {server} in Pi: {}. {elsewhere}", fault.text())
-    };
+    let failed =
+        |fault: Fault| format!("cannot store the login for {server} in Pi: {}. {elsewhere}", fault.text());
     stored.await.map_err(|fault| Fault::Other(failed(fault)))
 }
 
@@ -157,7 +156,7 @@ async fn erase(arguments: &Arguments) -> Result<(), Fault> {
     let (settings, secret) = match configured {
         Ok(configured) => configured,
         Err(fault) => {
-            report(&format!("no credential was removed from Pi: {}", fault.text()));
+            report(&format!("no login was removed from Pi: {}", fault.text()));
             return Ok(());
         }
     };
@@ -169,7 +168,7 @@ async fn erase(arguments: &Arguments) -> Result<(), Fault> {
     let Err(fault) = &outcome else { return Ok(()) };
     hint.record(&outcome);
 
-    let problem = format!("secret {secret} may still contain a credential for {server}: {}", fault.text());
+    let problem = format!("secret {secret} may still contain a login for {server}: {}", fault.text());
     if hint.was_found {
         return Err(Fault::Other(problem));
     }

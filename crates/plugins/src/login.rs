@@ -86,7 +86,7 @@ async fn is_served_by_another(
         Ok(found) if found.secret == own.as_str() => Ok(false),
         // A region of 0.2.0 returns no credential at all once two secrets match.
         Ok(found) if found.reason.is_empty() => Err(Fault::other(format!(
-            "secret {} already has a credential for this registry. Region {} runs an old version, in which \
+            "secret {} already has a login for this registry. Region {} runs an old version, in which \
              pulls fail if two secrets match the same registry. Upgrade the region to 0.3.0, then log in \
              again",
             found.secret, found.region

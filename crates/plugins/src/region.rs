@@ -107,7 +107,7 @@ impl Region {
         ];
         match self.search(image, std::slice::from_ref(secret)).await {
             Ok(found) => Ok(Some(ImageLogin {
-                reason: "`docker login` stores its credentials in this secret".to_owned(),
+                reason: "`docker login` stores its logins in this secret".to_owned(),
                 ..found
             })),
             Err(error) if error.reason().is_some_and(|reason| unusable.contains(&reason)) => Ok(None),

@@ -84,7 +84,7 @@ impl Regions {
         let found = self.ask(async |region| region.find(image).await).await?;
         if found.region != self.first().name {
             warn(format_args!(
-                "region {} is unavailable, so the credential is from region {}",
+                "region {} is unavailable, so the login is from region {}",
                 self.first().name,
                 found.region
             ));

@@ -90,8 +90,8 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<Issuer>,
     /// How secrets are encrypted at rest: the provider (key file or KMS) that protects the region's
-    /// encryption keys, called seeds. Every node of the region must use the same provider and, with
-    /// a key file, the same keys. Required.
+    /// encryption seeds. Every node of the region must use the same provider and, with a key file,
+    /// the same keys. Required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<pi_seal::Config>,
     /// Whether the client listener serves gRPC reflection.
@@ -191,7 +191,7 @@ pub struct Limits {
     pub watches_per_tenant_max: usize,
     /// Interval between progress notifications on a watch without changes, in milliseconds.
     pub watch_progress_ms: u64,
-    /// Heartbeat timeout after which a machine's pods become `Unknown`, in milliseconds. Kubelets
+    /// Heartbeat timeout after which a machine's pods become `Unknown`, in milliseconds. Machines
     /// receive this value and send four heartbeats per timeout.
     pub machine_grace_ms: u64,
     /// Maximum sustained rate of requests per second for one credential on this node; further ones

@@ -60,7 +60,7 @@ pub enum Failure {
     #[error("rejected")]
     Rejected(Reject),
     /// None of the searched secrets has a credential for the image.
-    #[error("no registry credential matches the image")]
+    #[error("no registry login matches the image")]
     NoCredentialForImage {
         /// The requested image.
         image: ImageName,
@@ -85,7 +85,7 @@ pub enum Failure {
     #[error("disks are full")]
     StorageFull(Arc<Full>),
     /// The stored payload cannot be decrypted.
-    #[error("cannot decrypt the secret data")]
+    #[error("cannot decrypt the payload")]
     DoesNotOpen(#[source] OpenError),
     /// The node cannot encrypt or decrypt payloads at the moment.
     #[error("encryption is unavailable: {cause}")]

@@ -121,7 +121,7 @@ impl Sealing {
     pub async fn await_other_seed(&self, retired: SeedId, deadline: Instant) -> Result<(), Error> {
         self.keyring_where(|keyring| keyring.active().is_some_and(|active| active != retired), deadline)
             .await;
-        let cause = "the region's encryption key was rotated, and this node has not loaded the new key yet";
+        let cause = "the region's encryption seed was rotated, and this node has not loaded the new seed yet";
         if Instant::now() < deadline { Ok(()) } else { Err(Error::Unavailable(cause.to_owned())) }
     }
 
@@ -169,7 +169,7 @@ impl Sealing {
     }
 
     fn no_seed(&self) -> Error {
-        let not_yet = || "this node has not loaded the region's encryption key yet".to_owned();
+        let not_yet = || "this node has not loaded the region's encryption seed yet".to_owned();
         Error::Unavailable(self.open_error.lock().clone().unwrap_or_else(not_yet))
     }
 }

@@ -248,7 +248,7 @@ fn name_of(caller: &Caller) -> String {
     match caller {
         Caller::Anonymous => "a caller without a credential".to_owned(),
         Caller::Tenant { tenant, name, .. } => format!("{name} of tenant {tenant}"),
-        Caller::Kubelet { node_name, .. } => format!("the kubelet on worker machine {node_name}"),
+        Caller::Kubelet { node_name, .. } => format!("the pi-kubelet on machine {node_name}"),
         Caller::Operator { name } => format!("operator {name}"),
         Caller::Gateway { name } => format!("gateway {name}"),
         Caller::Node { region, id } => format!("node {id} of region {region}"),

@@ -360,7 +360,7 @@ fn other_failures() -> Vec<Row> {
             Code::NotFound,
             reason::NO_CREDENTIAL_FOR_IMAGE,
             &[
-                "none of the requested secrets (a, b) in region us-central1, namespace prod, has a credential for 127.0.0.1:5000/app",
+                "none of the requested secrets (a, b) in region us-central1, namespace prod, has a login for 127.0.0.1:5000/app",
                 "--docker-server=127.0.0.1:5000 --docker-username=USER -n prod -r us-central1`",
             ],
             false,

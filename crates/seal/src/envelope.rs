@@ -38,9 +38,7 @@ const _: () = assert!(OVERHEAD_BYTES < 128 && OVERHEAD_BYTES <= SEAL_OVERHEAD_BY
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The keyring has no active seed, because the node has not unwrapped the region's seed yet.
-    #[error(
-        "cannot encrypt secret data: this node has not loaded the region's key material (encryption seed) yet"
-    )]
+    #[error("cannot encrypt payloads: this node has not loaded the region's encryption seed yet")]
     NoActiveSeed,
     /// The random number generator failed.
     #[error("cannot encrypt: {0}")]
@@ -52,21 +50,18 @@ pub enum SealError {
 pub enum OpenError {
     /// Authentication failed: the payload was changed, truncated, or sealed for another context.
     #[error(
-        "cannot decrypt the stored secret data: the integrity check failed. The ciphertext was modified or \
+        "cannot decrypt the stored payload: the integrity check failed. The ciphertext was modified or \
          belongs to another secret"
     )]
     DoesNotOpen,
     /// The keyring lacks the payload's seed.
-    #[error(
-        "cannot decrypt the stored secret data: this node has not loaded the required key material \
-         (encryption seed {seed_id})"
-    )]
+    #[error("cannot decrypt the stored payload: this node has not loaded encryption seed {seed_id}")]
     UnknownSeed {
         /// The seed id in the payload's header.
         seed_id: SeedId,
     },
     /// The payload was written by another version of this program, or is not sealed.
-    #[error("the stored secret data has format {version}, but this release supports only format {VERSION}")]
+    #[error("the stored payload has format {version}, but this release supports only format {VERSION}")]
     UnknownVersion {
         /// The payload's first byte.
         version: u8,

@@ -116,21 +116,23 @@ impl Health {
         let writes = self.windows.write.saturating_sub(elapsed).as_secs();
         let reads = self.windows.read.saturating_sub(elapsed).as_secs();
         match self.state(now) {
-            State::Healthy => format!("KMS healthy, key {}", self.key_id.as_deref().unwrap_or("unknown")),
+            State::Healthy => {
+                format!("key provider healthy, key {}", self.key_id.as_deref().unwrap_or("unknown"))
+            }
             State::Failing => {
                 format!(
-                    "the KMS is failing. Secret writes will stop in {writes} s, and reads in {reads} s. \
+                    "the key provider is failing. Secret writes will stop in {writes} s, and reads in {reads} s. \
                      Cause: {reason}"
                 )
             }
             State::ReadOnly => {
                 format!(
-                    "the KMS is failing. Secret writes have stopped, and reads will stop in {reads} s. \
+                    "the key provider is failing. Secret writes have stopped, and reads will stop in {reads} s. \
                      Cause: {reason}"
                 )
             }
             State::Stopped => {
-                format!("the KMS is failing. Secret reads and writes have stopped. Cause: {reason}")
+                format!("the key provider is failing. Secret reads and writes have stopped. Cause: {reason}")
             }
         }
     }
@@ -145,9 +147,12 @@ impl Health {
                     window.as_secs()
                 )
             }
-            None => "the KMS has not been healthy since this node started".to_owned(),
+            None => "the key provider has not been healthy since this node started".to_owned(),
         };
-        Err(format!("{problem}: {}. Fix the KMS; the node retries automatically", self.reason()))
+        Err(format!(
+            "{problem}: {}. Fix the key file or the KMS; the node retries automatically",
+            self.reason()
+        ))
     }
 
     fn since_good(&self, now: Instant) -> Option<Duration> {

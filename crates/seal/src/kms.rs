@@ -77,18 +77,18 @@ pub enum Error {
     /// The seed was wrapped by another kind of provider than this node is configured with.
     #[error(
         "wrong KMS provider: this node uses \"{2}\". Set seal.provider = \"{1}\", because that provider \
-         encrypted the region's key material (encryption seed {0})"
+         encrypted encryption seed {0}"
     )]
     WrongProvider(SeedId, String, &'static str),
     /// The key file lacks the key that wrapped the seed.
     #[error(
-        "key {1} is missing from the key file {2}. Restore that key: it is needed to decrypt the region's \
-         key material (encryption seed {0}). Do not remove old keys while they are in use"
+        "key {1} is missing from the key file {2}. Restore that key: it is needed to decrypt \
+         encryption seed {0}. Do not remove old keys while they are in use"
     )]
     UnknownKey(SeedId, String, PathBuf),
     /// Unwrapping failed, or returned another seed.
     #[error(
-        "cannot decrypt the region's key material (encryption seed {0}) with KMS key {1}. Either the KMS key \
+        "cannot decrypt encryption seed {0} with KMS key {1}. Either the KMS key \
          is wrong or the stored data was modified"
     )]
     DoesNotUnwrap(SeedId, String),

@@ -27,7 +27,7 @@ pub enum Fault {
     #[error("Kubernetes returned {code}: {message}")]
     Answered { code: u16, message: String },
     /// Pi did not return a payload.
-    #[error("cannot read the data of secret {name} from Pi: {cause}")]
+    #[error("cannot read the payload of secret {name} from Pi: {cause}")]
     Payload { name: String, cause: String },
     /// The sync does not write the object. The text has the reason and the remedy.
     #[error("{0}")]
@@ -62,7 +62,7 @@ impl Fault {
     pub fn topic(&self) -> String {
         match self {
             Fault::Unreachable { server, .. } => format!("cannot reach Kubernetes at {server}"),
-            Fault::Payload { name, .. } => format!("cannot read the data of secret {name} from Pi"),
+            Fault::Payload { name, .. } => format!("cannot read the payload of secret {name} from Pi"),
             Fault::Answered { code: code @ 500.., .. } => format!("Kubernetes returned {code}"),
             Fault::Answered { .. } | Fault::Blocked(_) => self.to_string(),
         }

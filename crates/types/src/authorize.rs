@@ -130,7 +130,7 @@ actions! {
     /// Reads a payload.
     AccessSecret "access_secret" => "access the payload of secrets",
     /// Reads the credential that matches an image.
-    AccessImage "access_image" => "get the registry credential for an image",
+    AccessImage "access_image" => "get the registry login for an image",
     /// Lists metadata.
     ListSecrets "list_secrets" => "list secrets",
     /// Changes a secret.
@@ -158,7 +158,7 @@ actions! {
     /// Registers a machine.
     RegisterNode "register_node" => "register a machine",
     /// Sends a machine's heartbeat.
-    Heartbeat "heartbeat" => "send heartbeats for a worker machine",
+    Heartbeat "heartbeat" => "send heartbeats for a machine",
     /// Follows the pods bound to a machine, and the metadata of the secrets they name.
     WatchNode "watch_node" => "watch the pods of a machine",
     /// Lists machines.

@@ -70,7 +70,7 @@ pub struct ApiCredentialCreateArgs {
     pub role: Option<Roles>,
     #[command(flatten)]
     pub restrictions: RestrictionArgs,
-    /// Create a credential for the kubelet of the given machine; requires exactly one region (-r)
+    /// Create a credential for pi-kubelet on the given machine; requires exactly one region (-r)
     #[arg(long, value_name = "NODE", group = "grant")]
     pub kubelet: Option<NodeName>,
     /// Create an operator credential
@@ -160,7 +160,7 @@ pub enum CredentialName {
     AccessKey(AccessKeyId),
     /// `TENANT:NAME`. The credential need not be a declared one.
     InTenant(DeclaredName),
-    /// A name in any tenant, or of an operator or a kubelet.
+    /// A name in any tenant, or of an operator or a pi-kubelet.
     Anywhere(PrincipalName),
 }
 

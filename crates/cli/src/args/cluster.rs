@@ -157,7 +157,7 @@ pub enum ClusterCommand {
     Upgrade(UpgradeCommand),
     /// Back up a region to a file
     ///
-    /// The region keeps accepting writes, and secret data stays encrypted in the file. To restore
+    /// The region keeps accepting writes, and payloads stay encrypted in the file. To restore
     /// the backup, run `pi-region restore` on a node.
     Backup {
         /// File to write. An earlier backup is replaced once the new one is complete. Any other
@@ -165,32 +165,32 @@ pub enum ClusterCommand {
         #[arg(short = 'o', long, value_name = "FILE", value_parser = super::output_file())]
         output: PathBuf,
     },
-    /// Show a region's encryption seeds (master keys) and key rotation progress
+    /// Show a region's encryption seeds and key rotation progress
     Keys {
         /// Output format: json or yaml
         #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
         output: Option<Format>,
     },
-    /// Re-encrypt all secret data with a new encryption seed (master key)
+    /// Re-encrypt all payloads with a new encryption seed
     ///
     /// The rotation does not affect users, and continues even if this command is interrupted or
     /// nodes restart. To see its progress, run `pi cluster keys`. If a KMS key or key file was
     /// exposed, replace it before you run this command.
     RotateKey {
-        /// Start the key rotation, but do not wait until all secret data is re-encrypted
+        /// Start the key rotation, but do not wait until all payloads are re-encrypted
         #[arg(long)]
         no_wait: bool,
     },
     /// Set how many secrets or pods a tenant may have in a region
     ///
     /// Lowering a quota deletes no secret or pod. A tenant that is over its quota cannot create
-    /// more objects. A tenant keeps at most 4 times its quota of previous revisions, so its next
+    /// more objects. A tenant keeps at most 4 times its quota of earlier payloads, so its next
     /// changes may erase the oldest ones.
     SetQuota(SetQuotaArgs),
-    /// Show or set whether a region keeps previous revisions of secrets
+    /// Show or set whether a region keeps earlier payloads of secrets
     ///
     /// Secret history is on by default, except in regions upgraded from version 0.2.0 or earlier.
-    /// Turning it off erases the previous revisions of all tenants' secrets. The command shows
+    /// Turning it off erases the earlier payloads of all tenants' secrets. The command shows
     /// their number first, and asks for confirmation on a terminal.
     History(super::ClusterHistoryArgs),
 }

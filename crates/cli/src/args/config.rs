@@ -54,7 +54,7 @@ pub enum ConfigCommand {
         /// allow all secrets
         #[arg(long, value_name = "NAMES")]
         pull_secrets: Option<String>,
-        /// Secret in which `docker login` stores registry credentials. Pass "" to remove this
+        /// Secret in which `docker login` stores registry logins. Pass "" to remove this
         /// setting
         #[arg(long, value_name = "NAME")]
         login_secret: Option<String>,

@@ -96,9 +96,9 @@ secret/my-secret updated",
         "secret verify",
         r"
 $ pi secret verify my-secret
-registry.example.com: the credential works
+registry.example.com: the login works
 $ pi secret verify my-secret --image registry.example.com/team/app:1.2
-registry.example.com: the credential can pull registry.example.com/team/app",
+registry.example.com: the login can pull registry.example.com/team/app",
     ),
     ("secret watch", "$ pi secret watch -o json"),
     (
@@ -283,8 +283,8 @@ note: 9 pods from the deleted machine are waiting to be rescheduled"#,
         r"
 $ pi machine list
 NAME   STATUS           PODS     VERSION   AGE   LABELS
-m1     Ready            12/110   0.3.0     40d   disk=ssd
-m2     Silent for 17m   9/110    0.3.0     40d   <none>",
+m1     Ready            12/110   0.4.0     40d   disk=ssd
+m2     Silent for 17m   9/110    0.4.0     40d   <none>",
     ),
     ("cluster", "$ pi cluster status --all-regions"),
     (
@@ -328,7 +328,7 @@ region/us-central1 formed",
 $ pi cluster history on -r us-central1
 history is on
 $ pi cluster history off --dry-run -r us-central1
-history would be turned off, which erases 5 previous revision(s) of 3 secret(s) …",
+history would be turned off, which erases 5 earlier payload(s) of 3 secret(s) …",
     ),
     ("cluster keys", "$ pi cluster keys --region us-central1"),
     (
@@ -362,7 +362,7 @@ node/2 replaced by node/4",
 $ pi cluster rotate-key --region us-central1
 seed/5f0c1c9a8f2b4f6d9e7a3b1c2d4e6f80 active
 us-central1: 112 payloads left to re-encrypt
-all secrets are encrypted with the active encryption key",
+all secrets are encrypted with the active encryption seed",
     ),
     (
         "cluster set-quota",
@@ -494,9 +494,9 @@ $ pi sync --kubeconfig ~/.kube/config --namespaces 'shared:*' \
         "version",
         r"
 $ pi version
-pi 0.3.0
-gateway 0.3.0
-region us-central1 0.3.0
+pi 0.4.0
+gateway 0.4.0
+region us-central1 0.4.0
 All versions are compatible.",
     ),
     ("options", "$ pi options"),

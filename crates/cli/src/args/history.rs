@@ -22,7 +22,7 @@ pub struct SecretRollbackArgs {
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     /// Revision to restore (see `pi secret history`). Pass 0 to undo the last change to the
-    /// secret's data
+    /// secret's payload
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     pub to_revision: u64,
     /// Fail unless the secret is currently at this revision
@@ -39,7 +39,7 @@ pub struct ClusterHistoryArgs {
     /// Whether to keep secret history: "on" or "off". Omit to show the current setting
     #[arg(value_name = "SETTING")]
     pub setting: Option<HistorySetting>,
-    /// Only show what would change, and how many revisions would be erased
+    /// Only show what would change, and how many payloads would be erased
     #[arg(long, requires = "setting")]
     pub dry_run: bool,
     /// Do not ask for confirmation
@@ -50,7 +50,7 @@ pub struct ClusterHistoryArgs {
 /// The argument of `pi cluster history`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum HistorySetting {
-    /// Keep the previous data of updated and deleted secrets
+    /// Keep the earlier payloads of updated and deleted secrets
     On,
     /// Stop keeping secret history, and erase the existing history
     Off,

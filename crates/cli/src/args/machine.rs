@@ -8,7 +8,7 @@ use super::{Format, formats};
 /// `pi machine …`.
 #[derive(Debug, Subcommand)]
 pub enum MachineCommand {
-    /// List worker machines with their status and number of pods
+    /// List machines with their status and number of pods
     #[command(visible_alias = "ls")]
     List {
         /// Output format: json, yaml, name or wide
@@ -19,17 +19,17 @@ pub enum MachineCommand {
         #[arg(long)]
         no_headers: bool,
     },
-    /// Delete worker machines and reschedule their pods
+    /// Delete machines and reschedule their pods
     ///
-    /// Before you delete a machine, run `pi credential disable` for its kubelet. Otherwise a
-    /// running kubelet registers the machine again. If the machine sent a heartbeat recently, you
-    /// must add --force.
+    /// Before you delete a machine, run `pi credential disable` for its pi-kubelet. Otherwise a
+    /// running pi-kubelet registers the machine again. If the machine sent a heartbeat recently,
+    /// you must add --force.
     #[command(visible_alias = "rm")]
     Delete {
-        /// Names of worker machines
+        /// Names of machines
         #[arg(value_name = "NAME", required = true)]
         names: Vec<NodeName>,
-        /// Delete machines even if their kubelets may be running. A pod may then run on two
+        /// Delete machines even if their pi-kubelets may be running. A pod may then run on two
         /// machines for a few seconds
         #[arg(long)]
         force: bool,

@@ -26,7 +26,7 @@ pub struct ReadOptions {
     /// prints a manifest for kubectl
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
     pub output: Option<Format>,
-    /// Print the secret's data, including passwords. For several secrets, add -o json or -o yaml
+    /// Print the secret's payload, including passwords. For several secrets, add -o json or -o yaml
     #[arg(long)]
     pub reveal: bool,
     /// Allow out-of-date results. Works even if the region has no leader

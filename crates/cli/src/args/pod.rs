@@ -56,7 +56,7 @@ pub struct PodCreateArgs {
     /// Environment variable of the container; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub env: Vec<String>,
-    /// Labels that the pod's worker machine must have, separated by commas
+    /// Labels that the pod's machine must have, separated by commas
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub node_selector: Vec<String>,
     /// Preview the change: "client" prints it, "server" also validates it. "none" is a real run

@@ -23,7 +23,7 @@ pub enum SecretCommand {
     /// it. Secrets that Pi cannot store are named and skipped. No secret in Pi is overwritten, and
     /// nothing is stored unless the quota is large enough for all.
     Import(SecretImportArgs),
-    /// Show secrets; add --reveal to print a secret's data
+    /// Show secrets; add --reveal to print a secret's payload
     Get(SecretGetArgs),
     /// List secrets
     #[command(visible_alias = "ls")]
@@ -36,11 +36,11 @@ pub enum SecretCommand {
         #[command(flatten)]
         select: SelectArgs,
     },
-    /// Update the password, data, labels or annotations of a secret
+    /// Update the password, payload, labels or annotations of a secret
     ///
     /// To change a password, pass --docker-server and the new password. Without --docker-server,
     /// the secret's registry is used, unless there are several or another API credential changed
-    /// it. With --docker-username, --from-file or --from-docker-config, all stored credentials are
+    /// it. With --docker-username, --from-file or --from-docker-config, all stored logins are
     /// replaced. With --labels, all labels are replaced. To keep the existing ones, add --merge.
     Update(SecretUpdateArgs),
     /// Delete secrets
@@ -52,22 +52,22 @@ pub enum SecretCommand {
         #[command(flatten)]
         delete: DeleteOptions,
     },
-    /// List a secret's current and previous revisions
+    /// List a secret's current and earlier payloads
     ///
-    /// This also works for a deleted secret. A region keeps up to 3 previous revisions of a
-    /// secret's data for 7 days.
+    /// This also works for a deleted secret. A region keeps up to 3 earlier payloads of a
+    /// secret for 7 days.
     History(SecretHistoryArgs),
-    /// Undo a change to a secret's data, or restore a deleted secret
+    /// Undo a change to a secret's payload, or restore a deleted secret
     ///
-    /// Requires the "write" role, and works on one region at a time. The restored data is saved as
-    /// a new revision, so a second rollback undoes the first.
+    /// Requires the "write" role, and works on one region at a time. The restored payload is saved
+    /// as a new revision, so a second rollback undoes the first.
     Rollback(SecretRollbackArgs),
-    /// Test a secret's credentials against their registries
+    /// Test a secret's logins against their registries
     ///
-    /// The test runs from this machine. The exit code is 0 if all credentials work, 3 if some work,
+    /// The test runs from this machine. The exit code is 0 if all logins work, 3 if some work,
     /// and 1 if none work.
     Verify(SecretVerifyArgs),
-    /// Show which clients fetched a secret, when, and which version they got
+    /// Show which clients fetched a secret, when, and which payload they got
     ///
     /// Requires the "admin" role. Nodes keep this list only in memory, so older reads may be
     /// missing. A client may still be using an old password that it fetched earlier.
@@ -133,7 +133,7 @@ pub struct CredentialArgs {
     /// Read the password from a file, ignoring a trailing newline
     #[arg(long, value_name = "FILE", group = "password")]
     pub docker_password_file: Option<PathBuf>,
-    /// Email address to store with the registry credential (optional)
+    /// Email address to store with the registry login (optional)
     #[arg(long, value_name = "EMAIL")]
     pub docker_email: Option<String>,
     /// Read a Docker config.json from PATH ("-" for standard input). The only valid KEY is
@@ -141,7 +141,7 @@ pub struct CredentialArgs {
     #[arg(long, value_name = "[KEY=]PATH", conflicts_with_all = ["docker_username", "password", "docker_email",
           "from_docker_config"])]
     pub from_file: Option<String>,
-    /// Copy the credentials saved by `docker login`. Add --docker-server to select one registry
+    /// Copy the logins saved by `docker login`. Add --docker-server to select one registry
     #[arg(long, conflicts_with_all = ["docker_username", "password", "docker_email"])]
     pub from_docker_config: bool,
 }
@@ -178,7 +178,7 @@ pub struct SecretUpdateArgs {
     pub credential: CredentialArgs,
     #[command(flatten)]
     pub metadata: MetadataArgs,
-    /// Keep any credentials, labels and annotations you do not specify
+    /// Keep any logins, labels and annotations you do not specify
     #[arg(long, conflicts_with_all = ["clear_labels", "clear_annotations"])]
     pub merge: bool,
     /// Keep a stored token with at least half the new one's time left
@@ -190,7 +190,7 @@ pub struct SecretUpdateArgs {
     /// Remove all annotations
     #[arg(long, conflicts_with = "annotations")]
     pub clear_annotations: bool,
-    /// Permanently erase previous revisions; the current data stays
+    /// Permanently erase earlier payloads; the current one stays
     #[arg(long)]
     pub purge: bool,
     /// Fail unless the secret currently has this uid

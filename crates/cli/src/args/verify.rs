@@ -22,7 +22,7 @@ pub struct SecretVerifyArgs {
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Verification")]
 pub struct VerifyArgs {
-    /// Test the new credentials against their registries first; store nothing if any test fails
+    /// Test the new logins against their registries first; store nothing if any test fails
     #[arg(long)]
     pub verify: bool,
     /// Like --verify, and also check that this image can be pulled

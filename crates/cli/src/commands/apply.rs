@@ -266,7 +266,7 @@ async fn update(
         for registry in old.registries.iter().filter(|old| !is_kept(old)) {
             removes_login = true;
             warnings.push(format!(
-                "{}: the credential for {registry} was removed, because it is not in the manifest",
+                "{}: the login for {registry} was removed, because it is not in the manifest",
                 id.name
             ));
         }

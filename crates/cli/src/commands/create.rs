@@ -60,7 +60,7 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
             && credential::looks_wrong(&secret.payload)
         {
             done.note = Some(format!(
-                "to correct the credential: `pi secret update {name} {options} -n {namespace} -r {region}`"
+                "to correct the login: `pi secret update {name} {options} -n {namespace} -r {region}`"
             ));
         }
         vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]

@@ -70,7 +70,7 @@ A credential file contains the access key, the secret key, the gateway's address
 certificate. Instead of importing the file, you can configure these settings by hand:
 
 ```console
-$ pi config set-cluster prod --server pi.example.com:7400 --certificate-authority ca.crt
+$ pi config set-cluster prod --server pi.example.com:7100 --certificate-authority ca.crt
 $ pi config set-credentials alice --from-file alice.yaml
 $ pi config set-context prod --cluster prod --user alice --region us-central1
 ```
@@ -90,7 +90,7 @@ clusters:
 - name: prod
   cluster:
     certificate-authority: /home/me/.pi/ca.crt
-    server: pi.example.com:7400
+    server: pi.example.com:7100
 contexts:
 - name: operator
   context:
@@ -127,7 +127,7 @@ documents before they send any.
   A field that does not exist in Kubernetes causes a warning. Pods are immutable, so `apply`
   fails if the manifest differs from the existing pod.
 - Fields that a server sets (`uid`, `resourceVersion`, `creationTimestamp`, …) are ignored.
-- kubectl's `last-applied-configuration` annotation is dropped, because it contains secret data.
+- kubectl's `last-applied-configuration` annotation is dropped, because it contains the payload.
 - If the manifest has a `labels` field, `apply` replaces all of the secret's labels. Otherwise it
   keeps them. The same rule applies to `annotations`.
 - Unquoted YAML follows kubectl's rules: `on` and `yes` mean `true`, and `0400` is octal. `pi` warns

@@ -41,7 +41,7 @@ pub fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool)
 
 /// The note after a change of the payload that the user may not have meant.
 pub fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) -> String {
-    format!("to restore the previous credentials: `pi secret rollback {name} -n {namespace} -r {region}`")
+    format!("to restore the previous payload: `pi secret rollback {name} -n {namespace} -r {region}`")
 }
 
 /// Prints the versions of a secret in each region, oldest first.
@@ -158,13 +158,13 @@ pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mu
             .map(|secret| secret.expire_time_ms)
             .filter(|expiry_ms| (1..=now_ms).contains(expiry_ms));
         let warning = expired_ms.map(|expiry_ms| {
-            format!("the rollback restored a registry credential that expired at {}", timestamp(expiry_ms))
+            format!("the rollback restored a registry login that expired at {}", timestamp(expiry_ms))
         });
 
         // Without a revision, users expect a general undo that goes further back each time.
         let note = (args.to_revision == 0 && answer.changed && !answer.restored).then(|| {
             format!(
-                "the credentials changed, but not the labels or annotations. A second rollback undoes this \
+                "the logins changed, but not the labels or annotations. A second rollback undoes this \
                  one. To go further back, pass --to-revision with a revision from `pi secret history {name} \
                  -n {} -r {region}`",
                 session.namespace()

@@ -135,8 +135,8 @@ async fn store(
         Stored::SamePayload => "unchanged",
         Stored::OtherPayload => {
             return Err(Failure::local(format!(
-                "secret \"{name}\" already exists in {region} with other data, which was kept. A sync that \
-                 adopts the Kubernetes Secret overwrites it with that data. To store the data from \
+                "secret \"{name}\" already exists in {region} with another payload, which was kept. A sync that \
+                 adopts the Kubernetes Secret overwrites it with that payload. To store the one from \
                  Kubernetes instead: `kubectl get secret {name} -n {namespace} -o \
                  jsonpath='{{.data.\\.dockerconfigjson}}' | base64 -d | pi secret update {name} --from-file - \
                  -n {namespace} -r {region}`"

@@ -71,7 +71,7 @@ pub fn one_kind(words: &[String]) -> Result<Names> {
 fn kind(word: &str) -> Result<Kind> {
     Kind::from_word(word).ok_or_else(|| {
         let instead = match word {
-            "node" | "nodes" | "machine" | "machines" => ". For worker machines, use `pi machine list`",
+            "node" | "nodes" | "machine" | "machines" => ". For machines, use `pi machine list`",
             "region" | "regions" => ". For regions, use `pi region list`",
             "credential" | "credentials" => ". For credentials, use `pi credential list`",
             "tenant" | "tenants" => ". For tenants, use `pi get tenants`",
@@ -213,7 +213,7 @@ mod tests {
             found(&["widgets"]).unwrap_err(),
             "unknown type \"widgets\": this command supports only secrets and pods"
         );
-        assert!(found(&["nodes"]).unwrap_err().ends_with("For worker machines, use `pi machine list`"));
+        assert!(found(&["nodes"]).unwrap_err().ends_with("For machines, use `pi machine list`"));
         assert!(found(&["secrets", "Bad_Name"]).unwrap_err().contains("RFC 1123"));
     }
 

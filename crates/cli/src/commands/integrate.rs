@@ -294,7 +294,7 @@ fn podman() -> Configuration {
              For a single user, save it as ~/.config/containers/registries.conf.d/50-pi.conf.\n  \
              2. Make sure that docker-credential-pi is in PATH.\n  \
              3. Verify the setup: `pi integrate podman --check REGISTRY`\n  \
-             Credentials from `podman login` take precedence over those in Pi"
+             Logins from `podman login` take precedence over those in Pi"
                 .to_owned(),
             "with this configuration, Podman contacts Pi for every image pull, so a Pi outage delays all \
              pulls. Recommended instead: `pi integrate podman --write`"

@@ -46,12 +46,12 @@ async fn list(format: Option<Format>, no_headers: bool, session: &Session, host:
             host.print(table.render_part(&mut Vec::new(), no_headers))?;
             if is_ambiguous {
                 host.note(
-                    "note: a kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 \
+                    "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 \
                      reports the wrong version",
                 );
             }
         }
-        _ if tally.failed == 0 => host.note("No machines found. No kubelet has registered."),
+        _ if tally.failed == 0 => host.note("No machines found. No pi-kubelet has registered."),
         _ => {}
     }
     tally.outcome()

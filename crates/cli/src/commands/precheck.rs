@@ -95,8 +95,8 @@ impl Precheck {
             && !trials.iter().any(|trial| trial.covers_image)
         {
             return Err(Failure::local(format!(
-                "--verify-image: none of the new credentials matches repository {repository}. Nothing was \
-                 stored. Name an image in the credential's registry, or correct the credential's address \
+                "--verify-image: none of the new logins matches repository {repository}. Nothing was \
+                 stored. Name an image in the login's registry, or correct the login's address \
                  (--docker-server)"
             )));
         }
@@ -140,7 +140,7 @@ fn check_all_can_be_tried(new: &NewPayload<'_>) -> Result {
     }
     let text = format!(
         "{}: --verify requires a username, a password and a valid registry address. Nothing was stored. To \
-         store the credential without checking it, omit --verify",
+         store the login without checking it, omit --verify",
         skipped.join(", ")
     );
     Err(Failure::local(labelled(new.label, &text)))

@@ -239,10 +239,10 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
     check_selection(names, &read.select)?;
     let error = match (read.output, read.reveal) {
         (Some(Format::JsonPath(template)), false) if template.names("data") => {
-            "reading .data requires --reveal, because secret data is hidden by default"
+            "reading .data requires --reveal, because the payload is hidden by default"
         }
         (Some(Format::Kubernetes), false) => {
-            "-o kubernetes requires --reveal, because Kubernetes rejects a pull secret without its data"
+            "-o kubernetes requires --reveal, because Kubernetes rejects a pull secret without its payload"
         }
         (None, true) if names.len() != 1 => {
             "--reveal requires exactly one NAME. For several secrets, add -o json or -o yaml"

@@ -23,7 +23,8 @@ pub fn check_empty_options(global: &GlobalArgs, session: &Session, purges: bool,
         let advice = "Check the variable that sets the option, or omit the option to use the default";
         if purges {
             return Err(Failure::usage(format!(
-                "{option} is empty, so --purge would erase data in {place}. Nothing was changed. {advice}"
+                "{option} is empty, so --purge would erase earlier payloads in {place}. \
+                 Nothing was changed. {advice}"
             )));
         }
         host.warn(&format!("{option} is empty, so this command uses the default ({place}). {advice}"));

@@ -73,7 +73,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
         return Err(Failure::usage(
             "nothing to update. Specify at least one change:\n  \
              password: --docker-password-stdin or --docker-password-file\n  \
-             all credentials: --from-file or --from-docker-config\n  \
+             all logins: --from-file or --from-docker-config\n  \
              labels: --labels or --clear-labels\n  \
              annotations: --annotation or --clear-annotations",
         ));
@@ -84,7 +84,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     }
     if args.verify.is_wanted() && !has_payload {
         return Err(Failure::usage(format!(
-            "--verify requires a new credential. To check the stored one, use `pi secret verify {name}`"
+            "--verify requires a new login. To check the stored one, use `pi secret verify {name}`"
         )));
     }
 
@@ -184,7 +184,7 @@ impl Update<'_> {
         let Some((payload, new)) = &self.payload else { return Ok(()) };
         if credential::looks_wrong(payload) {
             return Err(Failure::usage(format!(
-                "the new credential looks wrong (a placeholder, or extra characters or white space), and \
+                "the new login looks wrong (a placeholder, or extra characters or white space), and \
                  --purge would erase the previous one. Nothing was changed. {INSIST}"
             )));
         }
@@ -200,9 +200,9 @@ impl Update<'_> {
                     lost.retain(|registry| new.find(registry).is_none());
                     if !lost.is_empty() {
                         return Err(Failure::usage(format!(
-                            "--purge would erase the credential for {} in region {region}, because the update \
+                            "--purge would erase the login for {} in region {region}, because the update \
                              has none for it. Nothing was changed. Check the registry's address, or add \
-                             --merge to keep the credential. {INSIST}",
+                             --merge to keep the login. {INSIST}",
                             lost.join(", ")
                         )));
                     }
@@ -237,8 +237,7 @@ impl Update<'_> {
         };
         let kept: Vec<_> =
             old.logins.iter().filter(|login| !is_replaced(login)).map(|it| it.shown()).collect();
-        (!kept.is_empty())
-            .then(|| format!("the unchanged credentials for {} were not tested", kept.join(", ")))
+        (!kept.is_empty()).then(|| format!("the unchanged logins for {} were not tested", kept.join(", ")))
     }
 
     /// Refuses to remove a login only because Docker's credential helper failed to return it.
@@ -263,15 +262,15 @@ impl Update<'_> {
             .filter(|registry| new.find(registry).is_none() && self.left_out.covers(registry))
             .collect();
         let consequence = match (stored.is_empty(), lost.is_empty()) {
-            (true, _) => "the update might remove a registry credential".to_owned(),
-            (false, false) => format!("the update would remove the credential for {}", lost.join(", ")),
+            (true, _) => "the update might remove a registry login".to_owned(),
+            (false, false) => format!("the update would remove the login for {}", lost.join(", ")),
             (false, true) => return Ok(()),
         };
 
         Err(Failure::local(format!(
-            "secret \"{}\": {consequence}, because some of Docker's credentials are unreadable or unusable. \
+            "secret \"{}\": {consequence}, because some of Docker's logins are unreadable or unusable. \
              Nothing was changed. Fix the credential helper, or add --merge to update only the usable \
-             credentials",
+             logins",
             self.id.name
         )))
     }
@@ -381,7 +380,7 @@ impl Update<'_> {
         {
             let warning = |registry| {
                 format!(
-                    "the credential for {registry} was removed, because an update replaces the credentials \
+                    "the login for {registry} was removed, because an update replaces the logins \
                      for all registries. {KEEP}"
                 )
             };
@@ -396,7 +395,7 @@ impl Update<'_> {
             let replaced = old.logins.dropped_by(new).filter_map(|old| {
                 let new = new.find(old.address).filter(|new| new.username != old.username)?;
                 Some(format!(
-                    "the credential for {} was also replaced, because {} is another address of the same \
+                    "the login for {} was also replaced, because {} is another address of the same \
                      registry",
                     old.shown(),
                     new.shown()

@@ -164,7 +164,7 @@ impl Verifier {
     /// A line for each credential of a stored payload that [`Self::verify_stored`] does not test.
     fn untested(&self, payload: &[u8]) -> Vec<String> {
         let why = "a test requires a username, a password and a valid registry address";
-        let line = |registry, why: &str| format!("{registry}: the credential was not tested, because {why}");
+        let line = |registry, why: &str| format!("{registry}: the login was not tested, because {why}");
         let mut lines: Vec<_> =
             docker_config::untestable(payload).into_iter().map(|registry| line(registry, why)).collect();
 
@@ -200,7 +200,7 @@ impl Verifier {
         if logins.is_empty() {
             let Id { namespace, name, .. } = secret;
             return vec![Err(Failure::local(format!(
-                "secret {name} has no credential for {repository}, so the image would be pulled \
+                "secret {name} has no login for {repository}, so the image would be pulled \
                  anonymously. To see the secret's registries: `pi secret describe {name} -n {namespace} -r \
                  {region}`"
             )))];
@@ -225,13 +225,13 @@ impl Verifier {
         })?;
 
         let works = match (checked, image.map(Image::qualified_repository)) {
-            (Checked::Accepted, Some(repository)) => format!("the credential can pull {repository}"),
-            (Checked::Accepted, None) => "the credential works".to_owned(),
+            (Checked::Accepted, Some(repository)) => format!("the login can pull {repository}"),
+            (Checked::Accepted, None) => "the login works".to_owned(),
             (Checked::NotNeeded, Some(repository)) => {
-                format!("{repository} is public, so the credential was not tested")
+                format!("{repository} is public, so the login was not tested")
             }
             (Checked::NotNeeded, None) => format!(
-                "the registry does not require authentication, so the credential was not tested. Specify a \
+                "the registry does not require authentication, so the login was not tested. Specify a \
                  private image with {}",
                 self.image_option
             ),
@@ -293,16 +293,16 @@ fn explain(
         }
         (403, None, Some(repository)) => {
             format!(
-                "{status}: the credential is not allowed to pull {repository}. Check its username and \
+                "{status}: the login is not allowed to pull {repository}. Check its username and \
                  password, or grant pull access in the registry's settings"
             )
         }
         (401 | 403, None, _) => format!(
-            "{status}: the registry rejects the credential. Check its username and password{}",
+            "{status}: the registry rejects the login. Check its username and password{}",
             remedy("To store another password")
         ),
         (404, _, Some(repository)) => format!(
-            "{status}: the image does not exist, or the credential has no access to {repository}. Check \
+            "{status}: the image does not exist, or the login has no access to {repository}. Check \
              the name and tag"
         ),
         (429, ..) => format!("{status}: the registry's rate limit was exceeded. Try again later"),

@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn errors_and_warnings_include_the_field_path() {
         let empty = r#"{"auths":{"harbor.internal":{}}}"#;
-        let reason = r#"has no credential: set "auth", or both "username" and "password""#;
+        let reason = r#"has no login: set "auth", or both "username" and "password""#;
         assert_eq!(refused(empty, ""), format!("f: auths[\"harbor.internal\"]: {reason}"));
         let field = "data[.dockerconfigjson]";
         assert_eq!(refused(empty, field), format!("f: {field}.auths[\"harbor.internal\"]: {reason}"));

@@ -57,7 +57,7 @@ impl Helpers {
     pub async fn get(&mut self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
         let answer = self.run(name, "get", server).await?;
         serde_json::from_slice(&answer)
-            .map_err(|_| Broken(format!("`docker-credential-{name} get` returned an invalid credential")))
+            .map_err(|_| Broken(format!("`docker-credential-{name} get` returned an invalid login")))
     }
 
     /// Lists the servers for which the helper `name` has credentials.

@@ -81,7 +81,7 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
         .map(|mut annotations| {
             if annotations.remove(LAST_APPLIED).is_some() {
                 warnings.push(format!(
-                    "annotation {LAST_APPLIED} was dropped, because it contains a copy of the secret data"
+                    "annotation {LAST_APPLIED} was dropped, because it contains a copy of the payload"
                 ));
             }
             warnings.extend(drop_revealing(&mut annotations, accepted.payload.expose()));

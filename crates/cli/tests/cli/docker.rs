@@ -113,8 +113,8 @@ fn all_registries_are_imported_and_skipped_ones_reported() {
     let expected = [
         "Warning: auths[\"token.io\"]: has an identity token instead of a password. Docker and Podman can use it, but \
          kubelets ignore identitytoken",
-        "note: Docker's credential store fake has no credential for r.io. Unlike Docker, pi falls back to \
-         the credential in config.json",
+        "note: Docker's credential store fake has no login for r.io. Unlike Docker, pi falls back to \
+         the login in config.json",
         "note: skipped empty.io: docker-credential-fake reported: credentials not found in native keychain",
         "note: skipped entry quay.io in config.json: Docker uses entry quay.io in the credential store fake instead",
     ];
@@ -136,15 +136,12 @@ fn all_registries_are_imported_and_skipped_ones_reported() {
 fn a_path_has_its_own_credential_or_that_of_its_registry() {
     let config = r#"{"auths":{"r.io/team-a":{"auth":"YTpvbmU="},"r.io/team-b":{"auth":"Yjp0d28="}}}"#;
     assert_eq!(logins(&create(&home(config), Some("r.io/team-b"))), ["r.io/team-b b:two"]);
-    create(&home(config), Some("r.io/team-c")).fails(1, "no credential or credential helper");
+    create(&home(config), Some("r.io/team-c")).fails(1, "no login or credential helper");
     create(&home(config), Some("r.io")).fails(1, "Choose one of these paths: r.io/team-a, r.io/team-b");
     let whole = r#"{"auths":{"r.io":{"auth":"YTpvbmU="}}}"#;
     let ran = create(&home(whole), Some("r.io/team-c"));
     assert_eq!(logins(&ran), ["r.io/team-c a:one"]);
-    assert_eq!(
-        ran.err,
-        "note: no Docker credential found for r.io/team-c; using the credential for r.io instead\n"
-    );
+    assert_eq!(ran.err, "note: no Docker login found for r.io/team-c; using the login for r.io instead\n");
     let store = r#"{"auths":{"quay.io/team-a":{"auth":"YTpvbmU="},"quay.io":{}},"credsStore":"fake"}"#;
     assert_eq!(logins(&create(&home(store), Some("quay.io/team-a"))), ["quay.io/team-a a:one"]);
 }
@@ -187,7 +184,7 @@ fn a_failing_helper_removes_no_login() {
         [r#""credHelpers":{"quay.io":"absent"}"#, r#""credsStore":"absent","credHelpers":{"r.io":""}"#]
     {
         configure(helper);
-        home.pi(&update).fails(1, "would remove the credential for quay.io");
+        home.pi(&update).fails(1, "would remove the login for quay.io");
         assert_eq!(home.pi(&["secret", "get", "x", "--reveal"]).out.trim(), stored);
     }
     home.pi(&[&update[..], &["--merge"]].concat()).prints("secret/x updated\n");
@@ -196,10 +193,7 @@ fn a_failing_helper_removes_no_login() {
     // The helper of a registry that the secret does not have is no obstacle.
     configure(r#""credHelpers":{"gcr.io":"absent"}"#);
     let replaced = home.pi(&update);
-    assert!(
-        replaced.code == 0 && replaced.err.contains("the credential for quay.io was removed"),
-        "{replaced:?}"
-    );
+    assert!(replaced.code == 0 && replaced.err.contains("the login for quay.io was removed"), "{replaced:?}");
 }
 
 #[test]

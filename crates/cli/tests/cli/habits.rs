@@ -146,10 +146,10 @@ fn a_new_password_reaches_every_spelling_of_its_registry() {
     update(&[]);
     assert_eq!(home.pi(&["secret", "get", "x", "--reveal"]).out.matches(r#""password":"new""#).count(), 2);
     let warnings = update(&["--docker-server=r.io", "--docker-username=al", "--merge"]);
-    assert!(warnings.contains("the credential for r.io:443 was also replaced"), "{warnings}");
+    assert!(warnings.contains("the login for r.io:443 was also replaced"), "{warnings}");
     assert_eq!(logins(&home, "x"), ["r.io=al", "r.io:443=al"]);
     let warnings = update(&["--docker-server=r.io", "--docker-username=bob"]);
-    assert!(warnings.contains("the credential for r.io:443 was removed"), "{warnings}");
+    assert!(warnings.contains("the login for r.io:443 was removed"), "{warnings}");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
 
     let replaced = home.pi_stdin(&gcr, "pw\n");
     replaced.prints("secret/x updated\n");
-    assert!(replaced.err.starts_with("Warning: the credential for quay.io was removed"), "{}", replaced.err);
+    assert!(replaced.err.starts_with("Warning: the login for quay.io was removed"), "{}", replaced.err);
     let relabelled = home.pi(&["secret", "update", "x", "-l", "team=d"]);
     assert!(relabelled.err.starts_with("Warning: label tier was removed"), "{}", relabelled.err);
     assert_eq!(home.pi(&["secret", "update", "x", "--clear-labels"]).err, "");

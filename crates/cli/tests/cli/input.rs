@@ -94,11 +94,11 @@ fn errors_and_warnings_in_a_payload_name_file_and_registry() {
     let home = Home::new();
     let empty = r#"{"auths":{"harbor.internal":{}}}"#;
     let both = r#"{"auths":{"harbor.internal":{},"quay.io":{"auth":"Ym9iOnB3Cg=="}}}"#;
-    let place = "stringData[.dockerconfigjson].auths[\"harbor.internal\"]: has no credential";
+    let place = "stringData[.dockerconfigjson].auths[\"harbor.internal\"]: has no login";
     home.file("f.json", empty, 0o600);
     home.file("f.yaml", &manifest(empty), 0o600);
     home.pi(&["secret", "create", "a", "--from-file=f.json", "--dry-run=client"])
-        .fails(1, "error: f.json: auths[\"harbor.internal\"]: has no credential");
+        .fails(1, "error: f.json: auths[\"harbor.internal\"]: has no login");
     home.pi(&["apply", "-f", "f.yaml", "--dry-run=client"])
         .fails(1, &format!("error: f.yaml: document 1: {place}"));
     // Kubernetes accepts an entry without a credential if another entry has one.

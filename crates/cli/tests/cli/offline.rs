@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::home::Home;
 
-const INCOMPLETE: &str = "error: no credential specified. Use one of these:\n  \
+const INCOMPLETE: &str = "error: no login specified. Use one of these:\n  \
                           --docker-server and --docker-username (prompts for the password)\n  \
                           --from-file\n  \
                           --from-docker-config\n";

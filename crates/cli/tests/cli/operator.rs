@@ -14,7 +14,7 @@ use crate::fake::Fake;
 use crate::home::{Home, home_of};
 
 const COUNTED: &str =
-    "5 previous revision(s) of 3 secret(s) of 2 tenant(s), including the last copy of 1 deleted secret(s)";
+    "5 earlier payload(s) of 3 secret(s) of 2 tenant(s), including the last copy of 1 deleted secret(s)";
 
 /// The start of a backup file.
 fn backup(cluster: &str, region: &str, group: &str) -> String {

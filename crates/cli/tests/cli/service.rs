@@ -28,7 +28,7 @@ fn a_secret_is_created_shown_updated_and_deleted() {
     let home = home();
     let created = create(&home, "my-secret", &[]);
     created.prints("secret/my-secret created\n");
-    assert!(created.err.starts_with("note: the credential is for Docker Hub ("), "{created:?}");
+    assert!(created.err.starts_with("note: the login is for Docker Hub ("), "{created:?}");
     let exists = create(&home, "my-secret", &[]);
     exists.fails(1, "error: secret \"my-secret\" already exists");
 

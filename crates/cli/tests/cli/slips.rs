@@ -53,7 +53,7 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
 fn a_purge_makes_no_slip_final() {
     let home = home();
     let typo = format!("secret update db {}", LOGIN.replace("r.io", "t.io"));
-    run(&home, &format!("{typo} --purge"), "pw").fails(2, "would erase the credential for r.io");
+    run(&home, &format!("{typo} --purge"), "pw").fails(2, "would erase the login for r.io");
     run(&home, &format!("secret update db {LOGIN} --purge"), "$PW").fails(2, "without --purge");
     for line in ["delete db --purge --namespace=", "update db --purge --context="] {
         run(&home, &format!("secret {line}"), "").fails(2, "is empty, so --purge would erase");
@@ -84,7 +84,7 @@ fn slips_in_manifests_are_explained() {
 
     let moved = manifest("c").replace("r.io", "t.io").replace("name: db", "name: db, labels: {a: b}");
     let moved = run(&home, "apply -f -", &moved);
-    assert!(moved.err.contains("credential for r.io was removed") && moved.err.contains(UNDO), "{moved:?}");
+    assert!(moved.err.contains("login for r.io was removed") && moved.err.contains(UNDO), "{moved:?}");
 
     run(&home, "apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "indent it under metadata");
     let export = run(&home, "secret get db -o yaml", "").out;

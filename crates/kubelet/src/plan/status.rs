@@ -85,7 +85,7 @@ impl Machine {
                  automatically"
             ),
             Cause::Malformed => format!(
-                "the secret data is not a valid .dockerconfigjson. To replace it: `pi secret update {name} \
+                "the payload is not a valid .dockerconfigjson. To replace it: `pi secret update {name} \
                  -n {namespace} --region {region} --from-file=FILE`"
             ),
             Cause::Pending => "not fetched yet".to_owned(),

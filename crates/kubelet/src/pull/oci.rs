@@ -44,8 +44,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings that error messages suggest changing.
 const OPTIONS: Options = Options {
-    insecure: "pull.insecure_registries in the kubelet's configuration",
-    ca: "the kubelet's registry CA file (setting pull.registry_ca)",
+    insecure: "pull.insecure_registries in pi-kubelet's configuration",
+    ca: "pi-kubelet's registry CA file (setting pull.registry_ca)",
 };
 
 /// Pulls into `dir/TENANT`.

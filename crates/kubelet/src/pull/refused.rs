@@ -20,9 +20,7 @@ impl Login {
     pub fn of(secret: &Secret, key: &str) -> Self {
         let name = name(secret);
         let generation = secret.version.generation;
-        Self::Of(format!(
-            "the credential in secret {name} (generation {generation}, registry entry \"{key}\")"
-        ))
+        Self::Of(format!("the login in secret {name} (generation {generation}, registry entry \"{key}\")"))
     }
 
     /// Explains why none of the pod's secrets was used for `server`.
@@ -31,8 +29,8 @@ impl Login {
         let why = match names.as_slice() {
             [] if missing == 0 => "the pod has no imagePullSecrets".to_owned(),
             [] => "the pod's pull secrets do not exist yet".to_owned(),
-            [name] => format!("secret {name} has no credential for {server}"),
-            names => format!("secrets {} have no credential for {server}", names.join(", ")),
+            [name] => format!("secret {name} has no login for {server}"),
+            names => format!("secrets {} have no login for {server}", names.join(", ")),
         };
         Self::Anonymous(format!("{why}, so the pull was anonymous"))
     }

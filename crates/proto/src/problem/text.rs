@@ -65,7 +65,7 @@ fn secrets(kind: &Kind, region: &str) -> Option<String> {
         ),
         Kind::SecretQuota(it) => quota_reached("secret", it, region),
         Kind::PayloadUnreadable(Unreadable { namespace, name, cause }) => format!(
-            "cannot decrypt the data of secret \"{name}\" in region {region}, namespace {namespace}: \
+            "cannot decrypt the payload of secret \"{name}\" in region {region}, namespace {namespace}: \
              {cause}. Notify an operator. To replace the data: `pi secret update {name} --from-file=FILE \
              -n {namespace} -r {region}`"
         ),
@@ -87,7 +87,7 @@ fn missing_version(MissingVersion { namespace, name, revision }: &MissingVersion
     };
     format!(
         "secret \"{name}\" has no {wanted} in region {region}, namespace {namespace}. A region keeps up to \
-         {VERSIONS_PER_NAME_MAX} previous versions of a secret for {} days, unless they are purged. \
+         {VERSIONS_PER_NAME_MAX} earlier payloads of a secret for {} days, unless they are purged. \
          To list them: `pi secret history {name} -n {namespace} -r {region}`",
         VERSION_AGE_MS_MAX / 86_400_000
     )
@@ -103,28 +103,28 @@ fn pods_and_machines(kind: &Kind, region: &str) -> Option<String> {
         Kind::PodChanged(it) => changed("pod", it, region),
         Kind::PodQuota(it) => quota_reached("pod", it, region),
         Kind::PlacementChanged(()) => {
-            format!("the pod or its worker machine in region {region} was modified concurrently. Try again")
+            format!("the pod or its machine in region {region} was modified concurrently. Try again")
         }
         Kind::MachineNotFound(name) => format!(
             "machine \"{name}\" not found in region {region}. To list all: `pi machine list -r {region}`"
         ),
         Kind::MachineNotRegistered(()) => format!(
-            "the worker machine is not registered in region {region}. Its kubelet must call \
+            "the machine is not registered in region {region}. Its pi-kubelet must call \
              pi.nodes.v1.Nodes/Register first"
         ),
         Kind::MachineTaken(()) => format!(
-            "another kubelet is already active for this machine in region {region}. Stop one of them, or \
-             give each kubelet its own credential"
+            "another pi-kubelet is already active for this machine in region {region}. Stop one of them, or \
+             give each pi-kubelet its own credential"
         ),
         Kind::MachineTakenBy(it) => machine_taken(it, region),
         Kind::MachineAlive(Machine { name, heartbeat_age_s, heartbeat_timeout_s }) => format!(
             "machine \"{name}\" in region {region} may still be running: its last heartbeat was \
              {heartbeat_age_s} s ago, and the heartbeat timeout is {heartbeat_timeout_s} s. Stop its \
-             kubelet, or disable the kubelet's credential with `pi credential disable`. Then try again \
+             pi-kubelet, or disable the pi-kubelet's credential with `pi credential disable`. Then try again \
              after the timeout. To delete the machine anyway, add --force"
         ),
         Kind::MachinesFull(Limit { limit, .. }) => {
-            format!("region {region} has reached its limit of {limit} worker machines. Use another region")
+            format!("region {region} has reached its limit of {limit} machines. Use another region")
         }
         _ => return None,
     })
@@ -228,7 +228,7 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
              nodes (/usr/share/doc/pi-secrets/operating/api-credentials.md)"
         ),
         Kind::SeedsFull(Limit { limit, .. }) => format!(
-            "region {region} has reached its limit of {limit} encryption seeds (master keys). Old seeds can \
+            "region {region} has reached its limit of {limit} encryption seeds. Old seeds can \
              be removed only after all secrets are re-encrypted. Wait for re-encryption to finish"
         ),
         Kind::KeysChanged(()) => {
@@ -238,17 +238,17 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
             )
         }
         Kind::SealUnavailable(()) => format!(
-            "region {region} is temporarily unable to encrypt or decrypt secret data. Nothing was changed. \
+            "region {region} is temporarily unable to encrypt or decrypt payloads. Nothing was changed. \
              You can still list and delete secrets, and read their metadata. Try again later, or ask an \
              operator to check `pi cluster status -r {region}`"
         ),
         Kind::KeysUnusable(cause) => format!(
-            "region {region} cannot use its encryption keys: {cause}. See \
+            "region {region} cannot use its encryption seeds: {cause}. See \
              /usr/share/doc/pi-secrets/operating/sealing.md"
         ),
         Kind::AuditUnavailable(()) => format!(
-            "this node of region {region} cannot write its audit trail, so it refuses to return secret \
-             data. You can still list and delete secrets, and read their metadata. Try again, and notify an \
+            "this node of region {region} cannot write its audit trail, so it refuses to return \
+             payloads. You can still list and delete secrets, and read their metadata. Try again, and notify an \
              operator (/usr/share/doc/pi-secrets/operating/audit.md)"
         ),
         _ => return None,
@@ -458,20 +458,20 @@ fn no_credential(Image { image, server, namespace, secrets }: &Image, region: &s
     };
     let server = pi_types::terminal::shell_word(server);
     format!(
-        "{subject} in region {region}, namespace {namespace}, has a credential for {image}. To store one: \
+        "{subject} in region {region}, namespace {namespace}, has a login for {image}. To store one: \
          `pi secret create NAME --docker-server={server} --docker-username=USER -n {namespace} -r {region}`"
     )
 }
 
 fn several_credentials(Image { image, namespace, secrets, .. }: &Image, region: &str) -> String {
     let (subject, remedy) = match secrets.as_slice() {
-        [name] => (format!("secret {name}"), "Keep only one of these credentials"),
+        [name] => (format!("secret {name}"), "Keep only one of these logins"),
         names => {
             (format!("secrets {}", names.join(", ")), "Specify which secret to use, or delete the others")
         }
     };
     format!(
-        "{subject} in region {region}, namespace {namespace}: several different credentials match {image} \
+        "{subject} in region {region}, namespace {namespace}: several different logins match {image} \
          equally well. {remedy}. To see them: `pi secret describe {} -n {namespace} -r {region}`",
         secrets.join(" ")
     )
@@ -480,9 +480,9 @@ fn several_credentials(Image { image, namespace, secrets, .. }: &Image, region: 
 fn machine_taken(Kubelet { machine, place, version, instance, active_s }: &Kubelet, region: &str) -> String {
     let Machine { name, heartbeat_age_s, heartbeat_timeout_s } = machine.clone().unwrap_or_default();
     format!(
-        "another kubelet is already active for machine {name} in region {region}: {place} (version \
+        "another pi-kubelet is already active for machine {name} in region {region}: {place} (version \
          {version}, instance {instance}, active for {active_s} s, last heartbeat {heartbeat_age_s} s ago). \
-         If that kubelet has stopped, the new kubelet takes over {heartbeat_timeout_s} s after the last \
+         If that pi-kubelet has stopped, the new pi-kubelet takes over {heartbeat_timeout_s} s after the last \
          heartbeat. If both are running, stop one of them. To add a second machine, create a separate \
          credential: `pi credential create NAME --kubelet OTHER --region {region}`"
     )

@@ -55,10 +55,10 @@ pub(crate) enum Cert {
         #[command(flatten)]
         issue: Issue,
     },
-    /// Issues a certificate for a kubelet's metrics endpoint: `monitor-<name>.crt` and `.key`.
+    /// Issues a certificate for a pi-kubelet's metrics endpoint: `monitor-<name>.crt` and `.key`.
     /// Nodes and gateways can use their own certificates instead.
     Monitor {
-        /// The worker machine's name: letters, digits, `.`, `_` and `-`.
+        /// The machine's name: letters, digits, `.`, `_` and `-`.
         #[arg(long, value_name = "NAME")]
         name: String,
         #[command(flatten)]

@@ -56,7 +56,7 @@ impl Refused {
                 format!("the region has reached its limit of {limit} API credentials")
             }
             Failure::Rejected(Reject::MachinesFull { limit }) => {
-                format!("the region has reached its limit of {limit} worker machines")
+                format!("the region has reached its limit of {limit} machines")
             }
             Failure::Propose(ProposeError::Overloaded | ProposeError::Unknown(_))
                 if time_left >= AMPLE_TIME =>

@@ -64,7 +64,7 @@ fn selects(selector: &pi_types::Labels, machine: &MachineMeta) -> bool {
 /// Counts the machines by the first reason that excludes each, in the style of Kubernetes' message.
 fn why_unschedulable(selector: &pi_types::Labels, candidates: &[Candidate]) -> String {
     if candidates.is_empty() {
-        return "no kubelet has registered in this region yet; the pod will be scheduled when one does"
+        return "no pi-kubelet has registered in this region yet; the pod will be scheduled when one does"
             .to_owned();
     }
     let down = candidates.iter().filter(|candidate| !candidate.is_live).count();
@@ -189,7 +189,7 @@ mod tests {
         let lines = planned(vec![pod("a", 0, &[], "")], Vec::new());
         assert_eq!(
             lines,
-            ["a: no kubelet has registered in this region yet; the pod will be scheduled when one does"]
+            ["a: no pi-kubelet has registered in this region yet; the pod will be scheduled when one does"]
         );
     }
 

@@ -81,7 +81,7 @@ pub async fn run(core: Arc<Core>) -> anyhow::Result<()> {
         if !core.leads() {
             last = None;
         } else if let Err(failure) = core.stop_if_fatal(step(&core, &mut last).await) {
-            tracing::debug!(%failure, "cannot erase old secret versions; retrying");
+            tracing::debug!(%failure, "cannot erase earlier payloads; retrying");
         }
     }
 }

@@ -76,7 +76,7 @@ impl Keys {
         let put = put.map_err(|error| Failure::SealUnavailable { cause: error.to_string() })?;
         match call.carry_out(self.core.propose_as_node(None, put, call.deadline)).await? {
             Outcome::SeedPut { active } => {
-                tracing::info!(seed = %active, "the region's encryption key was rotated");
+                tracing::info!(seed = %active, "the region's encryption seed was rotated");
                 call.detail(json!({ "seed": active.to_string() }));
                 answer(true, active, self.stored()?)
             }

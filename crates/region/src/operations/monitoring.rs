@@ -99,12 +99,12 @@ impl Monitored for Monitoring {
         let bad_files = "cannot load the certificate files; see the node's log";
         let disk_full = "out of disk space on this node, or on most of the region's nodes \
              (/usr/share/doc/pi-secrets/operating/bad-days.md)";
-        let cannot_seal = "cannot encrypt new secret data: the KMS is unhealthy or an \
+        let cannot_seal = "cannot encrypt new payloads: the key provider is unhealthy or an \
                            encryption seed is missing \
                            (/usr/share/doc/pi-secrets/operating/sealing.md)";
-        let cannot_open = "cannot decrypt secret data: the KMS is unhealthy or an encryption seed is missing \
+        let cannot_open = "cannot decrypt payloads: the key provider is unhealthy or an encryption seed is missing \
              (/usr/share/doc/pi-secrets/operating/sealing.md)";
-        let cannot_audit = "cannot write the audit trail, so no secret data is returned \
+        let cannot_audit = "cannot write the audit trail, so no payload is returned \
              (/usr/share/doc/pi-secrets/operating/audit.md)";
         let stalls = "a disk is stalled: an fsync takes 1 s or more \
              (/usr/share/doc/pi-secrets/operating/bad-days.md)";

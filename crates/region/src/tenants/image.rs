@@ -193,7 +193,7 @@ impl Search {
         let mut reasons: Vec<String> = unreadable.chain(outranked).take(REASONS_MAX).collect();
         reasons.dedup();
         if reasons.is_empty() {
-            reasons.push("it is the only matching credential".to_owned());
+            reasons.push("it is the only matching login".to_owned());
         }
         reasons.extend(self.missing.iter().map(|name| format!("secret \"{name}\" does not exist")));
         reasons.join("; ")

@@ -100,7 +100,7 @@ fn read_access(call: &mut Call, request: &AccessRequest) -> Result<Access> {
     let (tenant, pod_uid) = match (&call.identified.caller, &*request.tenant, &*request.pod_uid) {
         (Caller::Tenant { tenant, .. }, "", "") => (tenant.clone(), None),
         (Caller::Tenant { .. }, ..) => {
-            let why = "only a kubelet may set the request fields `tenant` and `pod_uid`. Leave both empty: \
+            let why = "only a pi-kubelet may set the request fields `tenant` and `pod_uid`. Leave both empty: \
                 your API credential already identifies your tenant";
             return Err(Failure::invalid("tenant", why));
         }

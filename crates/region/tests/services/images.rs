@@ -81,7 +81,7 @@ async fn a_failed_credential_lookup_suggests_a_remedy() {
 
     create(&node, "default", "two", HOST).await;
     let found = access_image(&node, &image, &["two", "three"]).await.unwrap();
-    assert_eq!(found.reason, "it is the only matching credential; secret \"three\" does not exist");
+    assert_eq!(found.reason, "it is the only matching login; secret \"three\" does not exist");
     let public = refusal(access_image(&node, "127.0.0.1:5001/app", &["two", "three"]).await);
     assert_eq!(public.reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
 
@@ -118,7 +118,7 @@ async fn the_oldest_secret_is_chosen_and_an_overlap_gets_a_warning() {
     let expired = format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(r#"{"exp":1}"#));
     assert_eq!(set_payload(&node, "one", payload_for(HOST, "one", &expired)).await, [""; 0]);
     let found = access_image(&node, HOST, &[]).await.unwrap();
-    assert_eq!((&*found.username, &*found.reason), ("two", "the credential of secret \"one\" has expired"));
+    assert_eq!((&*found.username, &*found.reason), ("two", "the login of secret \"one\" has expired"));
 
     assert_eq!(set_payload(&node, "one", payload_for("127.0.0.1:5001", "one", "pw")).await, [""; 0]);
     assert_eq!(
@@ -132,7 +132,7 @@ async fn the_oldest_secret_is_chosen_and_an_overlap_gets_a_warning() {
 
     let delete = DeleteRequest { region: REGION.into(), name: "one".into(), ..Default::default() };
     node.secrets().delete(tenant("acme", delete)).await.unwrap();
-    assert_eq!(access_image(&node, HOST, &[]).await.unwrap().reason, "it is the only matching credential");
+    assert_eq!(access_image(&node, HOST, &[]).await.unwrap().reason, "it is the only matching login");
     node.stop().await.unwrap();
 }
 
@@ -147,7 +147,7 @@ async fn a_create_after_other_changes_leaves_the_index_exact() {
         let warnings = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner().warnings;
         assert_eq!(warnings, [""; 0], "round {round}");
         let found = access_image(&node, HOST, &[]).await.unwrap();
-        assert_eq!((found.username, &*found.reason), (name.clone(), "it is the only matching credential"));
+        assert_eq!((found.username, &*found.reason), (name.clone(), "it is the only matching login"));
 
         set_payload(&node, &name, payload_for(HOST, &name, "new")).await;
         let delete = DeleteRequest { region: REGION.into(), name, ..Default::default() };
@@ -196,10 +196,7 @@ async fn a_secret_whose_key_is_lost_affects_only_its_own_registries() {
     retry("rotate", || async { node.keys().rotate_key(operator(rotate.clone())).await }).await;
     retry("write", || node.create("hub")).await;
 
-    assert_eq!(
-        access_image(&node, "alpine", &[]).await.unwrap().reason,
-        "it is the only matching credential"
-    );
+    assert_eq!(access_image(&node, "alpine", &[]).await.unwrap().reason, "it is the only matching login");
     let public = refusal(access_image(&node, "127.0.0.1:5001", &[]).await);
     assert_eq!(public.reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
     let own = refusal(access_image(&node, HOST, &[]).await);

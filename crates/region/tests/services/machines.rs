@@ -109,7 +109,7 @@ async fn a_pending_pod_has_a_reason_and_is_bound_when_a_machine_fits() {
     create(&node, "any", "").await;
     create(&node, "ssd", r#","nodeSelector":{"disk":"ssd"}"#).await;
     let why = |pod: &Pod| pod.status.clone().unwrap().conditions[0].message.clone();
-    wait_for_pod(&node, "any", |pod| why(pod).starts_with("no kubelet has registered in this region yet"))
+    wait_for_pod(&node, "any", |pod| why(pod).starts_with("no pi-kubelet has registered in this region yet"))
         .await;
 
     let one = kubelet(&node, "m1").await;
@@ -221,7 +221,7 @@ async fn a_kubelet_can_access_only_the_secrets_of_its_own_pods() {
         let status = node.secrets().access(one.sign(request)).await.unwrap_err();
         assert_eq!(code_and_reason(&status), forbidden(), "{what}");
         assert!(
-            status.message().contains("the kubelet on worker machine m1 cannot access"),
+            status.message().contains("the pi-kubelet on machine m1 cannot access"),
             "{}",
             status.message()
         );

@@ -66,7 +66,7 @@ async fn a_pod_with_a_missing_secret_is_created_read_and_deleted() {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
-    assert!(pod.status.clone().unwrap().conditions[0].message.starts_with("no kubelet has registered"));
+    assert!(pod.status.clone().unwrap().conditions[0].message.starts_with("no pi-kubelet has registered"));
     let as_listed = Pod { events: Vec::new(), ..pod.clone() };
     let stale = GetRequest { consistency: Consistency::Stale.into(), ..get_request("a") };
     assert!(pods(&node).get(tenant("acme", stale)).await.unwrap().into_inner().stale);

@@ -130,7 +130,7 @@ impl Session<'_> {
         let settings = &self.connections.settings;
         if !self.is_allowed(realm) {
             return Err(format!(
-                "refusing to send the registry credential to {server}, which uses plain HTTP. Configure the \
+                "refusing to send the registry login to {server}, which uses plain HTTP. Configure the \
                  registry with an https:// token server URL. Or allow plain HTTP: add the token server's \
                  HOST:PORT to {}",
                 settings.options.insecure
@@ -143,7 +143,7 @@ impl Session<'_> {
             return Ok(());
         }
         Err(format!(
-            "refusing to send the registry credential to {server}, which is on a different host than the \
+            "refusing to send the registry login to {server}, which is on a different host than the \
              registry. If you trust the token server, add its host to {option}. The host appears after \
              `realm=` in the output of `curl -sI {base}`"
         ))
@@ -217,7 +217,7 @@ fn basic(credential: &Entry) -> Result<HeaderValue, Refused> {
     let both = Zeroizing::new(format!("{}:{}", credential.username(), credential.password()));
     let encoded = Zeroizing::new(STANDARD.encode(both.as_bytes()));
     header("Basic", &encoded).ok_or_else(|| {
-        Refused::failed("the registry credential contains characters that are invalid in an HTTP header")
+        Refused::failed("the registry login contains characters that are invalid in an HTTP header")
     })
 }
 

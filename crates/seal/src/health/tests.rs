@@ -119,7 +119,7 @@ fn an_error_gives_cause_limit_value_and_remedy() {
     health.record(start, &good("k"));
     health.record(start + ms(MINUTE), &bad());
     let error = health.may_write(start + ms(200_000)).unwrap_err().to_string();
-    for part in ["encryption of secrets", "200 s", "180 s", "it is off", "Fix the KMS"] {
+    for part in ["encryption of secrets", "200 s", "180 s", "it is off", "Fix the key file or the KMS"] {
         assert!(error.contains(part), "{part}: {error}");
     }
     let line = health.describe(start + ms(100_000));

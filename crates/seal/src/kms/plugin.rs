@@ -119,7 +119,7 @@ impl Kms for Plugin {
         let plaintext = Zeroizing::new(answer.plaintext);
         let bytes = plaintext.len();
         Seed::from_bytes(&plaintext)
-            .ok_or_else(|| self.invalid(format!("the decrypted key material has {bytes} bytes, expected 32")))
+            .ok_or_else(|| self.invalid(format!("the decrypted seed has {bytes} bytes, expected 32")))
     }
 }
 
@@ -151,7 +151,7 @@ fn check_wrapped(wrapped: &Wrapped, seed: &Seed) -> Result<(), String> {
     let parts = [wrapped.ciphertext.as_slice(), wrapped.key_id.as_bytes()];
     let mut clear = parts.into_iter().chain(wrapped.annotations.values().map(Vec::as_slice));
     if clear.any(|bytes| bytes.windows(seed.expose().len()).any(|window| window == seed.expose())) {
-        return Err("the KMS plugin returned the key material unencrypted".to_owned());
+        return Err("the KMS plugin returned the seed unencrypted".to_owned());
     }
     check_annotations(&wrapped.annotations)
 }

@@ -114,8 +114,8 @@ impl Catalog {
         if let Some(other) = self.by_address.get(own).and_then(oldest_other) {
             let older = &age.min(&other).name;
             return Some(format!(
-                "secret \"{}\" also has a credential for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\", unless its credential has expired",
+                "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
+                 secret, \"{older}\", unless its login has expired",
                 other.name
             ));
         }
@@ -134,7 +134,7 @@ impl Catalog {
             let (narrower, chosen) = if is_ours_narrower { (key, name) } else { (theirs.as_str(), &other) };
             Some(format!(
                 "registry address {key} overlaps with {theirs} in secret \"{other}\". Images under \
-                 {narrower} use the credential in secret \"{chosen}\", because its address is more specific"
+                 {narrower} use the login in secret \"{chosen}\", because its address is more specific"
             ))
         })
     }

@@ -69,7 +69,7 @@ impl Rank {
         if self.is_usable != lower.is_usable {
             format!("{other} has an identity token, which kubelets cannot use")
         } else if self.is_current != lower.is_current {
-            format!("the credential of {other} has expired")
+            format!("the login of {other} has expired")
         } else if self.is_shared != lower.is_shared {
             format!("{other} has a personal login")
         } else if ours.path_bytes.is_some() && theirs.prefix_bytes > 0 {

@@ -50,9 +50,8 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
     for entry in &entries {
         if entry.login().is_none() {
             let token = if entry.has_token() { " (kubelets ignore registrytoken)" } else { "" };
-            let reason = format!(
-                "has no credential: set \"auth\", or both \"username\" and \"password\"{token}{hint}"
-            );
+            let reason =
+                format!("has no login: set \"auth\", or both \"username\" and \"password\"{token}{hint}");
             if !has_credential {
                 return Err(Invalid::new(entry.path.clone(), reason));
             }
@@ -82,7 +81,7 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     if entry.contradicts_auth && warnings.is_empty() {
         warnings.push(format!(
             "{path}: \"username\" and \"password\" do not match the \"auth\" field. Only \"auth\" is used. \
-             If you changed the password, remove \"auth\" and store the credential again. A username must \
+             If you changed the password, remove \"auth\" and store the login again. A username must \
              not contain ':'"
         ));
     }

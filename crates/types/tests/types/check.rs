@@ -29,12 +29,12 @@ const REFUSED: &[(&str, &str, &str)] = &[
         "--from-docker-config",
     ),
     // Entries without a credential.
-    (r#"{"auths":{"quay.io":{}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
-    (r#"{"auths":{"quay.io":null}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
-    (r#"{"auths":{"quay.io":{"email":"a@b"}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
-    (r#"{"auths":{"quay.io":{"auth":"Og=="}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
+    (r#"{"auths":{"quay.io":{}}}"#, r#"payload.auths["quay.io"]"#, "has no login"),
+    (r#"{"auths":{"quay.io":null}}"#, r#"payload.auths["quay.io"]"#, "has no login"),
+    (r#"{"auths":{"quay.io":{"email":"a@b"}}}"#, r#"payload.auths["quay.io"]"#, "has no login"),
+    (r#"{"auths":{"quay.io":{"auth":"Og=="}}}"#, r#"payload.auths["quay.io"]"#, "has no login"),
     (r#"{"auths":{"quay.io":{"registrytoken":"x"}}}"#, r#"payload.auths["quay.io"]"#, "ignore registrytoken"),
-    (r#"{"auths":{"quay.io":{},"gcr.io":{"auth":""}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
+    (r#"{"auths":{"quay.io":{},"gcr.io":{"auth":""}}}"#, r#"payload.auths["quay.io"]"#, "has no login"),
     // Undecodable auth.
     (r#"{"auths":{"quay.io":{"auth":"!!!"}}}"#, r#"payload.auths["quay.io"].auth"#, "invalid base64"),
     (r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3="}}}"#, r#"payload.auths["quay.io"].auth"#, "invalid base64"),
@@ -99,7 +99,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
         r#"use "username""#,
     ),
     // A key that is not a plain address is named by its position.
-    (r#"{"auths":{"https://bob:pw@quay.io":{}}}"#, "payload.auths[entry 1]", "has no credential"),
+    (r#"{"auths":{"https://bob:pw@quay.io":{}}}"#, "payload.auths[entry 1]", "has no login"),
     (
         r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"},"secret":{"auth":"!"}}}"#,
         "payload.auths[entry 2].auth",
@@ -325,7 +325,7 @@ fn an_inconsistent_or_mistyped_credential_gets_a_warning() {
 fn an_empty_entry_beside_a_usable_one_only_gets_a_warning() {
     let document = r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"},"harbor.internal":{"username":"","auth":""}}}"#;
     let warnings = check(document.as_bytes()).unwrap();
-    let reason = r#"has no credential: set "auth", or both "username" and "password""#;
+    let reason = r#"has no login: set "auth", or both "username" and "password""#;
     assert_eq!(warnings, [format!(r#"payload.auths["harbor.internal"]: {reason}"#)]);
     let keyring = Keyring::parse([document.as_bytes()]).unwrap();
     assert_eq!(keyring.lookup("harbor.internal/a").len(), 0, "pulled anonymously, as in Kubernetes");

@@ -142,11 +142,11 @@ fn only_secrets_that_can_match_are_candidates() {
 fn an_overlap_names_the_secret_that_is_chosen() {
     let catalog = catalog(&[("r.io", "a"), ("q.io/team", "a"), ("*.example.com", "a")]);
     for (key, expected) in [
-        ("https://r.io:443/", "secret \"s9\" also has a credential for https://r.io:443/"),
-        ("r.io/team", "Images under r.io/team use the credential in secret \"s4\""),
-        ("q.io", "Images under q.io/team use the credential in secret \"s8\""),
+        ("https://r.io:443/", "secret \"s9\" also has a login for https://r.io:443/"),
+        ("r.io/team", "Images under r.io/team use the login in secret \"s4\""),
+        ("q.io", "Images under q.io/team use the login in secret \"s8\""),
         ("a.example.com", "overlaps with *.example.com in secret \"s7\""),
-        ("*.io", "Images under q.io/team use the credential in secret \"s8\""),
+        ("*.io", "Images under q.io/team use the login in secret \"s8\""),
         ("q.io/team-b", ""),
         ("p.io", ""),
     ] {

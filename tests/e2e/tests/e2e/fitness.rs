@@ -61,12 +61,12 @@ async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    unfit(&pi, node, "cannot decrypt secret data").await;
+    unfit(&pi, node, "cannot decrypt payloads").await;
     served_by_another(&cluster, node, "second").await;
 
     let node = node.to_string();
     let ran = pi.ends(&["cluster", "transfer-leader", "--to", &node, "-r", US], 1).await;
-    assert!(ran.err.contains("cannot decrypt secret data"), "{ran:?}");
+    assert!(ran.err.contains("cannot decrypt payloads"), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     served_by_another(&cluster, node.parse().unwrap(), "third").await;

@@ -79,5 +79,5 @@ async fn a_new_password_does_not_follow_a_registry_that_another_credential_store
     let by_default = "secret update db --docker-username=al --docker-password=new";
     assert!(run(&ci, by_default, 2).await.contains("--docker-server is required"));
     run(&ci, &format!("secret update db {}", login("docker.io")), 0).await;
-    assert!(run(&ci, by_default, 0).await.contains("the credential is for Docker Hub"));
+    assert!(run(&ci, by_default, 0).await.contains("the login is for Docker Hub"));
 }

@@ -189,9 +189,8 @@ async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
     let pod = fixture.becomes("app", "ImagePullBackOff").await;
     let message = &pod.status.as_ref().unwrap().containers[0].message;
     let address = fixture.registry.address();
-    let cause = format!(
-        "401 Unauthorized: {address} rejected the credential in secret default/regcred (generation 1"
-    );
+    let cause =
+        format!("401 Unauthorized: {address} rejected the login in secret default/regcred (generation 1");
     assert!(message.contains(&cause), "{message}");
     let request = secrets::UpdateRequest {
         name: "regcred".to_owned(),
@@ -338,7 +337,7 @@ async fn the_specifications_pod_waits_for_its_secret_and_then_pulls() {
         "--docker-email=jane@example.com",
     ];
     fixture.pi.ok(&create).await;
-    let tries = status(&["ImagePullBackOff", "rejected the credential in secret awesomeapps/myregistrykey"]);
+    let tries = status(&["ImagePullBackOff", "rejected the login in secret awesomeapps/myregistrykey"]);
     eventually("it tries", tries).await.unwrap();
 }
 

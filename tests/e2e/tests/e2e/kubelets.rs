@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use super::kubelet::Fixture;
 
 /// The log message of a kubelet whose machine is held by another kubelet.
-const TAKEN: &str = "another kubelet is already active for machine us-central1-1 in region us-central1";
+const TAKEN: &str = "another pi-kubelet is already active for machine us-central1-1 in region us-central1";
 
 /// A second kubelet with the same credential and machine, but its own data directory.
 struct SecondKubelet {
@@ -143,7 +143,7 @@ async fn a_container_runtime_pulls_a_private_image_with_the_pods_secret() {
     let pod = fixture.becomes("app", "ImagePullBackOff").await;
     let message = &pod.status.as_ref().unwrap().containers[0].message;
     let cause = format!(
-        "401 Unauthorized: {} rejected the credential in secret default/regcred",
+        "401 Unauthorized: {} rejected the login in secret default/regcred",
         fixture.registry.address()
     );
     assert!(message.contains(&cause), "{message}");

@@ -430,7 +430,7 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
         "{listed:#?}"
     );
     let erased = machine.run(&["docker-credential-pi", "erase"], "r.example.com").await;
-    assert!(erased.code == 0 && erased.err.contains("no credential was removed from Pi"), "{erased:#?}");
+    assert!(erased.code == 0 && erased.err.contains("no login was removed from Pi"), "{erased:#?}");
     let chosen = machine.ask_provider(&["--secret=two"], "r.example.com/app").await;
     assert_eq!(chosen.password(), Some(format!("{secret}two").as_str()));
     // The caller never closes stdin.

@@ -63,7 +63,7 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
         site.file("both.yaml", site.manifest("a", &site.password) + "\n---\n" + &site.manifest("b", &typo));
 
     let created = site.verified(&format!("secret create db --from-file={right}"), 0).await;
-    assert_eq!(created.err.matches(&format!("note: {address}: the credential works\n")).count(), 1);
+    assert_eq!(created.err.matches(&format!("note: {address}: the login works\n")).count(), 1);
     let generic = "create secret generic new --type=kubernetes.io/dockerconfigjson";
     for line in [
         format!("secret create new --from-file={wrong}"),
@@ -83,7 +83,7 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
 
     site.registry.push("team/app", "v1", 1_000).await.unwrap();
     for (image, code, printed) in
-        [("team/app:v1", 0, "the credential can pull"), ("team/app:v2", 1, "404 Not Found")]
+        [("team/app:v1", 0, "the login can pull"), ("team/app:v2", 1, "404 Not Found")]
     {
         let line = format!("secret update db --from-file={right} --verify-image={address}/{image}");
         assert!(site.verified(&line, code).await.err.contains(printed), "{image}");
@@ -93,7 +93,7 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
         site.verified(&line, 1)
             .await
             .err
-            .contains("none of the new credentials matches repository 127.0.0.1:1/app")
+            .contains("none of the new logins matches repository 127.0.0.1:1/app")
     );
 
     for auth in ["", "Og==", "Ym9iOg=="] {

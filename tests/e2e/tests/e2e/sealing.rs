@@ -42,7 +42,7 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
 
     // Rotate again and wait. A new leader must open the payloads that the old one sealed.
     let ran = pi.ok(&["cluster", "rotate-key", "-r", US]).await;
-    assert!(ran.out.ends_with("all secrets are encrypted with the active encryption key\n"), "{ran:?}");
+    assert!(ran.out.ends_with("all secrets are encrypted with the active encryption seed\n"), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.stop(Role::Region, US, leader).await.unwrap();
     load.progress(20).await.unwrap();

@@ -58,15 +58,15 @@ async fn verify_tries_a_credential_and_names_the_remedy_for_a_failure() {
         ran
     };
 
-    assert_eq!(verify(&[&ca], 0).await.out, format!("{address}: the credential works\n"));
-    let may_pull = format!("{address}: the credential can pull {address}/team/app\n");
+    assert_eq!(verify(&[&ca], 0).await.out, format!("{address}: the login works\n"));
+    let may_pull = format!("{address}: the login can pull {address}/team/app\n");
     for image in ["team/app", "team/app:v1"] {
         assert_eq!(verify(&[&ca, "--image", &format!("{address}/{image}")], 0).await.out, may_pull);
     }
     for (image, printed) in [
         (format!("{address}/team/app:v2"), "404 Not Found: "),
         (format!("{address}/other"), "404 Not Found: "),
-        ("127.0.0.1:1/app".to_owned(), "secret regcred has no credential for 127.0.0.1:1/app"),
+        ("127.0.0.1:1/app".to_owned(), "secret regcred has no login for 127.0.0.1:1/app"),
     ] {
         let ran = verify(&[&ca, "--image", &image], 1).await;
         assert!(ran.err.contains(printed) && ran.out.is_empty(), "{image}: {ran:?}");
@@ -109,7 +109,7 @@ async fn each_registry_of_a_secret_has_its_own_line() {
     let team = format!("{address}/team");
     store(&pi, "two", &[(address, &password), (&team, "wrong")]).await;
     let ran = pi.ends(&["secret", "verify", "two", &ca, "-r", US], 3).await;
-    assert_eq!(ran.out, format!("{address}: the credential works\n"));
+    assert_eq!(ran.out, format!("{address}: the login works\n"));
     assert!(ran.err.starts_with(&format!("error: {team}: 401 Unauthorized")), "{}", ran.err);
     let missing = pi.ends(&["secret", "verify", "none", "-r", US], 1).await;
     assert!(missing.err.contains("secret \"none\" not found"), "{}", missing.err);
@@ -170,7 +170,7 @@ async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
         );
         assert_eq!(token_requests.load(Ordering::Relaxed), 0);
         let works = pi.ok(&[&verify[..], &["--token-servers=localhost"]].concat()).await;
-        assert_eq!(works.out, format!("{address}: the credential works\n"));
+        assert_eq!(works.out, format!("{address}: the login works\n"));
         assert_eq!(token_requests.load(Ordering::Relaxed), 1);
         let plain = pi.ends(&verify[..5], 1).await.err;
         assert!(plain.contains("uses plain HTTP") && plain.contains("--insecure-registries"), "{plain}");
@@ -212,16 +212,16 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
         for image in ["library", "open", "private"].map(|project| format!("{address}/{project}/app")) {
             assert!(secret(format!("{update}=typo --verify-image={image}"), 1).await.contains(": 401 "));
             let stored = secret(format!("verify db --image={image}"), 1).await;
-            assert!(stored.contains("127.0.0.1:1: the credential was not tested"), "{stored}");
+            assert!(stored.contains("127.0.0.1:1: the login was not tested"), "{stored}");
 
             let works = secret(format!("{update}=right --verify-image={image} --dry-run"), 0).await;
-            assert!(works.contains("the credential can pull"), "{works}");
-            assert!(works.contains("the unchanged credentials for 127.0.0.1:1 were not tested"), "{works}");
+            assert!(works.contains("the login can pull"), "{works}");
+            assert!(works.contains("the unchanged logins for 127.0.0.1:1 were not tested"), "{works}");
         }
 
         let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
         with_input(&pi, &["secret", "create", "token", "--from-file=-"], token.as_bytes()).await;
-        assert!(secret("verify token".to_owned(), 0).await.contains("the credential was not tested"));
+        assert!(secret("verify token".to_owned(), 0).await.contains("the login was not tested"));
     };
     tokio::select! {
         () = uses => {}

@@ -162,7 +162,7 @@ fn grant(args: &ApiCredentialCreateArgs, global: &GlobalArgs, now_ms: i64) -> Re
         _ => Err(Failure::usage(
             "specify the type of credential:\n  \
              for a tenant: --tenant TENANT --role ROLES\n  \
-             for a kubelet: --kubelet NODE --region REGION\n  \
+             for pi-kubelet: --kubelet NODE --region REGION\n  \
              for an operator: --operator",
         )),
     }

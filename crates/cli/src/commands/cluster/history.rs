@@ -17,7 +17,7 @@ const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
     [reason::UNAUTHENTICATED, reason::PERMISSION_DENIED, reason::UNKNOWN_METHOD];
 
 /// What is erased in a region that reports no count.
-const UNCOUNTED: &str = "the previous revisions of all tenants' secrets (the region did not count them)";
+const UNCOUNTED: &str = "the earlier payloads of all tenants' secrets (the region did not count them)";
 
 /// Runs the command in each region.
 pub async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
@@ -91,7 +91,7 @@ fn erased(count: Option<HistoryCount>) -> String {
         0 => String::new(),
         deleted => format!(", including the last copy of {deleted} deleted secret(s)"),
     };
-    format!("{bound}{payloads} previous revision(s) of {secrets} secret(s) of {tenants} tenant(s){deleted}")
+    format!("{bound}{payloads} earlier payload(s) of {secrets} secret(s) of {tenants} tenant(s){deleted}")
 }
 
 async fn read(session: &Session, region: &RegionName) -> Result<GetHistoryResponse> {

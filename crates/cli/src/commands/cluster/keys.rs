@@ -88,7 +88,7 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, ho
     // The request is idempotent only if it names the currently active seed.
     if before.active_seed.is_empty() {
         return Err(Failure::local(format!(
-            "region {region} has no encryption key to rotate yet (KMS status: {}). Try again shortly",
+            "region {region} has no encryption seed to rotate yet ({}). Try again shortly",
             before.seal.unwrap_or_default().detail
         )));
     }
@@ -96,7 +96,7 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, ho
     let request = RotateKeyRequest { region: region.to_string(), expect_active_seed: before.active_seed };
     let after = session.change(region, Completion::Typed, Client::rotate_key, request).await?;
     if !after.rotated {
-        host.note(&format!("note: {region}: another request has already rotated the encryption key"));
+        host.note(&format!("note: {region}: another request has already rotated the encryption seed"));
     }
 
     host.line(labelled(label, &format!("seed/{} active", after.active_seed)))?;
@@ -111,7 +111,7 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, ho
         left = wait_for_progress(region, left, session).await?;
     }
 
-    host.line(labelled(label, "all secrets are encrypted with the active encryption key"))
+    host.line(labelled(label, "all secrets are encrypted with the active encryption seed"))
 }
 
 /// Polls until the number of payloads to reseal differs from `left`, and returns it.
@@ -129,7 +129,7 @@ async fn wait_for_progress(region: &RegionName, left: u64, session: &Session) ->
 
     Err(Failure::local(format!(
         "key rotation in region {region} is stalled, with {} left to re-encrypt. There has been no progress \
-         for {} s (KMS status: {}). The region keeps retrying. Check the leader's log for decryption \
+         for {} s ({}). The region keeps retrying. Check the leader's log for decryption \
          errors. To see the progress: `pi cluster keys -r {region}`",
         payloads(left),
         STUCK_AFTER.as_secs(),

@@ -65,7 +65,7 @@ pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
         Puller::Kubernetes => {
             return Err(Failure::usage(
                 "--check is not supported for kubernetes, which uses no plugin. To list the cluster's \
-                 secrets: `kubectl get secrets`. To test a credential: `pi secret verify NAME`",
+                 secrets: `kubectl get secrets`. To test a login: `pi secret verify NAME`",
             ));
         }
     };

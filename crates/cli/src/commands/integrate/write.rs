@@ -40,7 +40,7 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
     let added: Vec<&String> = keys.iter().filter(|key| !uses_pi(&before, key)).collect();
     for key in &added {
         if let Some(former) = former_source(&before, key) {
-            host.warn(&format!("{key} gets its credential from Pi instead of {former}"));
+            host.warn(&format!("{key} gets its login from Pi instead of {former}"));
         }
     }
     if let Err(why) = helper_in_path(HELPER, host) {
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
 
     let verb = if added.is_empty() { "unchanged" } else { "updated" };
     host.line(format!("{} {verb}", path.display()))?;
-    notes.push(format!("Pi provides the credential for {}. {}", keys.join(", "), how_to_verify(args.puller)));
+    notes.push(format!("Pi provides the login for {}. {}", keys.join(", "), how_to_verify(args.puller)));
     notes.iter().for_each(|note| host.note(&format!("note: {note}")));
     Ok(())
 }

@@ -106,7 +106,7 @@ impl Update<'_> {
         let login = match &options.docker_server {
             Some(server) => logins.find(server).ok_or_else(|| {
                 format!(
-                    "secret \"{name}\" in {region} has no credential for the registry in --docker-server, \
+                    "secret \"{name}\" in {region} has no login for the registry in --docker-server, \
                      only for {}. To add a registry, also specify --docker-username and --merge",
                     all()
                 )
@@ -118,7 +118,7 @@ impl Update<'_> {
                 only.ok_or_else(|| {
                     let keep = if self.merges() { "" } else { ". To keep the others, also add --merge" };
                     format!(
-                        "secret \"{name}\" has credentials for several registries. Choose one with \
+                        "secret \"{name}\" has logins for several registries. Choose one with \
                          --docker-server ({}){keep}",
                         all()
                     )
@@ -202,7 +202,7 @@ impl Update<'_> {
         Failure::usage(format!(
             "you do not have permission to look up the registry and username of secret \"{}\" in {region}, \
              which needs the role \"access\". Specify --docker-server and --docker-username. That \
-             credential then replaces all credentials of the secret",
+             login then replaces all logins of the secret",
             self.id.name
         ))
     }

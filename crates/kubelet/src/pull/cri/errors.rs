@@ -56,8 +56,8 @@ pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
         Code::PermissionDenied => Refused::Status(403),
         Code::NotFound => Refused::Status(404),
         Code::Unavailable => Refused::failed(
-            "the container runtime is not responding. Check that it is running, and that `cri` in the \
-             kubelet's configuration points to its socket",
+            "the container runtime is not responding. Check that it is running, and that `cri` in \
+             pi-kubelet's configuration points to its socket",
         ),
         Code::Unimplemented => {
             Refused::failed("the container runtime does not provide the CRI v1 image service")

@@ -77,7 +77,7 @@ async fn a_rejected_token_is_reported_as_a_rejected_login() {
     .await;
     let message = Machine::of(&server.address).fails(&server.address).await;
     let expected = format!(
-        "401 Unauthorized: {} rejected the credential in secret default/hub (generation 3",
+        "401 Unauthorized: {} rejected the login in secret default/hub (generation 3",
         server.address
     );
     assert!(message.starts_with(&expected), "{message}");
@@ -93,7 +93,7 @@ async fn a_401_from_the_token_server_is_reported_as_a_rejected_login() {
     })
     .await;
     let message = Machine::of(&server.address).fails(&server.address).await;
-    assert!(message.contains("rejected the credential in secret default/hub"), "{message}");
+    assert!(message.contains("rejected the login in secret default/hub"), "{message}");
 }
 
 #[tokio::test]
@@ -139,15 +139,15 @@ async fn the_message_says_which_secrets_have_no_login_for_the_registry() {
         (vec![], "the pod has no imagePullSecrets, so the pull was anonymous".to_owned()),
         (
             vec![secret("hub", "elsewhere")],
-            format!("secret default/hub has no credential for {host}, so the pull was anonymous"),
+            format!("secret default/hub has no login for {host}, so the pull was anonymous"),
         ),
         (
             vec![secret("a", "elsewhere"), secret("b", "elsewhere")],
-            format!("secrets default/a, default/b have no credential for {host}, so the pull was anonymous"),
+            format!("secrets default/a, default/b have no login for {host}, so the pull was anonymous"),
         ),
         (
             vec![secret("hub", &format!("{host}/team"))],
-            format!("secret default/hub has no credential for {host}/app, so the pull was anonymous"),
+            format!("secret default/hub has no login for {host}/app, so the pull was anonymous"),
         ),
     ] {
         let failure = machine.pull_with(host, secrets).await.unwrap_err();
@@ -167,7 +167,7 @@ async fn a_login_never_goes_to_a_token_server_in_plain_http() {
     machine.settings.insecure_registries.push("127.0.0.1:1".to_owned());
     let message = machine.fails(&server.address).await;
     let expected = format!(
-        "refusing to send the registry credential to the token server of {}, which uses plain HTTP",
+        "refusing to send the registry login to the token server of {}, which uses plain HTTP",
         server.address
     );
     assert!(message.starts_with(&expected) && message.contains("pull.insecure_registries"), "{message}");

@@ -82,9 +82,9 @@ async fn each_http_status_has_its_own_message() {
     for (status, expected) in [
         (
             401,
-            "401 Unauthorized: HOST rejected the credential in secret default/hub (generation 3, registry entry \"HOST\")",
+            "401 Unauthorized: HOST rejected the login in secret default/hub (generation 3, registry entry \"HOST\")",
         ),
-        (403, "403 Forbidden: HOST does not allow the credential in secret default/hub"),
+        (403, "403 Forbidden: HOST does not allow the login in secret default/hub"),
         (404, "404 Not Found: HOST has no image app:1"),
         (418, "418 I'm a teapot: HOST refused the request for app"),
     ] {

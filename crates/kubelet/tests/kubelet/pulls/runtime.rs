@@ -75,9 +75,9 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
     let failure = pull(&puller, image, PullPolicy::Always, secrets).await.unwrap_err();
     assert_eq!(
         failure.message,
-        "401 Unauthorized: 127.0.0.1:5000 rejected the credential in secret default/a (generation 3, \
+        "401 Unauthorized: 127.0.0.1:5000 rejected the login in secret default/a (generation 3, \
          registry entry \"127.0.0.1:5000\"). Check the password, and that the user is allowed to pull \
-         team/app; 401 Unauthorized: 127.0.0.1:5000 rejected the credential in secret default/b (generation \
+         team/app; 401 Unauthorized: 127.0.0.1:5000 rejected the login in secret default/b (generation \
          3, registry entry \"127.0.0.1:5000\"). Check the password, and that the user is allowed to pull \
          team/app"
     );
@@ -86,8 +86,7 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
     // A short name is Docker Hub's; without a matching key the pull is anonymous.
     let secrets = vec![secret_with("a", "127.0.0.1:5000", "wrong-a")];
     let failure = pull(&puller, "nginx", PullPolicy::Always, secrets).await.unwrap_err();
-    let expected =
-        "401 Unauthorized: secret default/a has no credential for docker.io, so the pull was anonymous";
+    let expected = "401 Unauthorized: secret default/a has no login for docker.io, so the pull was anonymous";
     assert_eq!(failure.message, expected);
     let pulls = runtime.pulls.lock().unwrap().pop().unwrap();
     assert_eq!(pulls, ("docker.io/library/nginx:latest".to_owned(), String::new()));

@@ -90,9 +90,9 @@ pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
         if trouble != logged_trouble {
             match &trouble {
                 Some(trouble) => {
-                    tracing::warn!(%trouble, "cannot decrypt some of the region's data encryption keys")
+                    tracing::warn!(%trouble, "cannot decrypt some of the region's encryption seeds")
                 }
-                None => tracing::info!("decrypted all of the region's data encryption keys"),
+                None => tracing::info!("decrypted all of the region's encryption seeds"),
             }
         }
         if concern != logged_concern {
@@ -100,7 +100,7 @@ pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
             if let Some(concern) = &concern {
                 tracing::warn!(
                     %concern,
-                    "the leader cannot create or update the region's encryption key"
+                    "the leader cannot create or update the region's encryption seed"
                 );
             }
         }
@@ -262,14 +262,14 @@ async fn propose(node: &Keys, put: CommandKind) -> Duration {
         Ok(Outcome::SeedPut { active }) => {
             tracing::info!(
                 seed = %active,
-                "stored an encryption key (the log field \"seed\" is the ID of the active key)"
+                "stored an encryption seed (the log field \"seed\" is the ID of the active seed)"
             );
             Duration::ZERO
         }
         Ok(Outcome::Rejected(Reject::SeedMoved { active })) => {
             tracing::info!(
                 seed = %active,
-                "skipped storing an encryption key: another operation changed the region's key first"
+                "skipped storing an encryption seed: another operation changed the region's seed first"
             );
             CHECK_EVERY
         }

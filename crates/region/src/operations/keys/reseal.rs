@@ -175,7 +175,7 @@ async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> 
         tracing::info!(
             payloads = left,
             seed = %active,
-            "re-encrypting secrets with the active encryption key"
+            "re-encrypting secrets with the active encryption seed"
         );
         let pass = reseal_all(node, active).await?;
         tracing::info!(
@@ -186,7 +186,7 @@ async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> 
         if let Some(cause) = &pass.unopened {
             tracing::warn!(
                 cause,
-                "re-encryption of some secrets is delayed: their old encryption key is unavailable on this \
+                "re-encryption of some secrets is delayed: their old encryption seed is unavailable on this \
                  node"
             );
         }
@@ -295,7 +295,7 @@ async fn reseal(
         Ok(plaintext) => plaintext,
         Err(Error::DoesNotOpen(_)) if if_unreadable == IfUnreadable::Drop => {
             let SealedPayload { uid, generation, .. } = stored;
-            tracing::warn!(%tenant, %namespace, %name, generation, "erasing an old secret version that cannot be decrypted");
+            tracing::warn!(%tenant, %namespace, %name, generation, "erasing an earlier payload that cannot be decrypted");
             let place = SecretPlace { tenant, namespace, name };
             drop_version(&node.core, VersionId { place, uid, generation }).await?;
             return Ok(Attempt::Resealed);
@@ -303,7 +303,7 @@ async fn reseal(
         Err(Error::DoesNotOpen(error)) => {
             tracing::error!(
                 %tenant, %namespace, %name, %error,
-                "re-encryption skipped a secret that cannot be decrypted. The old encryption key is kept \
+                "re-encryption skipped a secret that cannot be decrypted. The old encryption seed is kept \
                  until the secret is updated or deleted"
             );
             return Ok(Attempt::DoesNotOpen);

@@ -140,11 +140,11 @@ fn check_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> 
     let seals: Vec<_> = seen.answering().filter_map(|(_, status)| status.seal.as_ref()).collect();
     let refused = [
         (
-            "no node can encrypt secret data, so secrets cannot be created or updated",
+            "no node can encrypt payloads, so secrets cannot be created or updated",
             seals.iter().any(|seal| seal.seals),
         ),
         (
-            "no node can decrypt secret data, so pulls of private images fail",
+            "no node can decrypt payloads, so pulls of private images fail",
             seals.iter().any(|seal| seal.opens),
         ),
     ];
@@ -331,7 +331,7 @@ fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region
     if !health.can.audits {
         let cause = &health.audit_cause;
         let text =
-            format!("node {id} cannot write its audit trail, so it refuses to return secret data: {cause}");
+            format!("node {id} cannot write its audit trail, so it refuses to return payloads: {cause}");
         let remedy = "free up disk space on the node, or repair its disk \
              (/usr/share/doc/pi-secrets/operating/audit.md)";
         raise(Name::AuditFails, text, remedy);
@@ -339,9 +339,9 @@ fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region
 
     if let Some(seal) = status.seal.as_ref().filter(|seal| seal.state != "healthy" || !seal.opens) {
         let text = match seal.opens {
-            true => format!("the KMS of node {id} is {}", seal.state),
+            true => format!("the key provider of node {id} is {}", seal.state),
             false => {
-                format!("node {id} cannot decrypt the region's encryption keys, so it cannot serve secrets")
+                format!("node {id} cannot decrypt the region's encryption seeds, so it cannot serve secrets")
             }
         };
         let remedy = format!(

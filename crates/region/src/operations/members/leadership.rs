@@ -328,20 +328,18 @@ impl Health {
             }
             Defect::DiskFull => "the node's disk is full, so it refuses creates and updates".to_owned(),
             Defect::DoesNotSeal => {
-                format!(
-                    "the node cannot encrypt secret data, so it refuses creates and updates ({seal_cause})"
-                )
+                format!("the node cannot encrypt payloads, so it refuses creates and updates ({seal_cause})")
             }
             Defect::DoesNotCommit => {
                 format!("the node's writes have not reached a majority for {}", duration(*commit_wait_ms))
             }
             Defect::DoesNotRecord => {
                 format!(
-                    "the node cannot write its audit trail, so it refuses to return secret data ({audit_cause})"
+                    "the node cannot write its audit trail, so it refuses to return payloads ({audit_cause})"
                 )
             }
             Defect::DoesNotOpen => {
-                format!("the node cannot decrypt secret data, so it cannot serve image pulls ({seal_cause})")
+                format!("the node cannot decrypt payloads, so it cannot serve image pulls ({seal_cause})")
             }
             Defect::CertificateExpired => {
                 "the node's certificate has expired, so new connections fail".to_owned()

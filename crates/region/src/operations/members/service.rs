@@ -417,7 +417,7 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
         Next::AwaitAnswer => {
             format!("node {new} has joined as a learner, but does not answer yet: {}", seen.silence(new))
         }
-        Next::AwaitSeeds => format!("node {new} is loading the region's encryption keys"),
+        Next::AwaitSeeds => format!("node {new} is loading the region's encryption seeds"),
         Next::Unfit => format!(
             "node {new} has caught up, but cannot become a voter until this is fixed: {}",
             seen.health().describe_defects(new)

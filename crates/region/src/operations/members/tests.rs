@@ -311,7 +311,7 @@ fn the_successor_is_the_fit_voter_with_the_longest_log() {
     let learner = seen(&[&[1, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]);
     for (seen, wanted, expected) in [
         (&drained, Some(2), "drained"),
-        (&sealed, Some(2), "cannot encrypt secret data"),
+        (&sealed, Some(2), "cannot encrypt payloads"),
         (&lagging, Some(3), "lags by 99901 Raft log entries"),
         (&three(), Some(4), "not a voter"),
         (&learner, Some(2), "not a voter"),

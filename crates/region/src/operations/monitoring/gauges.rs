@@ -72,9 +72,9 @@ fn tenants(now: &mut Registry, totals: Totals, expiry: Expiry) {
     now.register("tenants", "Tenants that have a secret or a pod in the region", gauge(totals.tenants));
     now.register("secrets", "Secrets in the region", gauge(totals.secrets));
     now.register("pods", "Pods in the region", gauge(totals.pods));
-    let help = "Secrets with a registry credential that has less than 10% of its lifetime left";
+    let help = "Secrets with a registry login that has less than 10% of its lifetime left";
     now.register("secrets_expiring", help, gauge(expiry.expiring));
-    let help = "Secrets with an expired registry credential";
+    let help = "Secrets with an expired registry login";
     now.register("secrets_expired", help, gauge(expiry.expired));
     let full = family("kind", [("secrets", totals.full_of_secrets), ("pods", totals.full_of_pods)]);
     now.register(
@@ -140,12 +140,12 @@ fn security(now: &mut Registry, status: &StatusResponse) {
     let audit = status.audit.clone().unwrap_or_default();
 
     let healthy = seal.state == pi_seal::health::State::Healthy.as_str();
-    now.register("seal_healthy", "1 if the KMS is healthy", gauge(healthy));
-    let help = "1 if the node can encrypt secret data";
+    now.register("seal_healthy", "1 if the key provider is healthy", gauge(healthy));
+    let help = "1 if the node can encrypt payloads";
     now.register("seal_seals", help, gauge(seal.seals));
-    now.register("seal_opens", "1 if the node can decrypt secret data", gauge(seal.opens));
+    now.register("seal_opens", "1 if the node can decrypt payloads", gauge(seal.opens));
 
-    let help = "1 if the node cannot write its audit trail and therefore refuses to return secret data";
+    let help = "1 if the node cannot write its audit trail and therefore refuses to return payloads";
     now.register("audit_failing", help, gauge(audit.state == "failing"));
     let help = "1 if the node could not preallocate disk space for its next audit trail file";
     now.register("audit_no_reserve", help, gauge(!audit.no_reserve.is_empty()));

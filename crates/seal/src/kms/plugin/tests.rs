@@ -108,7 +108,7 @@ async fn an_invalid_encrypt_response_is_refused() {
         ("a bare name", Box::new(move |b| b.annotations = annotation("version", 1)), "domain name"),
         ("too much", Box::new(move |b| b.annotations = annotation("a.b", 32 * 1_024)), "32771"),
         ("larger than any answer", Box::new(|b| b.ciphertext = Some(vec![0; 1 << 20])), "is unavailable"),
-        ("not encrypted", Box::new(|b| b.leak = Leak::Ciphertext), "key material unencrypted"),
+        ("not encrypted", Box::new(|b| b.leak = Leak::Ciphertext), "seed unencrypted"),
         ("nothing that unwraps", Box::new(|b| b.ciphertext = Some(vec![1; 32])), "cannot decrypt"),
     ];
     for (what, change, expected) in cases {

@@ -171,7 +171,7 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
     let cases = [
         (images(&["nexus:5000", "docker.io"]), 0, "from secret regcred"),
         (images(&["*.ecr.example.com"]), 0, "from secret regcred"),
-        (images(&["*.other.example.com"]), 1, "no secret has a credential"),
+        (images(&["*.other.example.com"]), 1, "no secret has a login"),
         (images(&["old.example.com"]), 1, "the password expired"),
         (images(&["https://nexus"]), 1, "no image can match it"),
         (images(&["index.docker.io"]), 1, "no image can match it"),

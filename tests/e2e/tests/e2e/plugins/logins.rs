@@ -50,7 +50,7 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
     // A logout that leaves a login behind fails, and that of an unrelated registry does not.
     Pi::configured(cluster.dir()).ok(&["credential", "disable", &alice.access_key(), "-r", US]).await;
     let refused = alice.fault(&["docker-credential-pi", "erase"], "own.example.com").await;
-    assert!(refused.contains("may still contain a credential"), "{refused}");
+    assert!(refused.contains("may still contain a login"), "{refused}");
     alice.ok(&["docker-credential-pi", "erase"], "unrelated.example.com").await;
 }
 

@@ -182,7 +182,7 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
 
     let (last_stderr, ()) = tokio::join!(pull_continuously, inject_faults);
     assert!(
-        last_stderr.contains("us-central1 is unavailable, so the credential is from region eu-west1"),
+        last_stderr.contains("us-central1 is unavailable, so the login is from region eu-west1"),
         "{last_stderr}"
     );
     assert!(canary::PASSWORDS.in_dir(machine.home.path()).unwrap().leaks.is_empty());

@@ -161,7 +161,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi secret list --context prod", 1, "has no context"),
     mistake("pi config set-context lost --user tenant && pi --context lost secret list", 2, "no region").repaired(),
     // The plugins.
-    mistake("echo other.example.com | docker-credential-pi get", 1, "has a credential for")
+    mistake("echo other.example.com | docker-credential-pi get", 1, "has a login for")
         .after("export PI_REGION=eu-west1")
         .with(&[("NAME", "other --docker-password-stdin")])
         .repaired(),

@@ -34,7 +34,7 @@ async fn an_import_overwrites_nothing_and_names_what_it_skips() {
     let ran = import(&[secret("a", "second"), opaque.clone(), copy, own_copy], &[], 3).await;
     assert_eq!(ran.out, "prod: secret/d created\n");
     for expected in [
-        "prod: secret \"a\" already exists in us-central1 with other data",
+        "prod: secret \"a\" already exists in us-central1 with another payload",
         "prod: secret/b is skipped: its type is Opaque",
         "prod: secret/c is skipped: it is a copy of a secret in Pi's namespace shared",
         "skipped 2 of 4 objects",

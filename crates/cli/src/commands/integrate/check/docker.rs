@@ -48,7 +48,7 @@ impl Docker {
         let file = self.file.display();
         if self.in_variable.iter().any(|registry| registry == key) {
             return Err(format!(
-                "Docker uses the credential in DOCKER_AUTH_CONFIG instead of Pi. Remove {key} from that \
+                "Docker uses the login in DOCKER_AUTH_CONFIG instead of Pi. Remove {key} from that \
                  variable"
             ));
         }

@@ -106,7 +106,7 @@ async fn list(helper: &Path, checks: &mut Vec<Check>) -> Result<Vec<String>, Str
 
     match (listed.is_empty() && left_out.is_empty(), answer.warnings.is_empty()) {
         (false, _) => Ok(listed.into_keys().collect()),
-        (true, true) => Err("the credential helper found no secret with a registry credential. See `pi \
+        (true, true) => Err("the credential helper found no secret with a registry login. See `pi \
              secret list -A`"
             .to_owned()),
         (true, false) => Err(failed(&answer.warnings.join(" "))),
@@ -133,7 +133,7 @@ async fn login(
     // These programs send only the host, so the image may get the login of another project.
     if pulled.repository.is_some() && !login.covers(&pulled) {
         return Err(format!(
-            "wrong credential for this image: Pi returns {}, but that credential is for {}. Docker and \
+            "wrong login for this image: Pi returns {}, but that login is for {}. Docker and \
              Podman send only the registry host to Pi, not the image's path. To choose another secret, set \
              PI_PULL_SECRETS=NAME",
             login.describe(),
@@ -153,6 +153,6 @@ async fn get(helper: &Path, server: &str) -> Result<Login, String> {
 
     let answer = Plugin::helper(helper, "get").run(server).await?;
     let Credential { username, secret } = serde_json::from_slice(&answer.out)
-        .map_err(|_| "the credential helper's response is not a valid credential")?;
+        .map_err(|_| "the credential helper's response is not a valid login")?;
     Ok(Login { username, password: secret, explanation: answer.explanation, warnings: answer.warnings })
 }

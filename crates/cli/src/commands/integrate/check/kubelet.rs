@@ -177,7 +177,7 @@ impl Installed {
             Some(target) => self.check(&target, host).await,
             None => Check::failed(
                 pattern,
-                "no secret has a credential for any registry in this matchImages pattern. See `pi secret \
+                "no secret has a login for any registry in this matchImages pattern. See `pi secret \
                  list -A`",
             ),
         })
@@ -195,7 +195,7 @@ impl Installed {
             }
             Ok(Response::NoLogin(_)) => Check::failed(
                 &target.text,
-                "no secret has a credential for this image or registry. See `pi secret list -A`",
+                "no secret has a login for this image or registry. See `pi secret list -A`",
             ),
             Err(why) => Check::failed(&target.text, why),
         }

@@ -78,7 +78,7 @@ impl Login {
         // Only an image can be tried at the registry, and only with a password.
         let Some(repository) = &target.repository else { return Ok(String::new()) };
         if self.username == IDENTITY_TOKEN_USER {
-            return Ok("the credential was not tested against the registry".to_owned());
+            return Ok("the login was not tested against the registry".to_owned());
         }
 
         let wanted = Wanted { repository, version: target.version.as_deref() };
@@ -95,10 +95,10 @@ impl Login {
         // Without a tag or digest, the argument may be a path that is no repository itself.
         let is_image = target.version.is_some();
         match outcome {
-            Ok(Checked::Accepted) => Ok("the registry accepts the credential".to_owned()),
+            Ok(Checked::Accepted) => Ok("the registry accepts the login".to_owned()),
             Ok(Checked::NotNeeded) => Ok("the image is public".to_owned()),
             Err(Refused::Status(code @ (401 | 403))) => Err(format!(
-                "the registry rejects the credential ({}). {}",
+                "the registry rejects the login ({}). {}",
                 status(code),
                 self.how_to_update(target)
             )),
@@ -108,16 +108,16 @@ impl Login {
                     .to_owned())
             }
             Err(Refused::Status(404)) => {
-                Err("the registry has no such image, or the credential has no access to the image".to_owned())
+                Err("the registry has no such image, or the login has no access to the image".to_owned())
             }
             Err(Refused::Status(code)) => Err(format!("the registry returned {}", status(code))),
             Err(Refused::Failed(why) | Refused::Unclear(why)) if is_image => Err(format!(
-                "cannot test the credential against the registry: {why}. If the registry is reachable only \
+                "cannot test the login against the registry: {why}. If the registry is reachable only \
                  through a proxy or mirror, skip this test by specifying only the host: --check {}",
                 target.host
             )),
             Err(Refused::Failed(why) | Refused::Unclear(why)) => {
-                Ok(format!("the credential was not tested against the registry: {why}"))
+                Ok(format!("the login was not tested against the registry: {why}"))
             }
         }
     }

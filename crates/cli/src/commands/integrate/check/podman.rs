@@ -196,7 +196,7 @@ impl AuthFile {
 
         match self.config.keys_with_login().find(|key| *key == name || is_parent(key) || is_host(key)) {
             Some(key) => Err(format!(
-                "Podman uses the credential for {key} in {} instead of Pi. To remove that credential: \
+                "Podman uses the login for {key} in {} instead of Pi. To remove that login: \
                  `podman logout --authfile {} {}`",
                 self.path.display(),
                 shell_word(&self.path.to_string_lossy()),
@@ -216,7 +216,7 @@ async fn require_no_login(helper: &str, registry: &str, host: &Host) -> Result<(
     let Ok(path) = helper_in_path(helper, host) else { return Ok(()) };
     match Plugin::helper(&path, "get").run(registry).await {
         Ok(_) => Err(format!(
-            "Podman uses a credential from the helper {helper:?} instead of Pi. To remove that credential: \
+            "Podman uses a login from the helper {helper:?} instead of Pi. To remove that login: \
              `podman logout {registry}`"
         )),
         Err(_) => Ok(()),
