@@ -416,7 +416,7 @@ fn tests_that_guard_a_rule_exist() {
     };
 
     let mut wrong = Vec::new();
-    for path in ["docs/internals/safeguards.md", "docs/security.md"] {
+    for path in ["docs/internals/safeguards.md", "docs/internals/threat-model.md"] {
         let page = read(path);
         let spans = rows(&page)
             .filter_map(|cells| cells.last().copied())

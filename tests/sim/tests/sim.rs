@@ -154,7 +154,7 @@ mod promised_times {
         check("synced-secret", 7, ..1_000);
     }
 
-    /// Promised in `docs/security.md`.
+    /// Promised in `docs/internals/threat-model.md`.
     #[test]
     fn watches_end_within_a_second_of_their_credentials_revocation() {
         check("revoked-credential", 3, ..1_000);
