@@ -18,6 +18,8 @@
 //!
 //! `pi-region` decides what to record, commits heads to the Raft log, and supplies the name key.
 
+#![warn(unreachable_pub)]
+
 pub mod chain;
 mod destination;
 pub mod files;

@@ -32,7 +32,7 @@ pub use verifier::{Credentials, Verified, Verifier, check_record};
 /// Maximum lifetime of a token, in seconds.
 pub const LIFETIME_S_MAX: i64 = 300;
 /// Maximum clock skew between client and region in either direction, in seconds.
-pub const SKEW_S_MAX: i64 = 30;
+pub(crate) const SKEW_S_MAX: i64 = 30;
 /// The largest error of a client's clock that a [`Correction`] makes up for, in seconds: 10 minutes
 /// and a margin.
 pub const CORRECTION_S_MAX: i64 = 660;

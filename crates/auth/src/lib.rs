@@ -14,6 +14,8 @@
 //! - **Invariant:** [`Token`] and [`SecretKey`] have no `Debug`, `Display` or `Serialize`, and are
 //!   wiped when dropped. No error of this crate quotes one.
 
+#![warn(unreachable_pub)]
+
 pub mod credential;
 pub mod declared;
 pub mod jwt;

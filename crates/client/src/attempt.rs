@@ -36,7 +36,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         let (Self::Lookup(title) | Self::Read(title) | Self::Mutation(title)) = self;
         title
     }
@@ -63,7 +63,7 @@ pub(crate) struct Undecided {
 }
 
 impl Undecided {
-    pub fn because(cause: impl Into<String>) -> Self {
+    pub(crate) fn because(cause: impl Into<String>) -> Self {
         Self { cause: cause.into(), ..Self::default() }
     }
 }
@@ -92,7 +92,7 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    pub fn new(operation: Operation, region: String) -> Self {
+    pub(crate) fn new(operation: Operation, region: String) -> Self {
         Self {
             operation,
             region,
@@ -106,12 +106,12 @@ impl Attempts {
     }
 
     /// Starts the count and the time again, for a watch that has worked.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         *self = Self::new(self.operation, std::mem::take(&mut self.region));
     }
 
     /// Records a failure. It becomes the reported one, unless an earlier answer explains more.
-    pub fn record(&mut self, failure: Undecided) {
+    pub(crate) fn record(&mut self, failure: Undecided) {
         self.tried.extend(failure.target);
         if failure.reason.is_some() {
             self.is_reported_down = failure.is_region_down;
@@ -133,7 +133,7 @@ impl Attempts {
     ///
     /// A client that does not wait for a region that is down waits only for another gateway,
     /// because one gateway alone may be cut off from the region.
-    pub async fn pause(&mut self, client: &Client, delay: Duration, deadline: Instant) -> bool {
+    pub(crate) async fn pause(&mut self, client: &Client, delay: Duration, deadline: Instant) -> bool {
         let gives_up = self.is_reported_down && !client.waits_for_regions;
         let retry_at = Instant::now() + if gives_up { NEXT_GATEWAY_TIMEOUT } else { delay };
         if !self.tried.is_empty() && Instant::now() < deadline {
@@ -151,11 +151,11 @@ impl Attempts {
         true
     }
 
-    pub fn is_permanent(&self, client: &Client) -> bool {
+    pub(crate) fn is_permanent(&self, client: &Client) -> bool {
         self.tls_refused.len() == client.inner.endpoints.len()
     }
 
-    pub fn unavailable(&self, client: &Client) -> Unavailable {
+    pub(crate) fn unavailable(&self, client: &Client) -> Unavailable {
         let reported = &self.reported;
         Unavailable {
             operation: self.operation,

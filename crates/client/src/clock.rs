@@ -34,18 +34,18 @@ fn request_id_at(time_ms: i64) -> RequestId {
 pub(crate) struct Clocks(Mutex<BTreeMap<String, i64>>);
 
 impl Clocks {
-    pub fn new_request_id(&self, region: &str) -> RequestId {
+    pub(crate) fn new_request_id(&self, region: &str) -> RequestId {
         request_id_at(now_ms() - self.0.lock().get(region).copied().unwrap_or_default())
     }
 
     /// Learns from the refusal of a request id's time. Returns whether a new id would be accepted.
-    pub fn learn_from_request(&self, region: &str, id: RequestId, refusal: &Details) -> bool {
+    pub(crate) fn learn_from_request(&self, region: &str, id: RequestId, refusal: &Details) -> bool {
         let Some(ahead_ms) = request_ahead_ms(refusal) else { return false };
         self.record(region, now_ms() - id.time_ms() + ahead_ms)
     }
 
     /// Learns from the refusal of a token's time. Returns whether a new token may be accepted.
-    pub fn learn_from_token(&self, signer: &Signer, audience: &Audience, refusal: &Details) -> bool {
+    pub(crate) fn learn_from_token(&self, signer: &Signer, audience: &Audience, refusal: &Details) -> bool {
         let region = audience.region.as_str();
         let (ahead_ms, stamp) = match kind(refusal) {
             Some(Kind::TokenTime(TokenTime { region_time_ms: Some(time_ms), stamp, .. })) => {

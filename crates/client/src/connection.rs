@@ -47,7 +47,12 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Prepares HTTP/2 on a stream that has completed its handshake.
-    pub fn new(target: GatewayAddress, endpoint: &Endpoint, stream: Stream, has_alternative: bool) -> Self {
+    pub(crate) fn new(
+        target: GatewayAddress,
+        endpoint: &Endpoint,
+        stream: Stream,
+        has_alternative: bool,
+    ) -> Self {
         let cluster = stream.info().peer.as_ref().map(|peer| peer.cluster().to_string());
         let mismatch = Verdict::default();
         let unused = Arc::new(Mutex::new(Some(Observed { stream, mismatch: Arc::clone(&mismatch) })));
@@ -76,17 +81,17 @@ impl Connection {
     }
 
     /// The disagreement about TLS that the server's first bytes have shown.
-    pub fn mismatch(&self) -> Option<Mismatch> {
+    pub(crate) fn mismatch(&self) -> Option<Mismatch> {
         self.mismatch.get().copied().flatten()
     }
 
-    pub fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         !self.is_closed.load(Ordering::Relaxed) && !self.abandoned.is_requested()
     }
 
     /// Asks for the list of regions, which a gateway answers from memory. A refusal is an answer
     /// too. Returns `false` if the connection fails, and never returns if the gateway hangs.
-    pub async fn answers(&self) -> bool {
+    pub(crate) async fn answers(&self) -> bool {
         let answer = RegionsClient::new(self.channel.clone()).list_regions(ListRegionsRequest {}).await;
         // Only the errors that tonic creates on this side have a source.
         !answer.is_err_and(|status: Status| std::error::Error::source(&status).is_some())

@@ -53,12 +53,12 @@ pub(crate) struct Gateways {
 }
 
 impl Gateways {
-    pub fn new(servers: Vec<Endpoint>, connector: Connector) -> Self {
+    pub(crate) fn new(servers: Vec<Endpoint>, connector: Connector) -> Self {
         Self { servers, connector, current: Mutex::default(), dials: Mutex::default() }
     }
 
     /// The connection in use, or else the winner of a new race.
-    pub async fn connect(&self) -> Result<Arc<Connection>, Vec<ConnectFailure>> {
+    pub(crate) async fn connect(&self) -> Result<Arc<Connection>, Vec<ConnectFailure>> {
         let current = self.current.lock().clone();
         match current.filter(|connection| connection.is_usable()) {
             Some(connection) => Ok(connection),
@@ -67,13 +67,13 @@ impl Gateways {
     }
 
     /// Moves to a gateway that is not among `tried`. Returns `false` if none can be reached.
-    pub async fn move_on(&self, tried: &[GatewayAddress]) -> bool {
+    pub(crate) async fn move_on(&self, tried: &[GatewayAddress]) -> bool {
         self.search(Search { except: tried, head_start: Duration::ZERO, probes: false }).await.is_ok()
     }
 
     /// Returns when the gateway of `connection` does not answer and another one does. Never returns
     /// while it answers probes, however long its region takes.
-    pub async fn until_replaced(&self, connection: &Connection) {
+    pub(crate) async fn until_replaced(&self, connection: &Connection) {
         if !connection.has_alternative {
             return std::future::pending().await;
         }

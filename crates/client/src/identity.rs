@@ -16,7 +16,7 @@ use crate::tokens::{Gateway, Issued, checked, variable};
 
 /// The chosen credential, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Identity {
+pub(crate) enum Identity {
     Missing,
     /// A bearer token, sent unchanged.
     Token(Hidden),
@@ -30,7 +30,7 @@ pub enum Identity {
 }
 
 /// The advice in errors about a missing credential.
-pub const HOW_TO_SET: &str = "Set PI_ACCESS_KEY and PI_SECRET_KEY. Or, to save the keys, run `pi config \
+pub(crate) const HOW_TO_SET: &str = "Set PI_ACCESS_KEY and PI_SECRET_KEY. Or, to save the keys, run `pi config \
                               set-credentials NAME --access-key KEY`, then `pi config set-context NAME \
                               --user NAME`";
 
@@ -120,7 +120,7 @@ impl Identity {
     }
 
     /// Validates the identity and builds the credential for `cluster`.
-    pub fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
+    pub(crate) fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
         match self {
             Identity::Missing => Err(missing()),
             Identity::Token(token) => checked(token.expose())

@@ -37,6 +37,8 @@
 //! # }
 //! ```
 
+#![warn(unreachable_pub)]
+
 mod attempt;
 mod backup;
 mod bearer;

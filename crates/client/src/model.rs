@@ -95,7 +95,7 @@ impl Known for Fields {
 impl Model {
     /// Reads a file of the kind `Config`. Refuses mistakes anywhere, and unsupported fields at the
     /// top level. Errors quote no value, because it may be a key.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let WithUnknown::<Fields> { known: fields, unknown } = serde_saphyr::from_str(text).map_err(|error| {
             let what = "invalid pi configuration: a field is unknown or has the wrong type (expected kind \
                         Config with clusters, contexts and users). Only these three are lists, and each of \
@@ -118,14 +118,14 @@ impl Model {
     }
 
     /// Fails if any cluster, context or user has a field that only a later version supports.
-    pub fn check_all_supported(&self) -> Result<(), String> {
+    pub(crate) fn check_all_supported(&self) -> Result<(), String> {
         let mut entries = self.fields.unknown_of_entries();
         entries
             .try_for_each(|(kind, name, unknown)| unknown.check_supported(kind.section(), &kind.place(name)))
     }
 
     /// Resolves relative paths against the directory of `file`.
-    pub fn resolve(&mut self, file: &Path) {
+    pub(crate) fn resolve(&mut self, file: &Path) {
         let directory = file.parent().unwrap_or(Path::new(""));
         for cluster in self.fields.clusters.iter_mut().map(Entry::known_mut) {
             cluster.certificate_authority =
@@ -137,7 +137,7 @@ impl Model {
     }
 
     /// Replaces every value that may be a secret with [`REDACTED`].
-    pub fn redact(&mut self) {
+    pub(crate) fn redact(&mut self) {
         self.unknown.redact(REDACTED);
         for ClusterEntry { cluster, .. } in &mut self.fields.clusters {
             cluster.known.redact();

@@ -26,7 +26,7 @@ pub(crate) struct PrivateFile<'a> {
 
 impl<'a> PrivateFile<'a> {
     /// Reads the text, or returns `None` if the file does not exist.
-    pub fn read(path: &'a Path, bytes_max: u64, what: &'static str) -> Result<Option<Self>, String> {
+    pub(crate) fn read(path: &'a Path, bytes_max: u64, what: &'static str) -> Result<Option<Self>, String> {
         let shown = path.display();
         let failed = |cause| format!("error reading {shown}: {}", plain(&cause));
         let file = match std::fs::File::open(path) {
@@ -48,7 +48,7 @@ impl<'a> PrivateFile<'a> {
     }
 
     /// Parses the text. An exposed secret key is reported before a mistake in the file.
-    pub fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+    pub(crate) fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
         parse(&self.text).or_else(|reason| {
             if SIGNS_OF_A_KEY.iter().any(|sign| self.text.contains(sign)) {
                 self.check_mode()?;
@@ -58,12 +58,12 @@ impl<'a> PrivateFile<'a> {
     }
 
     /// Fails if other users can access the file.
-    pub fn check_mode(&self) -> Result<(), String> {
+    pub(crate) fn check_mode(&self) -> Result<(), String> {
         self.check_mode_because("contains keys", "Run")
     }
 
     /// Like [`Self::check_mode`], for a file whose login commands would run once it is private.
-    pub fn check_mode_for_commands(&self) -> Result<(), String> {
+    pub(crate) fn check_mode_for_commands(&self) -> Result<(), String> {
         self.check_mode_because("names a login command", "If you trust every `exec` section in it, run")
     }
 

@@ -41,7 +41,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// An identity that an issuer's tokens prove, and where they come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Issued {
+pub(crate) struct Issued {
     /// A valid access key or `TENANT:NAME`. `None` if only a token's audience names the credential.
     name: Option<String>,
     /// Replaces the audience that ends with `name`.

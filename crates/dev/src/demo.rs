@@ -104,7 +104,7 @@ impl Demo<'_> {
 }
 
 /// Shows a create, a read, a pull and both limits, and deletes what it has created.
-pub async fn run(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.spec().dir;
     if !cluster.processes().iter().any(Process::alive) {
         anyhow::bail!(

@@ -77,16 +77,16 @@ impl State {
         Ok(state)
     }
 
-    pub fn with_role(&self, role: Role) -> impl Iterator<Item = &Process> {
+    pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Process> {
         self.processes.iter().filter(move |process| process.role == role)
     }
 
-    pub fn nodes(&self, region: &str) -> Vec<&Process> {
+    pub(crate) fn nodes(&self, region: &str) -> Vec<&Process> {
         self.with_role(Role::Region).filter(|node| node.region == region).collect()
     }
 
     /// How many kubelets each region has.
-    pub fn kubelets(&self) -> u64 {
+    pub(crate) fn kubelets(&self) -> u64 {
         self.with_role(Role::Kubelet).map(|kubelet| kubelet.node).max().unwrap_or(0)
     }
 
@@ -141,7 +141,7 @@ impl State {
         self.write_user_config()
     }
 
-    pub fn write_config(&self, process: &Process) -> Result<()> {
+    pub(crate) fn write_config(&self, process: &Process) -> Result<()> {
         let text = match process.role {
             Role::Region => self.node_config(process)?,
             Role::Gateway => self.gateway_config(process),

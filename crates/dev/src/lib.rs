@@ -4,6 +4,8 @@
 //! **Invariant:** no process is restarted automatically. A killed node stays down until the caller
 //! starts it or runs `up`.
 
+#![warn(unreachable_pub)]
+
 /// A `println!` that ignores a closed pipe, so that `pi-dev up | head` does not panic.
 macro_rules! println {
     ($($text:tt)*) => {{

@@ -20,21 +20,21 @@ const DAYS: u32 = 365;
 /// `up` renews a certificate that expires within this time.
 const RENEW_BEFORE_MS: i64 = 30 * 86_400_000;
 /// The holder of `pi-dev`'s own certificate.
-pub const RUNNER: &str = "pi-dev";
+pub(crate) const RUNNER: &str = "pi-dev";
 
 /// The authority's certificate.
-pub fn ca(dir: &Path) -> PathBuf {
+pub(crate) fn ca(dir: &Path) -> PathBuf {
     dir.join("pki").join(CA_CERTIFICATE_FILE)
 }
 
 /// The certificate and key of `holder`, which is the name of a process or [`RUNNER`].
-pub fn pair(dir: &Path, holder: &str) -> Pair {
+pub(crate) fn pair(dir: &Path, holder: &str) -> Pair {
     let file = |ending: &str| dir.join(format!("pki/{}.{ending}", holder.replace('/', "-")));
     Pair { certificate: file("crt"), key: file("key") }
 }
 
 /// Creates the authority if it is missing, and the certificates that are missing or expire soon.
-pub fn ensure(dir: &Path, processes: &[Process]) -> Result<()> {
+pub(crate) fn ensure(dir: &Path, processes: &[Process]) -> Result<()> {
     let authority = authority(&dir.join("pki"), CLUSTER).context("cannot open or create the cluster's CA")?;
     let holders = processes.iter().filter_map(|process| match process.role {
         Role::Region => Some((process.name(), format!("region/{}/node/{}", process.region, process.node))),
@@ -66,7 +66,7 @@ fn authority(pki: &Path, name: &str) -> Result<Ca> {
 }
 
 /// The CA directory of the demo's registry. It exists before kubelets start, so that they trust it.
-pub fn registry_dir(dir: &Path) -> PathBuf {
+pub(crate) fn registry_dir(dir: &Path) -> PathBuf {
     dir.join("registry-pki")
 }
 
@@ -74,7 +74,7 @@ pub fn registry_dir(dir: &Path) -> PathBuf {
 ///
 /// The certificate's `pi://` identity grants nothing: registry clients ignore it, and no node or
 /// gateway trusts this CA.
-pub fn issue_for_registry(pki: &Path) -> Result<PathBuf> {
+pub(crate) fn issue_for_registry(pki: &Path) -> Result<PathBuf> {
     let authority = authority(pki, "registry")?;
     let names = ["127.0.0.1", "localhost"].map(str::to_owned);
     let identity = "pi://registry/gateway/registry".parse()?;

@@ -230,7 +230,7 @@ pub(crate) fn binary(name: &str) -> Result<PathBuf> {
 }
 
 /// Runs an offline command of `pi-region`. An error names `subject`.
-pub fn run_offline(command: &str, args: &[&std::ffi::OsStr], subject: &str) -> Result<()> {
+pub(crate) fn run_offline(command: &str, args: &[&std::ffi::OsStr], subject: &str) -> Result<()> {
     let output = Command::new(binary("pi-region")?).args(command.split(' ')).args(args).output()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "pi-region {command} failed for {subject}: {stderr}");

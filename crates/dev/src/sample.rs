@@ -25,7 +25,7 @@ const LAYER_BYTES: usize = 100_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts the registry in the background, and prints the name of its image.
-pub fn start(cluster: &Cluster) -> Result<()> {
+pub(crate) fn start(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.spec().dir;
     ensure!(
         is_running(dir),
@@ -60,7 +60,7 @@ pub fn start(cluster: &Cluster) -> Result<()> {
 }
 
 /// Runs the registry until the cluster stops. Prints the name of its image once it can be pulled.
-pub async fn serve(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn serve(cluster: &Cluster) -> Result<()> {
     let registry = Registry::start_for(cluster, &[(USER, PASSWORD)]).await?;
     registry.push(REPOSITORY, TAG, LAYER_BYTES).await?;
     println!("{}", registry.reference(REPOSITORY, TAG));

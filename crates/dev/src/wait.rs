@@ -24,7 +24,7 @@ where
 }
 
 /// Sleeps between two polls. Returns false if the deadline had already passed.
-pub async fn pause(deadline: Instant) -> bool {
+pub(crate) async fn pause(deadline: Instant) -> bool {
     let is_in_time = Instant::now() < deadline;
     tokio::time::sleep(Duration::from_millis(20)).await;
     is_in_time

@@ -13,6 +13,8 @@
 //!
 //! Out of scope: caches, authorization, and balancing reads over followers.
 
+#![warn(unreachable_pub)]
+
 mod body;
 mod callers;
 pub mod config;

@@ -24,7 +24,7 @@ const COUNT_AFTER: Duration = Duration::from_secs(1);
 
 type Running = BTreeMap<(PodKey, Option<usize>), AbortHandle>;
 
-pub struct Agent {
+pub(crate) struct Agent {
     planner: Planner,
     worker: Arc<Worker>,
     metrics: Arc<Metrics>,
@@ -43,7 +43,12 @@ pub struct Agent {
 }
 
 impl Agent {
-    pub fn new(context: Arc<Context>, planner: Planner, puller: Puller, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        planner: Planner,
+        puller: Puller,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         let (begins, begun) = mpsc::channel(BEGUN_MAX);
         Self {
             planner,
@@ -60,7 +65,7 @@ impl Agent {
     }
 
     /// Returns only if a task panics.
-    pub async fn run(mut self, mut inputs: mpsc::Receiver<Input>) -> anyhow::Result<()> {
+    pub(crate) async fn run(mut self, mut inputs: mpsc::Receiver<Input>) -> anyhow::Result<()> {
         loop {
             // One millisecond later, because the planner's time is rounded down.
             let after_ms = self.planner.due_ms().map(|due_ms| due_ms.saturating_sub(self.started_ms) + 1);

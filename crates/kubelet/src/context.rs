@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::instance::Instance;
 
-pub struct Context {
+pub(crate) struct Context {
     pub config: Config,
     pub client: Client,
     pub instance: Instance,
@@ -19,7 +19,7 @@ pub struct Context {
 }
 
 /// Builds a client with the kubelet's credential, which must be for this machine.
-pub fn client(config: &Config) -> anyhow::Result<Client> {
+pub(crate) fn client(config: &Config) -> anyhow::Result<Client> {
     let Config { node_name, region, credential, .. } = config;
     let key = KeyFile::read(credential).context("configuration key `credential`")?;
     if let Some(warning) = key.warning(credential) {
@@ -54,7 +54,7 @@ pub fn client(config: &Config) -> anyhow::Result<Client> {
 
 /// Stores the kind of `error` in `last` and returns whether it has changed, so that a lasting
 /// failure is logged once.
-pub fn is_new_error(last: &mut Option<String>, error: &Error) -> bool {
+pub(crate) fn is_new_error(last: &mut Option<String>, error: &Error) -> bool {
     let kind = error.reason().map_or_else(|| format!("{:?}", error.code()), str::to_owned);
     last.replace(kind.clone()) != Some(kind)
 }

@@ -23,7 +23,7 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Never returns.
-pub async fn run(context: Arc<Context>) -> anyhow::Result<()> {
+pub(crate) async fn run(context: Arc<Context>) -> anyhow::Result<()> {
     let Context { config, client, instance, .. } = &*context;
     let mut delays = Backoff::new(RETRY_MIN, RETRY_MAX, 2.0, 0.5)?.iter(SmallRng::from_os_rng());
     let mut last_error = None;

@@ -27,7 +27,7 @@ const FILE_BYTES_MAX: u64 = 4_096;
 const ENDED: &str = "ended";
 
 /// This run of the kubelet. Holds the data directory's lock until it is dropped.
-pub struct Instance {
+pub(crate) struct Instance {
     pub id: Uid,
     /// For operators: `HOST:DIRECTORY`.
     pub place: String,
@@ -39,7 +39,7 @@ pub struct Instance {
 
 impl Instance {
     /// Locks a directory for a new run. Fails if another kubelet runs there.
-    pub fn begin(dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn begin(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join("lock");
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.with_context(|| format!("cannot open {}", path.display()))?;
@@ -69,20 +69,20 @@ impl Instance {
     }
 
     /// The runs that have certainly ended. The region may still consider one of them active.
-    pub fn ended(&self) -> Vec<Uid> {
+    pub(crate) fn ended(&self) -> Vec<Uid> {
         self.runs.lock().iter().filter(|run| **run != self.id).copied().collect()
     }
 
     /// Forgets the earlier runs after the region has accepted this one. A failure is harmless: the
     /// file then names more runs than necessary.
-    pub fn registered(&self) -> io::Result<()> {
+    pub(crate) fn registered(&self) -> io::Result<()> {
         let mut runs = self.runs.lock();
         *runs = vec![self.id];
         self.write(&self.lock_id, &runs)
     }
 
     /// Records an orderly end, so that the next run need not wait even on another machine or boot.
-    pub fn end(&self) -> io::Result<()> {
+    pub(crate) fn end(&self) -> io::Result<()> {
         self.write(ENDED, &self.runs.lock())?;
         self.file.sync_all()
     }

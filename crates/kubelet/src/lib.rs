@@ -12,6 +12,8 @@
 //! - The kubelet pulls and reports only while it has a lease. The lease ends after three quarters
 //!   of the region's heartbeat timeout, or when another kubelet takes over the machine.
 
+#![warn(unreachable_pub)]
+
 mod agent;
 pub mod config;
 mod context;

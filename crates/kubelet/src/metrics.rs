@@ -17,7 +17,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::plan::{PullFailure, Pulled};
 
 /// Updated by the main loop in `agent.rs`.
-pub struct Metrics {
+pub(crate) struct Metrics {
     registry: Registry,
     shutdown: Shutdown,
     pulls: Family<Labels<1>, Counter>,
@@ -29,7 +29,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn new(shutdown: Shutdown) -> Self {
+    pub(crate) fn new(shutdown: Shutdown) -> Self {
         let mut registry = Registry::with_prefix("pi_kubelet");
 
         let pulls = Family::<Labels<1>, Counter>::default();
@@ -57,7 +57,7 @@ impl Metrics {
         Self { registry, shutdown, pulls, durations, pods, pods_waiting, watching, acting }
     }
 
-    pub fn pulled(&self, result: &Result<Pulled, PullFailure>) {
+    pub(crate) fn pulled(&self, result: &Result<Pulled, PullFailure>) {
         let outcome = match result {
             Ok(Pulled { took_ms: Some(took_ms), .. }) => {
                 self.durations.observe(Duration::from_millis(*took_ms).as_secs_f64());

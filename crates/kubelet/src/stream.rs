@@ -18,7 +18,7 @@ use crate::plan::Input;
 use crate::wire;
 
 /// Never returns. Sending to `inputs` fails only while the kubelet stops, so that is ignored.
-pub async fn run(context: Arc<Context>, inputs: Sender<Input>) -> anyhow::Result<()> {
+pub(crate) async fn run(context: Arc<Context>, inputs: Sender<Input>) -> anyhow::Result<()> {
     let mut lease = context.lease.subscribe();
     let mut delays = Backoff::default().iter(SmallRng::from_os_rng());
     let mut last_error = None;

@@ -7,7 +7,7 @@ use pi_types::pod::{Manifest, PULL_WITHOUT_SECRETS};
 use crate::plan::{Bound, Input, PodKey, Report, SecretKey, Version};
 
 /// Converts a message of the watch. Returns `None` for a keepalive or an invalid message.
-pub fn input(response: nodes::WatchResponse) -> Option<Input> {
+pub(crate) fn input(response: nodes::WatchResponse) -> Option<Input> {
     Some(match response.event? {
         Event::Begin(_) => Input::Begin,
         Event::Synced(_) => Input::Synced,
@@ -55,7 +55,7 @@ fn bound(message: nodes::BoundPod) -> Option<Bound> {
 }
 
 /// The request that carries a report of the kubelet run `instance`.
-pub fn report(report: Report, instance: Uid) -> nodes::ReportPodRequest {
+pub(crate) fn report(report: Report, instance: Uid) -> nodes::ReportPodRequest {
     nodes::ReportPodRequest {
         region: String::new(),
         tenant: report.pod.tenant.to_string(),

@@ -24,7 +24,7 @@ const REPORTS_MAX: usize = 16;
 /// purpose; after this time such a pull only counts against the limit of its own namespace.
 const PERMIT_TIME: Duration = Duration::from_secs(30);
 
-pub struct Worker {
+pub(crate) struct Worker {
     context: Arc<Context>,
     puller: Puller,
     secrets: Mutex<BTreeMap<SecretKey, Arc<Secret>>>,
@@ -36,7 +36,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(context: Arc<Context>, puller: Puller, begins: mpsc::Sender<Input>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, puller: Puller, begins: mpsc::Sender<Input>) -> Self {
         let fetches = Semaphore::new(context.config.secrets.concurrent);
         let pulls = Pulls::new(context.config.pull.concurrent, PERMIT_TIME);
         let reports = Semaphore::new(REPORTS_MAX);
@@ -45,12 +45,12 @@ impl Worker {
     }
 
     /// The payloads that pods need. A running pull keeps those that it began with.
-    pub fn secrets(&self) -> MutexGuard<'_, BTreeMap<SecretKey, Arc<Secret>>> {
+    pub(crate) fn secrets(&self) -> MutexGuard<'_, BTreeMap<SecretKey, Arc<Secret>>> {
         self.secrets.lock()
     }
 
     /// Reads a secret on behalf of a pod that names it.
-    pub async fn fetch(&self, key: &SecretKey, pod: Uid) -> Result<Secret, Cause> {
+    pub(crate) async fn fetch(&self, key: &SecretKey, pod: Uid) -> Result<Secret, Cause> {
         let _permit = self.fetches.acquire().await;
         let request = AccessRequest {
             tenant: key.tenant.to_string(),
@@ -79,14 +79,14 @@ impl Worker {
     }
 
     /// Checks whether an image that the pod's status lists as pulled is still on the machine.
-    pub async fn check(&self, pull: Pull, image_id: String) -> Input {
+    pub(crate) async fn check(&self, pull: Pull, image_id: String) -> Input {
         let is_here = self.puller.find(&pull.pod.tenant, &image_id).await.is_some();
         tracing::debug!(image = pull.image, image_id, is_here, "checked whether an image is present");
         Input::Checked(pull.pod, pull.container, is_here)
     }
 
     /// Pulls a container's image unless it is present, within the limits on concurrency and time.
-    pub async fn pull(&self, pull: Pull) -> Result<Pulled, PullFailure> {
+    pub(crate) async fn pull(&self, pull: Pull) -> Result<Pulled, PullFailure> {
         let Pull { pod, namespace, container, image, policy, secrets: keys } = pull;
         let image = Image::parse(pod.tenant.clone(), namespace.clone(), image, policy)?;
         if let Some(present) = self.puller.present(&image).await? {
@@ -120,7 +120,7 @@ impl Worker {
     }
 
     /// Sends a pod's status to the region, and classifies a failure for the planner.
-    pub async fn report(&self, report: Report) -> Input {
+    pub(crate) async fn report(&self, report: Report) -> Input {
         let _permit = self.reports.acquire().await;
         let pod = report.pod.clone();
         let request = wire::report(report, self.context.instance.id);

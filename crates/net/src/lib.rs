@@ -11,6 +11,8 @@
 //! **Invariant:** a connection uses TLS, unless [`Security::Plaintext`] was chosen explicitly and
 //! both ends are on loopback.
 
+#![warn(unreachable_pub)]
+
 pub mod config;
 mod connect;
 pub mod https;

@@ -9,6 +9,8 @@
 //! - A plugin exits within `RUN_TIMEOUT`, even if its caller, the gateway or the region hangs.
 //! - A password is written only to standard output, as part of a response.
 
+#![warn(unreachable_pub)]
+
 mod arguments;
 pub mod docker;
 mod explain;

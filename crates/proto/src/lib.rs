@@ -4,6 +4,8 @@
 //! `credential.rs`). Messages that carry a payload or a manifest print without it
 //! (`redact.rs`).
 
+#![warn(unreachable_pub)]
+
 mod credential;
 pub mod fields;
 pub mod frame;

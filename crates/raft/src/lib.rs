@@ -10,6 +10,8 @@
 //! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
 //! (`pi-state`), authorization and errors for clients (`pi-region`).
 
+#![warn(unreachable_pub)]
+
 pub mod codec;
 mod credentials;
 pub mod election;

@@ -9,6 +9,8 @@
 //!   redirect takes it elsewhere.
 //! - No text from a registry is passed on, because it received the credential and may echo it.
 
+#![warn(unreachable_pub)]
+
 mod challenge;
 mod check;
 mod connections;

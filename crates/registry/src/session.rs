@@ -19,7 +19,7 @@ use crate::{Connections, Refused, RequestError, challenge};
 pub const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 /// The server behind the name `docker.io`.
-pub const HUB_API: &str = "registry-1.docker.io";
+pub(crate) const HUB_API: &str = "registry-1.docker.io";
 /// Maximum number of redirects for one request.
 const REDIRECTS_MAX: usize = 5;
 

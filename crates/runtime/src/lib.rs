@@ -6,6 +6,8 @@
 //! **Invariant:** only entry points read the environment or signals (`config::load`, `server`,
 //! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Other functions take arguments.
 
+#![warn(unreachable_pub)]
+
 pub mod backoff;
 pub mod causes;
 pub mod config;

@@ -35,7 +35,7 @@ pub fn harden() -> Result<(), Error> {
 
 /// Raises the limit on open files to the hard limit. Each connection needs one, and the usual soft
 /// limit is 1,024.
-pub fn raise_file_limit() {
+pub(crate) fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the limit on open files");
@@ -44,7 +44,7 @@ pub fn raise_file_limit() {
 
 /// Warns when running as root outside a container. No program needs root, and a vulnerability would
 /// then compromise the whole machine.
-pub fn warn_if_root() {
+pub(crate) fn warn_if_root() {
     if rustix::process::geteuid().is_root()
         && !in_container(Path::new("/"), |name| std::env::var_os(name).is_some())
     {

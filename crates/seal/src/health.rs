@@ -70,12 +70,12 @@ pub(crate) struct Health {
 
 impl Health {
     /// Allows nothing until the first successful poll.
-    pub fn new(windows: Windows) -> Self {
+    pub(crate) fn new(windows: Windows) -> Self {
         Self { windows, polled: None, good: None, failure: None, key_id: None }
     }
 
     /// Records a poll that ended `now`. Returns the provider's key if it has changed.
-    pub fn record(&mut self, now: Instant, poll: &Result<Status, Error>) -> Option<String> {
+    pub(crate) fn record(&mut self, now: Instant, poll: &Result<Status, Error>) -> Option<String> {
         self.polled = Some(now);
         self.failure = poll.as_ref().err().map(Error::to_string);
         let key_id = &poll.as_ref().ok()?.key_id;
@@ -84,22 +84,22 @@ impl Health {
     }
 
     /// How long to wait, from `now`, before the next poll.
-    pub fn next_poll(&self, now: Instant) -> Duration {
+    pub(crate) fn next_poll(&self, now: Instant) -> Duration {
         let interval = if self.failure.is_none() { self.windows.poll } else { self.windows.poll_failing };
         self.polled.map_or(Duration::ZERO, |polled| (polled + interval).saturating_duration_since(now))
     }
 
     /// Whether payloads may be sealed.
-    pub fn may_write(&self, now: Instant) -> Result<(), Unavailable> {
+    pub(crate) fn may_write(&self, now: Instant) -> Result<(), Unavailable> {
         self.within(now, self.windows.write).map_err(Unavailable::Write)
     }
 
     /// Whether payloads may be opened.
-    pub fn may_read(&self, now: Instant) -> Result<(), Unavailable> {
+    pub(crate) fn may_read(&self, now: Instant) -> Result<(), Unavailable> {
         self.within(now, self.windows.read).map_err(Unavailable::Read)
     }
 
-    pub fn state(&self, now: Instant) -> State {
+    pub(crate) fn state(&self, now: Instant) -> State {
         match (self.may_read(now), self.may_write(now), &self.failure) {
             (Err(_), _, _) => State::Stopped,
             (Ok(()), Err(_), _) => State::ReadOnly,
@@ -110,7 +110,7 @@ impl Health {
 
     /// One line for readiness reports, with the cause and the remaining time. Liveness must not
     /// depend on the KMS: a node that restarts during an outage cannot unwrap its seeds.
-    pub fn describe(&self, now: Instant) -> String {
+    pub(crate) fn describe(&self, now: Instant) -> String {
         let reason = self.reason();
         let elapsed = self.since_good(now).unwrap_or_default();
         let writes = self.windows.write.saturating_sub(elapsed).as_secs();

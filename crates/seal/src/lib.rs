@@ -17,6 +17,8 @@
 //! - **Invariant:** seeds and keys have no `Debug`, `Display` or `Serialize`, and are wiped when
 //!   dropped. No error contains a seed, a key or plaintext.
 
+#![warn(unreachable_pub)]
+
 pub mod config;
 mod context;
 pub mod envelope;

@@ -11,7 +11,7 @@ pub use pi_types::SeedId;
 use crate::random::{NoRandomness, Random};
 
 /// The length of a seed.
-pub const SEED_BYTES: usize = 32;
+pub(crate) const SEED_BYTES: usize = 32;
 
 /// The HKDF info for a seed's id. Its length differs from a payload's info, so they cannot collide.
 pub(crate) const ID_INFO: &[u8] = b"pi-secrets/seed-id/v1";

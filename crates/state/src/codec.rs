@@ -7,23 +7,23 @@
 use minicbor::{Decode, Decoder, Encode};
 
 /// A type that can be stored, and read back without borrowing from the bytes.
-pub trait Record: Encode<()> + for<'b> Decode<'b, ()> {}
+pub(crate) trait Record: Encode<()> + for<'b> Decode<'b, ()> {}
 
 impl<T: Encode<()> + for<'b> Decode<'b, ()>> Record for T {}
 
-pub fn encode(record: &impl Encode<()>) -> Vec<u8> {
+pub(crate) fn encode(record: &impl Encode<()>) -> Vec<u8> {
     // The size in memory is a cheap estimate of the encoded size.
     let mut value = Vec::with_capacity(size_of_val(record));
     append(record, &mut value);
     value
 }
 
-pub fn append(record: &impl Encode<()>, value: &mut Vec<u8>) {
+pub(crate) fn append(record: &impl Encode<()>, value: &mut Vec<u8>) {
     minicbor::encode(record, value).expect("encoding a record into a Vec cannot fail");
 }
 
 /// Returns `None` if the record is invalid or followed by more bytes.
-pub fn decode<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> Option<T> {
+pub(crate) fn decode<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> Option<T> {
     let mut decoder = Decoder::new(value);
     let decoded = decoder.decode().ok()?;
     (decoder.position() == value.len()).then_some(decoded)
@@ -31,11 +31,11 @@ pub fn decode<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> Option<T> {
 
 /// Stores a field as an `Option`, with `None` for its default value. A record that does not use
 /// the field then has the bytes that it had before the field existed.
-pub mod optional {
+pub(crate) mod optional {
     use minicbor::encode::{Error, Write};
     use minicbor::{Decode, Decoder, Encode, Encoder};
 
-    pub fn encode<C, T: Encode<C> + Default + PartialEq, W: Write>(
+    pub(crate) fn encode<C, T: Encode<C> + Default + PartialEq, W: Write>(
         value: &T,
         encoder: &mut Encoder<W>,
         context: &mut C,
@@ -43,18 +43,18 @@ pub mod optional {
         (!is_nil(value)).then_some(value).encode(encoder, context)
     }
 
-    pub fn decode<'b, C, T: Decode<'b, C> + Default>(
+    pub(crate) fn decode<'b, C, T: Decode<'b, C> + Default>(
         decoder: &mut Decoder<'b>,
         context: &mut C,
     ) -> Result<T, minicbor::decode::Error> {
         Option::decode(decoder, context).map(Option::unwrap_or_default)
     }
 
-    pub fn nil<T: Default>() -> Option<T> {
+    pub(crate) fn nil<T: Default>() -> Option<T> {
         Some(T::default())
     }
 
-    pub fn is_nil<T: Default + PartialEq>(value: &T) -> bool {
+    pub(crate) fn is_nil<T: Default + PartialEq>(value: &T) -> bool {
         *value == T::default()
     }
 }

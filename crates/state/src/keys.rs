@@ -6,14 +6,14 @@
 
 #[cfg(test)]
 mod arbitrary;
-pub mod credential;
-pub mod header;
+pub(crate) mod credential;
+pub(crate) mod header;
 mod key;
-pub mod records;
-pub mod request;
-pub mod secret;
+pub(crate) mod records;
+pub(crate) mod request;
+pub(crate) mod secret;
 mod table;
-pub mod tenant;
+pub(crate) mod tenant;
 #[cfg(test)]
 mod tests;
 
@@ -30,102 +30,105 @@ use records::{
 use request::Request;
 use tenant::Tenant;
 
-pub use key::{Key, Name, scope};
-pub use table::{Range, Table};
+pub(crate) use key::{Key, Name, scope};
+pub(crate) use table::{Range, Table};
 
 /// The first key of the state machine.
-pub const FIRST: &[u8] = &[0x01];
+pub(crate) const FIRST: &[u8] = &[0x01];
 /// The exclusive upper bound of the state machine's keys.
-pub const END: &[u8] = &[0x80];
+pub(crate) const END: &[u8] = &[0x80];
 
-pub type PodKey = (TenantId, Namespace, PodName);
+pub(crate) type PodKey = (TenantId, Namespace, PodName);
 /// The last changes of each tenant's secrets or pods, by revision.
-pub type FeedTable<'a, T> = Table<(TenantId, u64), FeedEntry<'a, T>>;
+pub(crate) type FeedTable<'a, T> = Table<(TenantId, u64), FeedEntry<'a, T>>;
 
 /// Revision, log time and digest.
-pub const HEADER: Table<(), Header> =
+pub(crate) const HEADER: Table<(), Header> =
     Table::new(header::KEY[0], "cannot decode the database's header record");
 
 /// Quotas and counts. The record without a tenant counts the region's own requests.
-pub const TENANTS: Table<Option<TenantId>, Tenant> = Table::new(0x02, "cannot decode a tenant's record");
+pub(crate) const TENANTS: Table<Option<TenantId>, Tenant> =
+    Table::new(0x02, "cannot decode a tenant's record");
 
 /// Secrets with their sealed payloads.
-pub const SECRETS: Table<(TenantId, Namespace, SecretName), secret::MetaAndPayload> =
+pub(crate) const SECRETS: Table<(TenantId, Namespace, SecretName), secret::MetaAndPayload> =
     Table::new(0x03, "cannot decode a secret");
 
 /// Remembered requests. A request id begins with its time, so eviction finds the oldest without
 /// an index, and new ones are written next to each other, which is cheapest for the storage.
-pub const REQUESTS: Table<(RequestId, Option<TenantId>, PrincipalName), Request<'static>> =
+pub(crate) const REQUESTS: Table<(RequestId, Option<TenantId>, PrincipalName), Request<'static>> =
     Table::new(0x05, "cannot decode a stored request");
 
-pub const SECRET_FEED: FeedTable<'static, SecretMeta> =
+pub(crate) const SECRET_FEED: FeedTable<'static, SecretMeta> =
     Table::new(0x07, "cannot decode a stored watch event for a secret");
 
-pub const CREDENTIALS: Table<AccessKeyId, StoredCredential> = Table::new(0x08, "cannot decode a credential");
+pub(crate) const CREDENTIALS: Table<AccessKeyId, StoredCredential> =
+    Table::new(0x08, "cannot decode a credential");
 
 /// An index of [`CREDENTIALS`] by tenant.
-pub const TENANT_CREDENTIALS: Table<(TenantId, AccessKeyId), Empty> =
+pub(crate) const TENANT_CREDENTIALS: Table<(TenantId, AccessKeyId), Empty> =
     Table::new(0x09, "cannot decode an entry in a tenant's list of credentials");
 
 /// Deleted operators' access keys. They are kept so that no node's configuration restores one.
-pub const DELETED_OPERATORS: Table<AccessKeyId, Empty> =
+pub(crate) const DELETED_OPERATORS: Table<AccessKeyId, Empty> =
     Table::new(0x0a, "cannot decode the record of a deleted credential");
 
-pub const SEEDS: Table<SeedId, StoredSeed> = Table::new(0x0b, "cannot decode an encryption seed");
+pub(crate) const SEEDS: Table<SeedId, StoredSeed> = Table::new(0x0b, "cannot decode an encryption seed");
 
 /// Payload counts. They change with every payload, so they are kept apart from the large seeds.
 ///
 /// Every seed has a count, so one read shows whether a seed exists. [`SeedId::NONE`] counts
 /// unencrypted payloads, and has a record only while there are some.
-pub const SEED_USES: Table<SeedId, SeedUses> =
+pub(crate) const SEED_USES: Table<SeedId, SeedUses> =
     Table::new(0x0c, "cannot decode an encryption seed's usage count");
 
 /// The head of each node's audit log, by node id.
-pub const AUDIT_HEADS: Table<u64, AuditHead> =
+pub(crate) const AUDIT_HEADS: Table<u64, AuditHead> =
     Table::new(0x0d, "cannot decode a stored audit log checkpoint");
 
 /// Kept apart from the header, which every transaction writes.
-pub const SECURITY: Table<(), Security> =
+pub(crate) const SECURITY: Table<(), Security> =
     Table::new(0x0e, "cannot decode the database's security metadata record");
 
 /// Pods without manifests and events, so that lists and status reports never read a manifest.
-pub const PODS: Table<PodKey, PodMeta> = Table::new(0x0f, "cannot decode a pod");
+pub(crate) const PODS: Table<PodKey, PodMeta> = Table::new(0x0f, "cannot decode a pod");
 
-pub const MANIFESTS: Table<PodKey, Manifest<'static>> = Table::new(0x10, "cannot decode a pod's manifest");
+pub(crate) const MANIFESTS: Table<PodKey, Manifest<'static>> =
+    Table::new(0x10, "cannot decode a pod's manifest");
 
 /// A pod without events has no record.
-pub const POD_EVENTS: Table<PodKey, Events> = Table::new(0x11, "cannot decode a pod's events");
+pub(crate) const POD_EVENTS: Table<PodKey, Events> = Table::new(0x11, "cannot decode a pod's events");
 
-pub const POD_FEED: FeedTable<'static, PodMeta> =
+pub(crate) const POD_FEED: FeedTable<'static, PodMeta> =
     Table::new(0x12, "cannot decode a stored watch event for a pod");
 
 /// An index of [`PODS`] by the machine that they are bound to.
-pub const BOUND_PODS: Table<(NodeName, TenantId, Uid), Binding> =
+pub(crate) const BOUND_PODS: Table<(NodeName, TenantId, Uid), Binding> =
     Table::new(0x13, "cannot decode an entry in the list of pods on a worker machine");
 
 /// An index of the [`PODS`] that wait for a machine.
-pub const UNBOUND_PODS: Table<PodKey, Empty> =
+pub(crate) const UNBOUND_PODS: Table<PodKey, Empty> =
     Table::new(0x14, "cannot decode an entry in the list of unscheduled pods");
 
-pub const MACHINES: Table<NodeName, MachineMeta> =
+pub(crate) const MACHINES: Table<NodeName, MachineMeta> =
     Table::new(0x15, "cannot decode a worker machine's record");
 
-pub const NODE_IDS: Table<(), NodeIds> =
+pub(crate) const NODE_IDS: Table<(), NodeIds> =
     Table::new(0x16, "cannot decode the stored list of reserved node ids");
 
 /// The earlier payloads of a name, oldest first. One record holds them all, so that no change needs
 /// a scan. A name without any has no record.
-pub const VERSIONS: Table<(TenantId, Namespace, SecretName), Vec<Version>> =
+pub(crate) const VERSIONS: Table<(TenantId, Namespace, SecretName), Vec<Version>> =
     Table::new(0x23, "cannot decode a secret's version history");
 
 /// An index of [`VERSIONS`] by the revision that replaced or deleted each.
-pub const VERSIONS_BY_AGE: Table<(TenantId, Namespace, u64), IndexedVersion> =
+pub(crate) const VERSIONS_BY_AGE: Table<(TenantId, Namespace, u64), IndexedVersion> =
     Table::new(0x24, "cannot decode an entry in the database index of old secret versions");
 
 /// Counts [`VERSIONS`] by namespace. A namespace without any has no record.
-pub const VERSION_SHARES: Table<(TenantId, Namespace), Share> =
+pub(crate) const VERSION_SHARES: Table<(TenantId, Namespace), Share> =
     Table::new(0x25, "cannot decode a namespace's count of old secret versions");
 
 /// A credential has a record from the first use of its reserve until it is deleted.
-pub const RESERVES: Table<AccessKeyId, Reserve> =
+pub(crate) const RESERVES: Table<AccessKeyId, Reserve> =
     Table::new(0x26, "cannot decode a credential's count of reserved requests");

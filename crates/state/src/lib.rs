@@ -7,6 +7,8 @@
 //! - [`query`] reads a view, and [`check`] verifies its invariants.
 //! - The schema is in `keys.rs`.
 
+#![warn(unreachable_pub)]
+
 mod apply;
 pub mod check;
 mod codec;

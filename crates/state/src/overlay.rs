@@ -14,7 +14,7 @@ use crate::keys::{Key, Range, Table};
 use crate::store::{Fatal, Ops, Read};
 
 /// A key and its value.
-pub type Pair = (Vec<u8>, Vec<u8>);
+pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
 /// A key that was read or written.
 struct Slot {
@@ -45,17 +45,17 @@ impl Slot {
 /// The overlay of one transaction.
 ///
 /// Invariant: a key with a slot is answered from the slot, never from `base`.
-pub struct Overlay<'a> {
+pub(crate) struct Overlay<'a> {
     base: &'a dyn Read,
     slots: BTreeMap<Vec<u8>, Slot>,
 }
 
 impl<'a> Overlay<'a> {
-    pub fn new(base: &'a dyn Read) -> Self {
+    pub(crate) fn new(base: &'a dyn Read) -> Self {
         Overlay { base, slots: BTreeMap::new() }
     }
 
-    pub fn get<K: Key, V: Record>(
+    pub(crate) fn get<K: Key, V: Record>(
         &mut self,
         table: Table<K, V>,
         key: K::Ref<'_>,
@@ -64,12 +64,12 @@ impl<'a> Overlay<'a> {
         codec::decode(value).map(Some).ok_or_else(|| table.corrupt(key, table.undecodable))
     }
 
-    pub fn contains<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<bool, Fatal> {
+    pub(crate) fn contains<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<bool, Fatal> {
         Ok(self.read(table.key(key))?.is_some())
     }
 
     /// Adds or replaces a record.
-    pub fn put<K: Key, V: Record>(
+    pub(crate) fn put<K: Key, V: Record>(
         &mut self,
         table: Table<K, V>,
         key: K::Ref<'_>,
@@ -79,7 +79,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Adds a record that is known to be absent, which saves a read.
-    pub fn insert<K: Key, V: Record>(
+    pub(crate) fn insert<K: Key, V: Record>(
         &mut self,
         table: Table<K, V>,
         key: K::Ref<'_>,
@@ -88,34 +88,34 @@ impl<'a> Overlay<'a> {
         self.write_known(table.key(key), None, Some(codec::encode(record)))
     }
 
-    pub fn delete<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<(), Fatal> {
+    pub(crate) fn delete<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<(), Fatal> {
         self.write(table.key(key), None)
     }
 
     /// Deletes an index entry that is known to exist, which saves a read.
-    pub fn unindex<K: Key>(&mut self, index: Table<K, Empty>, key: K::Ref<'_>) -> Result<(), Fatal> {
+    pub(crate) fn unindex<K: Key>(&mut self, index: Table<K, Empty>, key: K::Ref<'_>) -> Result<(), Fatal> {
         self.write_known(index.key(key), Some(Vec::new()), None)
     }
 
     /// Whether the range has fewer than `limit` keys.
-    pub fn has_room(&self, range: &Range, limit: usize) -> Result<bool, Fatal> {
+    pub(crate) fn has_room(&self, range: &Range, limit: usize) -> Result<bool, Fatal> {
         Ok(self.scan(range, limit)?.len() < limit)
     }
 
     /// The undecoded value at `key`.
-    pub fn read(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, Fatal> {
+    pub(crate) fn read(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, Fatal> {
         Ok(self.slot(key)?.now.as_deref())
     }
 
     /// Writes a value, or deletes with `None`. Reads the old value for the digest.
-    pub fn write(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Fatal> {
+    pub(crate) fn write(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Fatal> {
         self.slot(key)?.write(value);
         Ok(())
     }
 
     /// Writes a value, or deletes with `None`. The caller supplies the old value, which saves a
     /// read.
-    pub fn write_known(
+    pub(crate) fn write_known(
         &mut self,
         key: Vec<u8>,
         present: Option<Vec<u8>>,
@@ -127,14 +127,14 @@ impl<'a> Overlay<'a> {
     }
 
     /// Deletes a key whose present pair has this hash, which saves the read.
-    pub fn delete_hashed(&mut self, key: Vec<u8>, hash: PairHash) -> Result<(), Fatal> {
+    pub(crate) fn delete_hashed(&mut self, key: Vec<u8>, hash: PairHash) -> Result<(), Fatal> {
         debug_assert_eq!(self.peek(&key)?.map(|value| PairHash::of(&key, &value)), Some(hash));
         self.slots.entry(key).or_insert(Slot { now: None, before: Before::Hashed(hash) }).write(None);
         Ok(())
     }
 
     /// Copies the first `limit` pairs of a range in key order. Use only with small limits.
-    pub fn scan(&self, range: &Range, limit: usize) -> Result<Vec<Pair>, Fatal> {
+    pub(crate) fn scan(&self, range: &Range, limit: usize) -> Result<Vec<Pair>, Fatal> {
         let Range { from, to } = range;
         if from >= to {
             return Ok(Vec::new());
@@ -154,7 +154,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Returns the effective writes, and updates the digest with them.
-    pub fn finish(self, digest: &mut Digest) -> Ops {
+    pub(crate) fn finish(self, digest: &mut Digest) -> Ops {
         // Collecting in key order lets the map be bulk-built.
         let written = self.slots.into_iter().filter_map(|(key, Slot { now, before })| {
             match before {

@@ -11,7 +11,7 @@ use pi_types::RegionName;
 
 use crate::position::Refused;
 
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// An error of the RocksDB store.
 #[derive(Debug, thiserror::Error)]

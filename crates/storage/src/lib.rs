@@ -4,6 +4,8 @@
 //! [`memory::MemoryStore`] for tests and simulation. [`marker`] ties a directory to one node. Log
 //! entries and the state's pairs are opaque bytes here.
 
+#![warn(unreachable_pub)]
+
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod digest;

@@ -6,6 +6,8 @@
 //! Not here: consensus, elections, storage and the bytes of entries and votes (`pi_raft`),
 //! handshakes and certificates (`pi_net`).
 
+#![warn(unreachable_pub)]
+
 mod append;
 mod channel;
 mod convert;

@@ -22,6 +22,8 @@
 //! Existence and quota checks are in `pi-state`, encryption in `pi-seal`, and error codes in
 //! `pi-proto`.
 
+#![warn(unreachable_pub)]
+
 pub mod authorize;
 pub mod credential;
 pub mod docker_config;

@@ -149,7 +149,7 @@ pub enum Error {
 
 impl Error {
     /// Whether another node, or this one with newer state, might accept the token.
-    pub const fn depends_on_node(&self) -> bool {
+    pub(crate) const fn depends_on_node(&self) -> bool {
         !matches!(
             self,
             Self::TooLong(_)

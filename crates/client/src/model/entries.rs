@@ -93,7 +93,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// The configured CA certificates for verifying the gateway.
-    pub fn authority(&self) -> Result<Option<Authority>, Unusable> {
+    pub(crate) fn authority(&self) -> Result<Option<Authority>, Unusable> {
         if let Some(file) = &self.certificate_authority {
             return Ok(Some(Authority::File(file.clone())));
         }
@@ -151,12 +151,12 @@ pub(crate) struct User {
 }
 
 impl User {
-    pub fn keyless(&self) -> Keyless {
+    pub(crate) fn keyless(&self) -> Keyless {
         Keyless { audience: self.audience.clone(), command: self.exec.clone() }
     }
 
     /// The valid name in `token: oidc:CREDENTIAL`.
-    pub fn keyless_name(&self) -> Option<&str> {
+    pub(crate) fn keyless_name(&self) -> Option<&str> {
         credential_in(self.token.as_ref()?).filter(|name| pi_auth::declared::access_key(name).is_some())
     }
 
@@ -175,7 +175,7 @@ impl User {
 
 impl WithUnknown<User> {
     /// Replaces the audience and the command, and lists them in `requires`.
-    pub fn set_keyless(&mut self, keyless: Keyless) {
+    pub(crate) fn set_keyless(&mut self, keyless: Keyless) {
         self.unknown.set_required(&Keyless::FIELDS, &keyless.present_fields());
         self.known.audience = keyless.audience;
         self.known.exec = keyless.command;

@@ -63,7 +63,7 @@ impl Outcome {
 }
 
 impl Runner {
-    pub async fn token(
+    pub(crate) async fn token(
         &self,
         command: &LoginCommand,
         gateway: &Gateway,
@@ -87,7 +87,7 @@ impl Runner {
     }
 
     /// Drops a token, but leaves a running command alone.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.0.lock().take_if(|run| run.peek().is_some());
     }
 }

@@ -46,7 +46,7 @@ struct Cached {
 }
 
 impl Github {
-    pub async fn token(
+    pub(crate) async fn token(
         &self,
         url: &Hidden,
         request_token: &Hidden,
@@ -78,7 +78,7 @@ impl Github {
         Ok(token)
     }
 
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.0.lock().clear();
     }
 }

@@ -113,19 +113,19 @@ impl Pod {
         Self { images: bound.containers.iter().map(image).collect(), bound, outbox: Outbox::default() }
     }
 
-    pub fn has_all_images(&self) -> bool {
+    pub(crate) fn has_all_images(&self) -> bool {
         self.images
             .iter()
             .all(|image| matches!(image.step, Step::Done(_) | Step::Known(_) | Step::Checking(_)))
     }
 
-    pub fn missing(&self, secrets: &BTreeMap<SecretKey, Secret>) -> Missing {
+    pub(crate) fn missing(&self, secrets: &BTreeMap<SecretKey, Secret>) -> Missing {
         let cause = |key| secrets.get(key).map_or(Some(Cause::Pending), Secret::missing);
         self.bound.pull_secrets.iter().filter_map(|key| Some((key.clone(), cause(key)?))).collect()
     }
 
     /// Ends the back-off and forgets failures, because they happened with other credentials.
-    pub fn secret_changed(&mut self) {
+    pub(crate) fn secret_changed(&mut self) {
         for image in &mut self.images {
             image.is_outdated = image.step == Step::Pulling;
             if let Step::Failed(_, Some(_)) = image.step {
@@ -136,7 +136,7 @@ impl Pod {
     }
 
     /// Resets the running pulls and checks. Returns whether there were any.
-    pub fn stop_pulls(&mut self) -> bool {
+    pub(crate) fn stop_pulls(&mut self) -> bool {
         let mut was_running = false;
         for image in &mut self.images {
             match &image.step {
@@ -150,7 +150,7 @@ impl Pod {
     }
 
     /// Gives up the running pulls, and the report in flight, which may or may not have arrived.
-    pub fn abandon(&mut self) -> Option<Action> {
+    pub(crate) fn abandon(&mut self) -> Option<Action> {
         self.outbox.requeue_events();
         let was_reporting = self.outbox.sent_status.take().is_some();
         (self.stop_pulls() || was_reporting).then(|| Action::Abandon(self.bound.key.clone()))

@@ -107,12 +107,12 @@ impl Secret {
     }
 
     /// Whether a pod that names the secret still lacks an image.
-    pub fn is_wanted(&self, pods: &BTreeMap<PodKey, Pod>) -> bool {
+    pub(crate) fn is_wanted(&self, pods: &BTreeMap<PodKey, Pod>) -> bool {
         self.pods.iter().filter_map(|key| pods.get(key)).any(|pod| !pod.has_all_images())
     }
 
     /// Schedules a fetch, unless one is scheduled or running.
-    pub fn retry(&mut self, key: &SecretKey, timers: &mut Timers) {
+    pub(crate) fn retry(&mut self, key: &SecretKey, timers: &mut Timers) {
         if self.due_ms.is_none() && self.fetching.is_none() {
             self.due_ms = Some(timers.retry(&mut self.retries, Timer::Secret(key.clone())));
         }

@@ -22,7 +22,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub fn status(&self, pod: &Pod, missing: &Missing) -> Status {
+    pub(crate) fn status(&self, pod: &Pod, missing: &Missing) -> Status {
         let is_done = pod.images.iter().all(|image| matches!(image.step, Step::Done(_)));
         let cause = missing.first().map(|(_, cause)| cause.as_str());
         let containers: Vec<_> = (0..pod.images.len()).map(|at| container(pod, at, cause)).collect();

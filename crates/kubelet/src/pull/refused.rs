@@ -11,20 +11,20 @@ use pi_registry::{Refused, status};
 use super::{LISTED_MAX, Secret};
 
 /// The login of an attempt, as a phrase for the message.
-pub enum Login {
+pub(crate) enum Login {
     Of(String),
     Anonymous(String),
 }
 
 impl Login {
-    pub fn of(secret: &Secret, key: &str) -> Self {
+    pub(crate) fn of(secret: &Secret, key: &str) -> Self {
         let name = name(secret);
         let generation = secret.version.generation;
         Self::Of(format!("the login in secret {name} (generation {generation}, registry entry \"{key}\")"))
     }
 
     /// Explains why none of the pod's secrets was used for `server`.
-    pub fn anonymous(secrets: &[Arc<Secret>], missing: usize, server: &str) -> Self {
+    pub(crate) fn anonymous(secrets: &[Arc<Secret>], missing: usize, server: &str) -> Self {
         let names: Vec<String> = secrets.iter().take(LISTED_MAX).map(|secret| name(secret)).collect();
         let why = match names.as_slice() {
             [] if missing == 0 => "the pod has no imagePullSecrets".to_owned(),
@@ -35,7 +35,7 @@ impl Login {
         Self::Anonymous(format!("{why}, so the pull was anonymous"))
     }
 
-    pub fn message(&self, refused: &Refused, reference: &Reference) -> String {
+    pub(crate) fn message(&self, refused: &Refused, reference: &Reference) -> String {
         match (refused, self) {
             (Refused::Failed(why), _) => why.clone(),
             (Refused::Unclear(why), Self::Of(login)) => format!("{why} (tried with {login})"),

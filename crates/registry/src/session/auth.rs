@@ -34,7 +34,7 @@ const LIFE_MAX: Duration = Duration::from_secs(86_400);
 const RENEW_BEFORE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     /// `None` until the registry demands a login or a token.
     pub header: Option<HeaderValue>,
     /// Where tokens come from, with scope and service in the query.

@@ -30,7 +30,7 @@ const VERSIONS: [&str; 2] = ["v2", "v2beta1"];
 const EXCERPT_CHARS_MAX: usize = 200;
 
 /// A client for a plugin. Connects lazily, and reconnects after a failure.
-pub struct Plugin {
+pub(crate) struct Plugin {
     endpoint: String,
     client: KeyManagementServiceClient<Channel>,
     timeout: Duration,
@@ -41,7 +41,7 @@ impl Plugin {
     ///
     /// Refuses abstract sockets (`unix:///@name`): they have no permissions, so any local program
     /// could impersonate the plugin.
-    pub fn new(endpoint: &str, timeout: Duration) -> Result<Self, Error> {
+    pub(crate) fn new(endpoint: &str, timeout: Duration) -> Result<Self, Error> {
         let wrong = |why| Error::Endpoint(endpoint.to_owned(), why);
         check_endpoint(endpoint).map_err(wrong)?;
         let channel = Endpoint::from_shared(endpoint.to_owned())

@@ -5,7 +5,7 @@ use std::fmt;
 pub(super) use generated::*;
 
 mod generated {
-    #![expect(clippy::allow_attributes_without_reason, reason = "generated")]
+    #![expect(clippy::allow_attributes_without_reason, unreachable_pub, reason = "generated")]
     tonic::include_proto!("v2");
 }
 

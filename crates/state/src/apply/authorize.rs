@@ -23,7 +23,7 @@ use crate::{Caller, Command, CommandKind, Reject};
 const CALLERS_MAX: usize = 4_096;
 
 /// A decoded credential, and its holder as the authorization table sees it.
-pub type CachedCaller = Arc<(CredentialRecord, authorize::Caller)>;
+pub(crate) type CachedCaller = Arc<(CredentialRecord, authorize::Caller)>;
 
 impl Txn<'_> {
     /// Refuses the command unless its caller may run it.

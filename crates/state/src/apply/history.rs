@@ -31,7 +31,7 @@ const NAMESPACES_COMPARED: usize = 256;
 
 /// What a change does with the earlier payloads of its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Earlier {
+pub(crate) enum Earlier {
     /// Adds the old payload to them.
     Keep,
     /// Adds the old payload, and erases the version with this end revision, which becomes current.

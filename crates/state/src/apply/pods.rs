@@ -12,7 +12,7 @@ use crate::keys::records::{ChangeKind, Empty, Events, Manifest};
 use crate::keys::{MACHINES, MANIFESTS, POD_EVENTS, PODS, TENANTS, UNBOUND_PODS};
 use crate::{Fatal, NewPod, Outcome, PodMeta, PodReport, Reject};
 
-pub type PodPath<'a> = (&'a TenantId, &'a Namespace, &'a PodName);
+pub(crate) type PodPath<'a> = (&'a TenantId, &'a Namespace, &'a PodName);
 
 impl Txn<'_> {
     pub(super) fn create_pod(&mut self, tenant: &TenantId, new: &NewPod) -> Handled {

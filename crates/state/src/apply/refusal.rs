@@ -5,10 +5,10 @@ use pi_types::Invalid;
 use crate::{Fatal, Outcome, Reject};
 
 /// The result of a command's handler.
-pub type Handled = Result<Outcome, Stop>;
+pub(crate) type Handled = Result<Outcome, Stop>;
 
 /// Why a handler returned early.
-pub enum Stop {
+pub(crate) enum Stop {
     /// Becomes the command's answer. Nothing is rolled back, so refuse before the first write.
     Refused(Reject),
     /// Stops the node.
@@ -16,7 +16,7 @@ pub enum Stop {
 }
 
 impl Stop {
-    pub fn into_outcome(self) -> Result<Outcome, Fatal> {
+    pub(crate) fn into_outcome(self) -> Result<Outcome, Fatal> {
         match self {
             Self::Refused(reject) => Ok(Outcome::Rejected(reject)),
             Self::Fatal(fatal) => Err(fatal),
@@ -43,11 +43,11 @@ impl From<Fatal> for Stop {
 }
 
 /// Refuses the command unless the condition holds.
-pub fn require(condition: bool, otherwise: Reject) -> Result<(), Stop> {
+pub(crate) fn require(condition: bool, otherwise: Reject) -> Result<(), Stop> {
     if condition { Ok(()) } else { Err(otherwise.into()) }
 }
 
 /// Refuses a value that the proposer should have validated.
-pub fn invalid<T>(field: &str, reason: impl Into<String>) -> Result<T, Stop> {
+pub(crate) fn invalid<T>(field: &str, reason: impl Into<String>) -> Result<T, Stop> {
     Err(Invalid::new(field, reason).into())
 }

@@ -12,13 +12,13 @@ use crate::keys::secret::StoredPayload;
 use crate::keys::{SECRETS, TENANTS, secret};
 use crate::{Fatal, Origin, Outcome, RESEALS_ADD_SUMMARIES, Reject, SealedPayload, SecretMeta};
 
-pub type SecretPath<'a> = (&'a TenantId, &'a Namespace, &'a SecretName);
+pub(crate) type SecretPath<'a> = (&'a TenantId, &'a Namespace, &'a SecretName);
 
 /// The uid and the revision that the caller expects a secret to have.
 type Expected = (Option<Uid>, Option<u64>);
 
 /// The fields of [`crate::CommandKind::UpdateSecret`] that describe the change.
-pub struct Update<'a> {
+pub(crate) struct Update<'a> {
     pub payload: &'a Option<SealedPayload>,
     pub equal_to: &'a Option<(Uid, u64)>,
     pub labels: &'a Option<Labels>,
@@ -29,7 +29,7 @@ pub struct Update<'a> {
 }
 
 /// A stored secret, without the bytes of its payload.
-pub struct Current {
+pub(crate) struct Current {
     pub secret: SecretMeta,
     pub seed_id: SeedId,
     pub origin: Option<Origin>,

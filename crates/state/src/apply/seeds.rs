@@ -16,7 +16,7 @@ use crate::{Fatal, Outcome, Reject, WrappedSeed, codec};
 
 /// A seed's count; `None` if it has no record. Counts bypass the overlay until the transaction
 /// ends, so no other code may touch their keys.
-pub struct CachedUses {
+pub(crate) struct CachedUses {
     stored: Option<u64>,
     current: Option<u64>,
 }

@@ -19,7 +19,7 @@ use crate::{Fatal, Read, codec};
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub struct CachedTenant {
+pub(crate) struct CachedTenant {
     /// The current record, to be changed in place.
     pub record: Tenant,
     /// The revision and hash of the oldest changes in each `Feed` (the tenant's limited history of
@@ -34,7 +34,7 @@ pub struct CachedTenant {
 }
 
 #[derive(Debug, Default)]
-pub struct Tenants {
+pub(crate) struct Tenants {
     records: BTreeMap<Box<str>, CachedTenant>,
     /// The tenants that this transaction loaded, with their records at that time.
     loaded: Vec<(Box<str>, Tenant)>,
@@ -42,7 +42,11 @@ pub struct Tenants {
 
 impl Tenants {
     /// Returns the record of `tenant`, or the region's for `None`. Reads `base` on a cache miss.
-    pub fn load(&mut self, base: &dyn Read, tenant: Option<&TenantId>) -> Result<&mut CachedTenant, Fatal> {
+    pub(crate) fn load(
+        &mut self,
+        base: &dyn Read,
+        tenant: Option<&TenantId>,
+    ) -> Result<&mut CachedTenant, Fatal> {
         let name = scope(tenant);
         // Two lookups, because `entry` would copy the name on every call.
         if !self.records.contains_key(name) {
@@ -62,7 +66,7 @@ impl Tenants {
     }
 
     /// Writes the changed records. A record that equals the default is deleted.
-    pub fn flush(&mut self, overlay: &mut Overlay<'_>) -> Result<(), Fatal> {
+    pub(crate) fn flush(&mut self, overlay: &mut Overlay<'_>) -> Result<(), Fatal> {
         for (name, before) in self.loaded.drain(..) {
             let cached =
                 self.records.get_mut(&name).expect("a loaded tenant record stays cached until it is written");

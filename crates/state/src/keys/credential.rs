@@ -9,7 +9,7 @@ use pi_types::PrincipalName;
 use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 
 #[derive(Encode, Decode)]
-pub struct StoredCredential {
+pub(crate) struct StoredCredential {
     #[n(0)]
     public_key: PublicKey,
     #[n(1)]
@@ -23,18 +23,18 @@ pub struct StoredCredential {
 }
 
 impl StoredCredential {
-    pub fn new(credential: &CredentialRecord) -> Self {
+    pub(crate) fn new(credential: &CredentialRecord) -> Self {
         let CredentialRecord { public_key, principal, grant, disabled, created_ms, .. } = credential.clone();
         Self { public_key, principal, created_ms, disabled, grant }
     }
 
-    pub fn with_id(self, access_key_id: AccessKeyId) -> CredentialRecord {
+    pub(crate) fn with_id(self, access_key_id: AccessKeyId) -> CredentialRecord {
         let Self { public_key, principal, created_ms, disabled, grant } = self;
         CredentialRecord { access_key_id, public_key, principal, grant, disabled, created_ms }
     }
 }
 
-pub fn encode<C, W: Write>(
+pub(crate) fn encode<C, W: Write>(
     credential: &CredentialRecord,
     encoder: &mut Encoder<W>,
     context: &mut C,
@@ -42,7 +42,10 @@ pub fn encode<C, W: Write>(
     (credential.access_key_id.as_str(), StoredCredential::new(credential)).encode(encoder, context)
 }
 
-pub fn decode<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<CredentialRecord, minicbor::decode::Error> {
+pub(crate) fn decode<C>(
+    decoder: &mut Decoder<'_>,
+    _: &mut C,
+) -> Result<CredentialRecord, minicbor::decode::Error> {
     let (id, stored): (&str, StoredCredential) = decoder.decode()?;
     Ok(stored.with_id(id.parse().map_err(minicbor::decode::Error::message)?))
 }

@@ -11,7 +11,7 @@ use pi_types::{Namespace, PodName, PrincipalName, RequestId, SecretName, SeedId,
 const TERMINATOR: u8 = 0x00;
 
 /// A key, or a part of one.
-pub trait Key: Sized + 'static {
+pub(crate) trait Key: Sized + 'static {
     /// The borrowed form, so that a lookup copies no names.
     type Ref<'a>: Copy;
 
@@ -25,7 +25,7 @@ pub trait Key: Sized + 'static {
 }
 
 /// A part of a key that is stored as terminated text.
-pub trait Name: AsRef<str> + FromStr + 'static {}
+pub(crate) trait Name: AsRef<str> + FromStr + 'static {}
 
 impl Name for TenantId {}
 impl Name for Namespace {}
@@ -35,7 +35,7 @@ impl Name for NodeName {}
 impl Name for PrincipalName {}
 
 /// The tenant's name, or the empty string for the region itself.
-pub fn scope(tenant: Option<&TenantId>) -> &str {
+pub(crate) fn scope(tenant: Option<&TenantId>) -> &str {
     tenant.map_or("", TenantId::as_str)
 }
 

@@ -9,7 +9,7 @@ use pi_types::{Namespace, PodName, SecretName, SeedId, Uid};
 use crate::{SecretMeta, Version, WrappedSeed};
 
 /// The record of an index whose keys hold all information. It has zero bytes.
-pub struct Empty;
+pub(crate) struct Empty;
 
 impl<C> Encode<C> for Empty {
     fn encode<W: encode::Write>(&self, _: &mut Encoder<W>, _: &mut C) -> Result<(), encode::Error<W::Error>> {
@@ -39,7 +39,7 @@ pub enum ChangeKind {
 }
 
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct FeedEntry<'a, T: Clone> {
+pub(crate) struct FeedEntry<'a, T: Clone> {
     #[n(0)]
     pub kind: ChangeKind,
     /// The secret or pod after the change, or before its deletion.
@@ -48,7 +48,7 @@ pub struct FeedEntry<'a, T: Clone> {
 }
 
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct StoredSeed {
+pub(crate) struct StoredSeed {
     #[n(0)]
     pub wrapped: WrappedSeed,
     #[n(1)]
@@ -57,7 +57,7 @@ pub struct StoredSeed {
 
 /// The secret of an earlier payload, and when the payload was replaced or deleted.
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct IndexedVersion {
+pub(crate) struct IndexedVersion {
     #[n(0)]
     pub name: SecretName,
     #[n(1)]
@@ -69,7 +69,7 @@ pub struct IndexedVersion {
 }
 
 impl IndexedVersion {
-    pub fn of(version: &Version) -> Self {
+    pub(crate) fn of(version: &Version) -> Self {
         let SecretMeta { ref name, uid, generation, .. } = version.secret;
         Self { name: name.clone(), uid, generation, end_ms: version.end_ms }
     }
@@ -77,7 +77,7 @@ impl IndexedVersion {
 
 /// A namespace's part of its tenant's earlier payloads.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
-pub struct Share {
+pub(crate) struct Share {
     /// The number of earlier payloads; at least 1.
     #[n(0)]
     pub versions: u32,
@@ -91,7 +91,7 @@ pub struct Share {
 
 /// The requests that a credential made while their table was full.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
-pub struct Reserve {
+pub(crate) struct Reserve {
     /// The log's time at the first of them.
     #[n(0)]
     pub since_ms: i64,
@@ -101,7 +101,7 @@ pub struct Reserve {
 
 /// The number of payloads that are sealed with a seed.
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct SeedUses(#[n(0)] pub u64);
+pub(crate) struct SeedUses(#[n(0)] pub u64);
 
 /// The last record of a node's audit log that the region knows of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -122,7 +122,7 @@ pub struct AuditHead {
 
 /// The default value is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Security {
+pub(crate) struct Security {
     /// The number of credentials, including deleted operators.
     #[n(0)]
     pub credentials: u32,
@@ -132,7 +132,7 @@ pub struct Security {
 }
 
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct Manifest<'a> {
+pub(crate) struct Manifest<'a> {
     /// The pod that it belongs to.
     #[n(0)]
     pub uid: Uid,
@@ -142,11 +142,11 @@ pub struct Manifest<'a> {
 
 /// A pod's last events, oldest first.
 #[derive(Debug, Default, PartialEq, Encode, Decode)]
-pub struct Events(#[n(0)] pub Vec<Event>);
+pub(crate) struct Events(#[n(0)] pub Vec<Event>);
 
 /// The namespace and name of a bound pod.
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct Binding(#[n(0)] pub Namespace, #[n(1)] pub PodName);
+pub(crate) struct Binding(#[n(0)] pub Namespace, #[n(1)] pub PodName);
 
 /// The ids that the region has given to its nodes. An id is never reused: a second node with an
 /// old id could form a majority that lacks an acknowledged write.

@@ -8,10 +8,10 @@ use crate::{Caller, Command, CommandKind, Response};
 
 /// What a request id was used for: method, namespace and name. Reusing the id for another target
 /// is refused. Payloads and labels are not compared, because a retry has another ciphertext.
-pub type RequestSubject<'a> = (Method, &'a str, &'a str);
+pub(crate) type RequestSubject<'a> = (Method, &'a str, &'a str);
 
 #[derive(Debug, PartialEq, Encode, Decode)]
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     #[n(0)]
     method: Method,
     #[n(1)]
@@ -23,23 +23,23 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new((method, namespace, name): RequestSubject<'a>, response: &'a Response) -> Self {
+    pub(crate) fn new((method, namespace, name): RequestSubject<'a>, response: &'a Response) -> Self {
         Self { method, namespace: namespace.into(), name: name.into(), response: Cow::Borrowed(response) }
     }
 
-    pub fn target(&self) -> RequestSubject<'_> {
+    pub(crate) fn target(&self) -> RequestSubject<'_> {
         (self.method, &self.namespace, &self.name)
     }
 
     /// The answer for a retry.
-    pub fn replay(self) -> Response {
+    pub(crate) fn replay(self) -> Response {
         Response { replayed: true, ..self.response.into_owned() }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Method {
+pub(crate) enum Method {
     #[n(1)]
     CreateSecret,
     #[n(2)]
@@ -78,7 +78,7 @@ pub enum Method {
 ///
 /// Commands of nodes and kubelets are safe to repeat, or name the state that they expect. There
 /// can also be as many of them as there are secrets.
-pub fn target(command: &Command) -> Option<RequestSubject<'_>> {
+pub(crate) fn target(command: &Command) -> Option<RequestSubject<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {
         return None;

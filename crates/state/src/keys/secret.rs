@@ -10,11 +10,11 @@ use super::SECRETS;
 use crate::{Fatal, Origin, SealedPayload, SecretMeta, codec};
 
 /// Marks the table whose values are read and written with the functions of this module.
-pub enum MetaAndPayload {}
+pub(crate) enum MetaAndPayload {}
 
 /// A payload that is sealed for its secret's uid and generation.
 #[derive(Encode, Decode)]
-pub struct StoredPayload<'a> {
+pub(crate) struct StoredPayload<'a> {
     #[cbor(b(0), with = "minicbor::bytes")]
     pub sealed: &'a [u8],
     #[cbor(n(1), with = "codec::optional", has_nil)]
@@ -25,7 +25,7 @@ pub struct StoredPayload<'a> {
 }
 
 impl StoredPayload<'_> {
-    pub fn to_sealed(&self, secret: &SecretMeta) -> SealedPayload {
+    pub(crate) fn to_sealed(&self, secret: &SecretMeta) -> SealedPayload {
         SealedPayload {
             sealed: self.sealed.to_vec(),
             plaintext_bytes: secret.payload_bytes,
@@ -37,18 +37,18 @@ impl StoredPayload<'_> {
     }
 }
 
-pub fn encode(secret: &SecretMeta, payload: &StoredPayload<'_>) -> Vec<u8> {
+pub(crate) fn encode(secret: &SecretMeta, payload: &StoredPayload<'_>) -> Vec<u8> {
     let mut value = Vec::with_capacity(size_of_val(secret) + payload.sealed.len());
     codec::append(secret, &mut value);
     codec::append(payload, &mut value);
     value
 }
 
-pub fn decode_meta(key: &[u8], value: &[u8]) -> Result<SecretMeta, Fatal> {
+pub(crate) fn decode_meta(key: &[u8], value: &[u8]) -> Result<SecretMeta, Fatal> {
     minicbor::decode(value).map_err(|_| Fatal::corrupt(key, SECRETS.undecodable))
 }
 
-pub fn decode<'b>(key: &[u8], value: &'b [u8]) -> Result<(SecretMeta, StoredPayload<'b>), Fatal> {
+pub(crate) fn decode<'b>(key: &[u8], value: &'b [u8]) -> Result<(SecretMeta, StoredPayload<'b>), Fatal> {
     let mut decoder = Decoder::new(value);
     let secret = decoder.decode().map_err(|_| Fatal::corrupt(key, SECRETS.undecodable))?;
     let payload = codec::decode(&value[decoder.position()..]);

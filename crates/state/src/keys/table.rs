@@ -9,7 +9,7 @@ use crate::store::{Fatal, Read};
 
 /// All key-value pairs whose key begins with the same byte, the table's ordinal.
 /// Keys have the type `K` and records the type `V`.
-pub struct Table<K, V> {
+pub(crate) struct Table<K, V> {
     ordinal: u8,
     /// The error text for a record that does not decode.
     pub undecodable: &'static str,
@@ -26,15 +26,15 @@ impl<K, V> Clone for Table<K, V> {
 }
 
 impl<K: Key, V> Table<K, V> {
-    pub const fn new(ordinal: u8, undecodable: &'static str) -> Self {
+    pub(crate) const fn new(ordinal: u8, undecodable: &'static str) -> Self {
         Self { ordinal, undecodable, types: PhantomData }
     }
 
-    pub fn key(&self, key: K::Ref<'_>) -> Vec<u8> {
+    pub(crate) fn key(&self, key: K::Ref<'_>) -> Vec<u8> {
         self.prefix::<K>(key)
     }
 
-    pub fn decode_key(&self, key: &[u8]) -> Result<K, Fatal> {
+    pub(crate) fn decode_key(&self, key: &[u8]) -> Result<K, Fatal> {
         let corrupt = |why| Fatal::corrupt(key, why);
         let mut rest = key
             .strip_prefix(&[self.ordinal])
@@ -43,21 +43,21 @@ impl<K: Key, V> Table<K, V> {
         if rest.is_empty() { Ok(decoded) } else { Err(corrupt("a database key has trailing bytes")) }
     }
 
-    pub fn contains(&self, state: &dyn Read, key: K::Ref<'_>) -> Result<bool, Fatal> {
+    pub(crate) fn contains(&self, state: &dyn Read, key: K::Ref<'_>) -> Result<bool, Fatal> {
         Ok(state.get(&self.key(key))?.is_some())
     }
 
-    pub fn all(&self) -> Range {
+    pub(crate) fn all(&self) -> Range {
         Range::with_prefix(vec![self.ordinal])
     }
 
     /// The keys greater than `key`, or all keys without one.
-    pub fn after(&self, key: Option<K::Ref<'_>>) -> Range {
+    pub(crate) fn after(&self, key: Option<K::Ref<'_>>) -> Range {
         self.all().after(key.map(|key| self.key(key)))
     }
 
     /// The error for a corrupt record at `key`.
-    pub fn corrupt(&self, key: K::Ref<'_>, why: &'static str) -> Fatal {
+    pub(crate) fn corrupt(&self, key: K::Ref<'_>, why: &'static str) -> Fatal {
         Fatal::corrupt(&self.key(key), why)
     }
 
@@ -70,18 +70,18 @@ impl<K: Key, V> Table<K, V> {
 }
 
 impl<K: Key, V: Record> Table<K, V> {
-    pub fn get(&self, state: &dyn Read, key: K::Ref<'_>) -> Result<Option<V>, Fatal> {
+    pub(crate) fn get(&self, state: &dyn Read, key: K::Ref<'_>) -> Result<Option<V>, Fatal> {
         let key = self.key(key);
         state.get(&key)?.map(|value| self.decode(&key, &value)).transpose()
     }
 
     /// Decodes a record. Only the error uses `key`.
-    pub fn decode(&self, key: &[u8], value: &[u8]) -> Result<V, Fatal> {
+    pub(crate) fn decode(&self, key: &[u8], value: &[u8]) -> Result<V, Fatal> {
         codec::decode(value).ok_or_else(|| Fatal::corrupt(key, self.undecodable))
     }
 
     /// Visits the raw key, decoded key and record of every pair. Returns the number of pairs.
-    pub fn each(
+    pub(crate) fn each(
         &self,
         state: &dyn Read,
         mut visit: impl FnMut(&[u8], K, V) -> Result<(), Fatal>,
@@ -92,14 +92,14 @@ impl<K: Key, V: Record> Table<K, V> {
 
 impl<A: Name, B: Key, V> Table<(A, B), V> {
     /// The keys that begin with `first`.
-    pub fn under(&self, first: &A) -> Range {
+    pub(crate) fn under(&self, first: &A) -> Range {
         Range::with_prefix(self.prefix::<A>(first))
     }
 }
 
 impl<A: Name, B: Name, C: Key, V> Table<(A, B, C), V> {
     /// The keys that begin with `first` and, if it is given, `second`.
-    pub fn under(&self, first: &A, second: Option<&B>) -> Range {
+    pub(crate) fn under(&self, first: &A, second: Option<&B>) -> Range {
         Range::with_prefix(match second {
             Some(second) => self.prefix::<(A, B)>((first, second)),
             None => self.prefix::<A>(first),
@@ -108,7 +108,7 @@ impl<A: Name, B: Name, C: Key, V> Table<(A, B, C), V> {
 }
 
 /// A half-open range of keys.
-pub struct Range {
+pub(crate) struct Range {
     pub from: Vec<u8>,
     pub to: Vec<u8>,
 }
@@ -122,14 +122,14 @@ impl Range {
     }
 
     /// Narrows the range to the keys greater than `key`, if one is given.
-    pub fn after(self, key: Option<Vec<u8>>) -> Self {
+    pub(crate) fn after(self, key: Option<Vec<u8>>) -> Self {
         let Some(mut next) = key else { return self };
         next.push(0x00);
         Self { from: self.from.max(next), to: self.to }
     }
 
     /// Visits every pair in key order. Returns the number of pairs.
-    pub fn each(
+    pub(crate) fn each(
         &self,
         state: &dyn Read,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Fatal>,
@@ -143,7 +143,7 @@ impl Range {
     }
 
     /// Collects the first `limit` items in key order. `item` returns `None` to skip a pair.
-    pub fn take<T>(
+    pub(crate) fn take<T>(
         &self,
         state: &dyn Read,
         limit: usize,
@@ -160,7 +160,7 @@ impl Range {
     }
 
     /// Like [`Self::take`], and also returns whether more items follow.
-    pub fn page<T>(
+    pub(crate) fn page<T>(
         &self,
         state: &dyn Read,
         limit: usize,

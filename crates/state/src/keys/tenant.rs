@@ -7,7 +7,7 @@ use crate::codec;
 
 /// Counts cover all namespaces. The default value is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Tenant {
+pub(crate) struct Tenant {
     /// `None` follows the default, even if a later version changes it.
     #[n(0)]
     pub secrets_max: Option<u32>,
@@ -38,14 +38,14 @@ pub struct Tenant {
 
 /// Each feed has its own limit, so that changes of pods do not evict the history of secrets.
 #[derive(Clone, Copy)]
-pub enum Feed {
+pub(crate) enum Feed {
     Secrets,
     Pods,
 }
 
 /// A feed has `events` changes with revisions in `first..=last`. Those up to `compacted` are gone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     #[n(0)]
     pub events: u64,
     #[n(1)]
@@ -57,15 +57,15 @@ pub struct Bounds {
 }
 
 impl Tenant {
-    pub fn secrets_quota(&self) -> u32 {
+    pub(crate) fn secrets_quota(&self) -> u32 {
         self.secrets_max.unwrap_or(SECRETS_QUOTA_DEFAULT)
     }
 
-    pub fn pods_quota(&self) -> u32 {
+    pub(crate) fn pods_quota(&self) -> u32 {
         self.pods_max.unwrap_or(PODS_QUOTA_DEFAULT)
     }
 
-    pub fn bounds(&self, feed: Feed) -> Bounds {
+    pub(crate) fn bounds(&self, feed: Feed) -> Bounds {
         let Self { events, first, last, compacted, .. } = *self;
         match feed {
             Feed::Secrets => Bounds { events, first, last, compacted },
@@ -73,7 +73,7 @@ impl Tenant {
         }
     }
 
-    pub fn set_bounds(&mut self, feed: Feed, bounds: Bounds) {
+    pub(crate) fn set_bounds(&mut self, feed: Feed, bounds: Bounds) {
         let Bounds { events, first, last, compacted } = bounds;
         match feed {
             Feed::Secrets => *self = Self { events, first, last, compacted, ..*self },

@@ -17,7 +17,7 @@ use super::progress::Progress;
 use super::retries::Retries;
 
 /// One attempt to pull an image, with one login or none. No `Debug`: it holds a password.
-pub struct Download<'a> {
+pub(crate) struct Download<'a> {
     pub session: Session<'a>,
     pub layout: Layout,
     pub progress: Progress<'a>,
@@ -33,7 +33,7 @@ struct Received {
 impl Download<'_> {
     /// The digest of a manifest, by tag or digest, if the registry provides it. Unlike getting the
     /// manifest, this does not count against Docker Hub's rate limit.
-    pub async fn digest_of(&self, version: &str) -> Result<Option<String>, Refused> {
+    pub(crate) async fn digest_of(&self, version: &str) -> Result<Option<String>, Refused> {
         let url = self.session.url(&format!("manifests/{version}"))?;
         let response = match self.retry(|| self.session.request(Method::HEAD, &url, MANIFESTS, 0)).await {
             // Some registries do not support HEAD.
@@ -46,7 +46,7 @@ impl Download<'_> {
     }
 
     /// Gets a manifest by tag or digest.
-    pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, Refused> {
+    pub(crate) async fn manifest(&self, version: &str) -> Result<Vec<u8>, Refused> {
         let url = self.session.url(&format!("manifests/{version}"))?;
         let get = || async {
             self.session.body(self.get(&url, MANIFESTS, 0).await?, MANIFEST_BYTES_MAX, Peer::Registry).await
@@ -55,7 +55,7 @@ impl Download<'_> {
     }
 
     /// Stores a blob unless it is present. An interrupted download resumes where it stopped.
-    pub async fn blob(&self, blob: &Blob) -> Result<(), Refused> {
+    pub(crate) async fn blob(&self, blob: &Blob) -> Result<(), Refused> {
         let path = self.layout.path(&blob.digest);
         let path = path.ok_or_else(|| Refused::failed("the image's manifest has an invalid digest"))?;
         if self.layout.has(blob).await {
@@ -153,10 +153,10 @@ fn first_byte(headers: &HeaderMap) -> Option<u64> {
     range.split_once('-')?.0.trim().parse().ok()
 }
 
-pub fn wrong_digest() -> Refused {
+pub(crate) fn wrong_digest() -> Refused {
     Refused::failed("the data from the registry does not match the expected digest")
 }
 
-pub fn disk_error(error: io::Error) -> Refused {
+pub(crate) fn disk_error(error: io::Error) -> Refused {
     Refused::Failed(format!("cannot store the image on this machine: {error}"))
 }

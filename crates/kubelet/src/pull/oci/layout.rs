@@ -24,7 +24,7 @@ use super::digest::is_digest;
 use crate::plan::Pulled;
 
 /// Maximum size of a manifest, as in most registries.
-pub const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The annotation that holds an image's name in an index.
@@ -37,7 +37,7 @@ const EVERY_NAMESPACE: &str = "_public";
 /// The part of an image's manifest that a pull needs.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Manifest {
+pub(crate) struct Manifest {
     media_type: Option<String>,
     pub config: Blob,
     pub layers: Vec<Blob>,
@@ -45,7 +45,7 @@ pub struct Manifest {
 
 /// One file of an image.
 #[derive(Deserialize)]
-pub struct Blob {
+pub(crate) struct Blob {
     pub digest: String,
     pub size: u64,
     /// Other sources, for layers that registries may not distribute.
@@ -53,11 +53,11 @@ pub struct Blob {
 }
 
 impl Manifest {
-    pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = &Blob> {
         std::iter::once(&self.config).chain(&self.layers)
     }
 
-    pub fn image_bytes(&self) -> u64 {
+    pub(crate) fn image_bytes(&self) -> u64 {
         self.blobs().map(|blob| blob.size).fold(0, u64::saturating_add)
     }
 }
@@ -79,13 +79,13 @@ struct IndexEntry {
 }
 
 /// The images of one tenant.
-pub struct Layout {
+pub(crate) struct Layout {
     pub dir: PathBuf,
     pub user: User,
 }
 
 /// Decides which blobs of a layout are visible, and who gets the receipts of new ones.
-pub enum User {
+pub(crate) enum User {
     /// The kubelet itself, which sees all blobs.
     Kubelet,
     /// A pod that sends no login.
@@ -96,7 +96,7 @@ pub enum User {
 
 impl Layout {
     /// Creates the directories and the marker file if they are missing.
-    pub async fn create(&self) -> io::Result<()> {
+    pub(crate) async fn create(&self) -> io::Result<()> {
         for dir in ["blobs/sha256", "blobs/sha512"] {
             fs::create_dir_all(self.dir.join(dir)).await?;
         }
@@ -108,12 +108,12 @@ impl Layout {
     }
 
     /// A blob's path. `None` for an invalid digest, so that no manifest can name a file elsewhere.
-    pub fn path(&self, digest: &str) -> Option<PathBuf> {
+    pub(crate) fn path(&self, digest: &str) -> Option<PathBuf> {
         is_digest(digest).then(|| self.dir.join("blobs").join(digest.replace(':', "/")))
     }
 
     /// Writes a blob whose digest the caller has checked.
-    pub async fn write_blob(&self, digest: &str, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write_blob(&self, digest: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.path(digest).ok_or_else(|| io::Error::other("invalid digest in the manifest"))?;
         write(path, bytes).await?;
         self.add_receipt(digest).await
@@ -121,7 +121,7 @@ impl Layout {
 
     /// Notes that a registry has sent the whole blob with this valid digest. The receipt is not
     /// synced: without it, the blob is downloaded once more.
-    pub async fn add_receipt(&self, digest: &str) -> io::Result<()> {
+    pub(crate) async fn add_receipt(&self, digest: &str) -> io::Result<()> {
         let path = match &self.user {
             User::Kubelet => return Ok(()),
             User::Anonymous(_) => self.receipt(EVERY_NAMESPACE, digest),
@@ -164,7 +164,7 @@ impl Layout {
     }
 
     /// Adds or replaces an image in the index. `blob` holds its manifest. Calls must not overlap.
-    pub async fn add(&self, image: &str, manifest: Manifest, blob: &Blob) -> io::Result<()> {
+    pub(crate) async fn add(&self, image: &str, manifest: Manifest, blob: &Blob) -> io::Result<()> {
         let mut manifests = self.index().await?.manifests;
         manifests.retain(|entry| entry.annotations.get(REF_NAME).is_none_or(|name| name != image));
         let media_type = manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned());
@@ -175,7 +175,7 @@ impl Layout {
     }
 
     /// The image with this name or digest, if it is complete and the user may use it.
-    pub async fn find(&self, image: &str) -> Option<Pulled> {
+    pub(crate) async fn find(&self, image: &str) -> Option<Pulled> {
         let is_named = |entry: &IndexEntry| entry.annotations.get(REF_NAME).is_some_and(|name| name == image);
         let mut entries = self.index().await.ok()?.manifests.into_iter();
         let image_id = entries.find(|entry| entry.digest == image || is_named(entry))?.digest;
@@ -189,13 +189,13 @@ impl Layout {
     }
 
     /// Reads a manifest or a configuration. `None` if it is missing or too large to be one.
-    pub async fn read(&self, digest: &str) -> Option<Vec<u8>> {
+    pub(crate) async fn read(&self, digest: &str) -> Option<Vec<u8>> {
         let path = self.usable_path(digest).await?;
         let is_small = fs::metadata(&path).await.ok()?.len() <= MANIFEST_BYTES_MAX as u64;
         if is_small { fs::read(path).await.ok() } else { None }
     }
 
-    pub async fn has(&self, blob: &Blob) -> bool {
+    pub(crate) async fn has(&self, blob: &Blob) -> bool {
         let Some(path) = self.usable_path(&blob.digest).await else { return false };
         fs::metadata(path).await.is_ok_and(|found| found.len() == blob.size)
     }
@@ -208,21 +208,21 @@ async fn write(path: PathBuf, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// A file that is being written under a unique temporary name. Removed unless it is committed.
-pub struct PartFile {
+pub(crate) struct PartFile {
     pub file: fs::File,
     temporary: Temporary,
     path: PathBuf,
 }
 
 impl PartFile {
-    pub async fn create(path: PathBuf) -> io::Result<Self> {
+    pub(crate) async fn create(path: PathBuf) -> io::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let temporary = Temporary(path.with_added_extension(format!("{number}.{PART}")));
         Ok(Self { file: fs::File::create(&temporary.0).await?, temporary, path })
     }
 
-    pub async fn commit(mut self) -> io::Result<()> {
+    pub(crate) async fn commit(mut self) -> io::Result<()> {
         // Only a flush returns the error of the last write.
         self.file.flush().await?;
         self.file.sync_all().await?;
@@ -240,7 +240,7 @@ impl Drop for Temporary {
 }
 
 /// Removes the incomplete files that an earlier process left in the layouts under `dir`.
-pub async fn sweep(dir: &Path) -> io::Result<()> {
+pub(crate) async fn sweep(dir: &Path) -> io::Result<()> {
     let mut tenants = match fs::read_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         tenants => tenants?,

@@ -33,7 +33,10 @@ struct Entry {
 
 /// Returns the manifest and the blob that holds it. Always contacts the registry, which checks that
 /// the login may pull the image.
-pub async fn choose(download: &Download<'_>, reference: &Reference) -> Result<(Manifest, Blob), Refused> {
+pub(crate) async fn choose(
+    download: &Download<'_>,
+    reference: &Reference,
+) -> Result<(Manifest, Blob), Refused> {
     let registry = reference.registry();
     let version = reference.digest().or(reference.tag()).unwrap_or("latest");
     let current = download.digest_of(version).await?;

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 /// The platform that an index or an image's configuration names.
 #[derive(Deserialize)]
-pub struct Platform {
+pub(crate) struct Platform {
     os: Option<String>,
     architecture: Option<String>,
     variant: Option<String>,
@@ -19,7 +19,7 @@ const ARM: [&str; 4] = ["v8", "v7", "v6", "v5"];
 
 impl Platform {
     /// The preference for this platform, where 0 is best; `None` if it does not run here.
-    pub fn rank(&self) -> Option<usize> {
+    pub(crate) fn rank(&self) -> Option<usize> {
         let os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
         if self.os.as_deref() != Some(os) {
             return None;

@@ -11,7 +11,7 @@ use crate::pull::Image;
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Shared by the concurrent downloads of a pull.
-pub struct Progress<'a> {
+pub(crate) struct Progress<'a> {
     image: &'a Image,
     state: Mutex<State>,
 }
@@ -24,21 +24,21 @@ struct State {
 }
 
 impl<'a> Progress<'a> {
-    pub fn new(image: &'a Image) -> Self {
+    pub(crate) fn new(image: &'a Image) -> Self {
         let now = Instant::now();
         Self { image, state: Mutex::new(State { bytes: 0, total: 0, logged_at: now, received_at: now }) }
     }
 
-    pub fn set_total(&self, bytes: u64) {
+    pub(crate) fn set_total(&self, bytes: u64) {
         self.state.lock().total = bytes;
     }
 
     /// Records that a server has responded.
-    pub fn touch(&self) {
+    pub(crate) fn touch(&self) {
         self.state.lock().received_at = Instant::now();
     }
 
-    pub fn add(&self, bytes: u64) {
+    pub(crate) fn add(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.bytes += bytes;
         state.received_at = Instant::now();
@@ -50,7 +50,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Returns when nothing has arrived for `limit`.
-    pub async fn stalled(&self, limit: Duration) {
+    pub(crate) async fn stalled(&self, limit: Duration) {
         let idle = || self.state.lock().received_at.elapsed();
         while let Some(left) = limit.checked_sub(idle()) {
             sleep(left).await;

@@ -17,19 +17,19 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The retry state of one request.
-pub struct Retries {
+pub(crate) struct Retries {
     failed: u32,
     delays: Delays<SmallRng>,
 }
 
 impl Retries {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let backoff = Backoff::new(PAUSE, PAUSE_MAX, 2.0, 0.5).unwrap_or_default();
         Self { failed: 0, delays: backoff.iter(SmallRng::from_os_rng()) }
     }
 
     /// Waits until the request may be repeated, or returns the failure if it must not be.
-    pub async fn pause(&mut self, failure: RequestError, is_reached: bool) -> Result<(), Refused> {
+    pub(crate) async fn pause(&mut self, failure: RequestError, is_reached: bool) -> Result<(), Refused> {
         self.failed += 1;
         let pause = match failure.retry {
             Retry::Never => None,
