@@ -18,7 +18,7 @@ mod tests;
 mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use host::Host;
 pub use pi_runtime::config::Error;
@@ -115,6 +115,12 @@ impl Gateway {
 }
 
 impl Region {
+    /// The file in which `pi cluster form` records that the region exists. `file` is the path of
+    /// the cluster file.
+    pub fn formed_record(&self, file: &Path) -> PathBuf {
+        file.with_file_name("formed").join(self.name.as_str())
+    }
+
     /// The client addresses with which a gateway finds the region: those of all its nodes.
     pub fn seeds(&self) -> Vec<String> {
         self.nodes.values().map(Node::client_address).collect()

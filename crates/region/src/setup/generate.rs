@@ -184,6 +184,20 @@ fn check_keys(
 ) -> Result<()> {
     let create = format!("`pi-region generate {} --new`", file.display());
     let ca = keys.ca().certificate;
+
+    // A clone of the Git repository has the records, but no keys.
+    for region in cluster.regions.values() {
+        let record = region.formed_record(file);
+        ensure!(
+            !record.exists() || keys.region(&region.name).exists(),
+            "{} records that region {} exists, but its keys are not in {}, which Git does not store. Restore \
+             the latest copy of that directory. To give up the region and all its secrets, delete the record",
+            record.display(),
+            region.name,
+            keys.dir.display()
+        );
+    }
+
     if !ca.exists() {
         let ca = ca.display();
         ensure!(

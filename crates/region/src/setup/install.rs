@@ -30,6 +30,9 @@ const FORMATTED_FILE: &str = "formatted";
 const MARKER_FILE: &str = "marker.json";
 /// The keys and sections that a gateway applies at SIGHUP.
 const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
+/// The file in a server's key directory with a [`Machine::run_id`] in its first line, followed by
+/// the settings that changed during that run.
+const RESTART_FILE: &str = "needs-restart";
 
 /// The options of the command line.
 pub struct Options<'a> {
@@ -257,6 +260,13 @@ impl<'a> Plan<'a> {
         for warning in self.kept.values() {
             eprintln!("warning: {host}: {warning}");
         }
+        let old_regions = self.old_config.as_ref().map(region_names).unwrap_or_default();
+        for region in old_regions.difference(&region_names(&self.config)) {
+            eprintln!(
+                "warning: {host}: the file no longer has region {region}. The gateway serves it only until its \
+                 next restart. If the cluster file is outdated, generate and install the latest one"
+            );
+        }
 
         let (server, reloaded) = match &self.node {
             Some((config, Data::Lost)) => bail!(lost_data(config)),
@@ -274,8 +284,14 @@ impl<'a> Plan<'a> {
         ];
         println!("{host}: {server}: {}", steps.into_iter().flatten().collect::<Vec<_>>().join(", "));
 
-        let pending = self.changed_settings(reloaded);
-        if !pending.is_empty() && process == Process::Current && activated != Activated::Started {
+        if process == Process::Obsolete || activated == Activated::Started {
+            return Ok(());
+        }
+        let mut pending = self.changed_settings(reloaded);
+        if let Some(run_id) = machine.run_id(program) {
+            pending = record_pending(&self.key_dir.join(RESTART_FILE), &run_id, &pending)?;
+        }
+        if !pending.is_empty() {
             println!(
                 "{host}: {server} needs a restart for {}. Restart one server at a time: \
                  /usr/share/doc/pi-secrets/operating/restarting.md",
@@ -334,6 +350,24 @@ impl<'a> Plan<'a> {
 
 type HandOver<'a> = dyn Fn(&Path) -> io::Result<()> + 'a;
 
+/// The regions in a gateway's configuration.
+fn region_names(config: &Table) -> BTreeSet<&str> {
+    let regions = config.get("regions").and_then(Value::as_array).into_iter().flatten();
+    regions.filter_map(|region| region.get("name")?.as_str()).collect()
+}
+
+/// Adds settings to a [`RESTART_FILE`]. Returns all that changed since the server started.
+fn record_pending(path: &Path, run_id: &str, changed: &[String]) -> Result<Vec<String>> {
+    let record = disk::read_if_exists(path)?.unwrap_or_default();
+    let earlier = record.strip_prefix(&format!("{run_id}\n")).unwrap_or_default().lines();
+    let pending: BTreeSet<_> = earlier.chain(changed.iter().map(String::as_str)).collect();
+    let pending: Vec<_> = pending.into_iter().map(str::to_owned).collect();
+    if !pending.is_empty() {
+        disk::write(path, &format!("{run_id}\n{}\n", pending.join("\n")))?;
+    }
+    Ok(pending)
+}
+
 /// Hands a directory over only if it is empty, because a setting may name a shared one.
 fn create_owned_dir(dir: &Path, hand_over: &HandOver<'_>) -> Result<()> {
     disk::create_dir(dir)?;
@@ -382,4 +416,21 @@ fn lost_data(config: &Checked) -> String {
          If it has never joined the region: run `pi-region generate FILE --format {region}/{id}`, and install again",
         config.plain.data_dir.display()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::record_pending;
+
+    #[test]
+    fn a_changed_setting_is_reported_until_the_server_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let pending =
+            |run_id, changed: &[String]| record_pending(&dir.path().join("record"), run_id, changed).unwrap();
+        assert_eq!(pending("first", &["b".into()]), ["b"]);
+        assert_eq!(pending("first", &[]), ["b"]);
+        assert_eq!(pending("first", &["a".into(), "b".into()]), ["a", "b"]);
+        assert!(pending("second", &[]).is_empty());
+        assert_eq!(pending("second", &["c".into()]), ["c"]);
+    }
 }

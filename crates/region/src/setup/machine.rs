@@ -18,6 +18,11 @@ pub trait Machine {
 
     /// Makes the server use the installed files. Returns what was done.
     fn activate(&self, program: Program, process: Process) -> Result<Activated>;
+
+    /// An id that changes whenever the server starts. `None` if it is unknown.
+    fn run_id(&self, _: Program) -> Option<String> {
+        None
+    }
 }
 
 /// What a running process of the server is.
@@ -107,6 +112,12 @@ impl Machine for Systemd {
             );
         }
         Ok(done)
+    }
+
+    fn run_id(&self, program: Program) -> Option<String> {
+        let show = ["show", "--property=InvocationID", "--value", program.name()];
+        let output = Command::new("systemctl").args(show).output().ok()?;
+        Some(String::from_utf8(output.stdout).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
     }
 }
 

@@ -91,6 +91,12 @@ async fn a_missing_key_is_created_only_for_a_new_cluster_or_region() {
     assert_refused(&cluster, &["--new"], "a new key could not decrypt its secrets").await;
     fs::remove_dir_all(cluster.path("keys/ca")).unwrap();
     assert_refused(&cluster, &["--new"], "the cluster's servers trust that CA").await;
+
+    // A clone of the Git repository.
+    fs::remove_dir_all(cluster.path("keys")).unwrap();
+    fs::create_dir(cluster.path("formed")).unwrap();
+    fs::write(cluster.path("formed/eu"), "").unwrap();
+    assert_refused(&cluster, &["--new"], "formed/eu records that region eu exists").await;
 }
 
 #[tokio::test]
@@ -138,6 +144,16 @@ async fn issuers_and_settings_reach_the_node_with_their_files() {
     assert_eq!(issuer["ca"].as_str(), Some("/k.crt"));
     assert_eq!(config["limits"]["watches_max"].as_integer(), Some(7));
     assert_eq!(config["limits"]["drain_ms"].as_integer(), Some(9));
+}
+
+#[tokio::test]
+async fn install_warns_if_a_gateway_loses_a_region() {
+    let cluster = generated(&format!("{THREE_NODES}\n[regions.eu]\nnodes.1 = '@4'")).await;
+    assert_eq!(install(&cluster, GATEWAY, &[]).await.err, "");
+
+    cluster.write_file(THREE_NODES).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+    assert_ends(&install(&cluster, GATEWAY, &[]).await, 0, "the file no longer has region eu.");
 }
 
 #[tokio::test]

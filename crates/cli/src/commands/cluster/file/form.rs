@@ -7,7 +7,6 @@
 //! **Invariant:** a region with such a record, or with `removed` nodes, is formed only with
 //! `--again`.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResponse, Member};
@@ -20,7 +19,6 @@ use crate::fanout::wait_for;
 use crate::host::Host;
 use crate::session::Session;
 
-const RECORDS: &str = "formed";
 /// How long a new region may take until its status shows no failure.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
 
@@ -68,14 +66,10 @@ pub async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> R
     tally.outcome()
 }
 
-fn record_path(file: &ClusterFile<'_>, region: &Region) -> PathBuf {
-    file.path.parent().unwrap_or(Path::new("")).join(RECORDS).join(region.name.as_str())
-}
-
 /// Describes the evidence that the region was formed before, if there is any.
 fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
     // A record that cannot be checked may exist.
-    let path = record_path(file, region);
+    let path = region.formed_record(file.path);
     if path.try_exists().unwrap_or(true) {
         return Some(format!("{} records that it was formed", path.display()));
     }
@@ -83,7 +77,7 @@ fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
 }
 
 fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
-    let path = record_path(file, region);
+    let path = region.formed_record(file.path);
     if path.exists() {
         return;
     }
