@@ -60,7 +60,8 @@ pub enum ClusterCommand {
         /// Only check the file and print the plan; change nothing
         #[arg(long)]
         dry_run: bool,
-        /// How long to wait without progress, for example for a new node to start
+        /// How long to wait without progress, for example for a new node to start. A node that is
+        /// catching up gets ten times as long
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::timeout)]
         wait: Duration,
     },

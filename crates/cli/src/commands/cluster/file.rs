@@ -18,6 +18,9 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::session::Session;
 
+/// How many times longer than `--wait` a new node may catch up without visible progress.
+const CATCH_UP_FACTOR: u32 = 10;
+
 /// A cluster file, and the options of the command that reads it.
 pub struct ClusterFile<'a> {
     path: &'a Path,
@@ -61,6 +64,19 @@ impl<'a> ClusterFile<'a> {
         shell_word(&self.path.display().to_string()).to_string()
     }
 
+    /// Names the generated configuration, if the operator has not chosen any.
+    fn config_hint(&self, host: &Host) -> String {
+        let generated = self.path.with_file_name("config");
+        if self.global.config.is_some() || host.var("PI_CONFIG").is_some() || !generated.exists() {
+            return String::new();
+        }
+        let path = generated.display().to_string();
+        format!(
+            "\nTo use the configuration that `pi-region generate` wrote, add --config {}",
+            shell_word(&path)
+        )
+    }
+
     /// Opens an operator's session for one region, and checks that it is for the file's cluster.
     async fn open(&self, region: &Region, host: &mut Host) -> Result<Session> {
         let global =
@@ -69,6 +85,7 @@ impl<'a> ClusterFile<'a> {
         let session = loop {
             match Session::open_as(Side::Operator, &global, host).await {
                 Ok(session) => break session,
+                Err(Failure::Local(text)) => return Err(Failure::Local(text + &self.config_hint(host))),
                 Err(failure) => patience.wait_after(failure, host).await?,
             }
         };
@@ -105,7 +122,16 @@ impl Patience {
 
     /// Pauses before the next attempt. Fails with `cause` once the time is up.
     async fn pause(&self, cause: &str) -> Result {
-        if self.since.elapsed() >= self.limit {
+        self.pause_within(self.limit, cause).await
+    }
+
+    /// Pauses while a new node catches up. A snapshot shows no progress until it is complete.
+    async fn pause_for_catch_up(&self, cause: &str) -> Result {
+        self.pause_within(self.limit.saturating_mul(CATCH_UP_FACTOR), cause).await
+    }
+
+    async fn pause_within(&self, limit: Duration, cause: &str) -> Result {
+        if self.since.elapsed() >= limit {
             return Err(Failure::local(format!(
                 "no progress for {} s: {cause}\nTo continue, run the same command again. To wait longer, add \
                  --wait",

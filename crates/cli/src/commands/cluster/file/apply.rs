@@ -80,7 +80,10 @@ impl Target<'_> {
                     last_step.clone_from(step);
                     patience.restart();
                 }
-                if *behind > 0 || !is_new {
+                // The leader reports 1 if the node waits for something other than the log.
+                if *behind > 1 {
+                    patience.pause_for_catch_up(step).await?;
+                } else if *behind > 0 || !is_new {
                     patience.pause(step).await?;
                 }
             }
