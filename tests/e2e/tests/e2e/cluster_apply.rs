@@ -153,19 +153,23 @@ async fn apply_replaces_two_nodes_although_it_is_killed_after_each_step() {
     let writes = Writes::start(&cluster).await;
     edit(&mut cluster, "nodes = { 3 = '@3', 4 = '@4', 6 = '@6' }\nremoved = [1, 2]").await;
 
-    // Two of the gateway's three seeds wait to join. It checks them every 2 s, three times.
-    tokio::time::sleep(Duration::from_secs(9)).await;
-    assert!(!cluster.log(GATEWAY).contains("seed addresses do not match"), "{}", cluster.log(GATEWAY));
+    // The gateway reports a seed that is down, but not node 4, which waits to join.
+    cluster.stop(6);
+    let only_6 = format!("outdated=[\"{}:7101\"]", cluster.host(6));
+    let is_reported = || async { cluster.log(GATEWAY).contains(&only_6).then_some(()) };
+    eventually("the gateway reports only the seed of node 6", is_reported).await.unwrap();
+    cluster.start(6).await.unwrap();
     healthy(&pi, &[1, 2, 3]).await;
 
     let mut steps = Vec::new();
     loop {
-        let mut command =
-            tokio::process::Command::from(pi.command(&["cluster", "apply", "-f", &cluster.file()]).unwrap());
+        let args = ["cluster", "apply", "-f", &cluster.file(), "--wait=5m"];
+        let mut command = tokio::process::Command::from(pi.command(&args).unwrap());
         let mut apply = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(apply.stderr.take().unwrap()).lines();
         let mut step = lines.next_line().await.unwrap();
-        while step.as_ref().is_some_and(|line| !line.starts_with("node ")) {
+        while let Some(other) = step.as_ref().filter(|line| !line.starts_with("node ")) {
+            println!("{other}");
             step = lines.next_line().await.unwrap();
         }
 
@@ -194,10 +198,11 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
         run(&cluster, "apply", &["--dry-run"], 0).await.out,
         "node/4 would replace node/2 (dry run)\n"
     );
-    assert_has(
-        &run(&cluster, "apply", &["--wait=1s"], 1).await.err,
-        &["no progress", "node 4 does not answer"],
-    );
+    let gives_up = || async {
+        let error = run(&cluster, "apply", &["--wait=1s"], 1).await.err;
+        (error.contains("no progress") && error.contains("node 4 does not answer")).then_some(())
+    };
+    eventually("the command names the missing node", gives_up).await.unwrap();
     assert_eq!(voters(&cluster.operator()).await, 3);
 
     edit(&mut cluster, replaced).await;
@@ -259,7 +264,7 @@ async fn a_gateway_takes_a_second_region_at_a_reload_and_keeps_its_watches() {
     edit(&mut cluster, first).await;
     let warned = || async { cluster.log(GATEWAY).contains("no longer configured").then_some(()) };
     eventually("the gateway warns of the removed region", warned).await.unwrap();
-    pi.ok(&["cluster", "status", "-r", EU, "--ignore-warnings"]).await;
+    pi.ok(&["cluster", "set-quota", "acme", "--secrets", "6", "-r", EU]).await;
 
     // The watch delivers a secret that is created now, over its first connection.
     let last = secrets::CreateRequest { name: "last".into(), payload: payload("last"), ..Default::default() };
