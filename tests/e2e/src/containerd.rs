@@ -16,9 +16,24 @@ const NAMESPACE: &str = "k8s.io";
 /// The image that holds a pod's namespaces. It must be imported before a pod can start.
 pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 
+/// What a `containerd` offers to pods.
+#[derive(Clone, Copy)]
+pub(crate) enum Runtime<'a> {
+    /// Only the machine's network. Each container gets a copy of its image, on any file system.
+    Plain,
+    /// A pod network, and containers that share the files of their image.
+    Full {
+        /// The directory of the CNI configuration.
+        network: &'a Path,
+        /// The directory of the CNI plugins.
+        plugins: &'a Path,
+    },
+}
+
 /// A running `containerd`. Dropping it stops the process and removes its files.
 pub struct Containerd {
     _process: Supervised,
+    snapshotter: &'static str,
     dir: tempfile::TempDir,
 }
 
@@ -38,19 +53,26 @@ impl Containerd {
     /// # Errors
     /// It does not become ready.
     pub async fn start() -> Result<Self> {
-        Self::start_in(&std::env::temp_dir()).await
+        Self::start_in(&std::env::temp_dir(), Runtime::Plain).await
     }
 
     /// Like [`Self::start`], with its files below `parent`.
-    pub(crate) async fn start_in(parent: &Path) -> Result<Self> {
+    pub(crate) async fn start_in(parent: &Path, runtime: Runtime<'_>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-containerd-").tempdir_in(parent)?;
         let at = |name: &str| dir.path().join(name).display().to_string();
         std::fs::create_dir(dir.path().join("certs.d"))?;
+        let (snapshotter, cni) = match runtime {
+            Runtime::Plain => ("native", String::new()),
+            Runtime::Full { network, plugins } => {
+                let (network, plugins) = (network.display(), plugins.display());
+                ("overlayfs", format!("cni = {{conf_dir = \"{network}\", bin_dir = \"{plugins}\"}}\n"))
+            }
+        };
         let config = format!(
             "version = 2\nroot = \"{root}\"\nstate = \"{state}\"\n\n[grpc]\naddress = \"{socket}\"\n\n\
              [plugins.\"io.containerd.grpc.v1.cri\"]\nsandbox_image = \"{SANDBOX_IMAGE}\"\n\
-             restrict_oom_score_adj = true\ndisable_apparmor = true\n\n\
-             [plugins.\"io.containerd.grpc.v1.cri\".containerd]\nsnapshotter = \"native\"\n\n\
+             restrict_oom_score_adj = true\ndisable_apparmor = true\n{cni}\n\
+             [plugins.\"io.containerd.grpc.v1.cri\".containerd]\nsnapshotter = \"{snapshotter}\"\n\n\
              [plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = \"{certs}\"\n",
             root = at("root"),
             state = at("state"),
@@ -60,7 +82,7 @@ impl Containerd {
         std::fs::write(dir.path().join("config.toml"), config)?;
         let log = dir.path().join("log");
         let process = Supervised::start(&log, Path::new("containerd"), &["--config", &at("config.toml")])?;
-        let this = Self { _process: process, dir };
+        let this = Self { _process: process, snapshotter, dir };
         let serves = || async { this.ctr(&["version"]).ok() };
         let served = eventually("containerd serves", serves).await;
         served.with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
@@ -98,9 +120,21 @@ impl Containerd {
         Ok(listed.lines().map(str::to_owned).collect())
     }
 
-    /// Adds the images of an archive in the format of `docker save`.
-    pub(crate) fn import(&self, archive: &Path) -> Result<()> {
-        self.ctr(&["images", "import", "--snapshotter=native", &archive.display().to_string()]).map(drop)
+    /// Adds the images of an archive in the format of OCI or `docker save`.
+    ///
+    /// # Errors
+    /// `ctr` fails.
+    pub fn import(&self, archive: &Path) -> Result<()> {
+        let archive = archive.display().to_string();
+        self.ctr(&["images", "import", "--snapshotter", self.snapshotter, &archive]).map(drop)
+    }
+
+    /// Gives a stored image a further name.
+    ///
+    /// # Errors
+    /// `ctr` fails.
+    pub fn tag(&self, image: &str, name: &str) -> Result<()> {
+        self.ctr(&["images", "tag", "--force", image, name]).map(drop)
     }
 
     fn ctr(&self, arguments: &[&str]) -> Result<String> {

@@ -1,10 +1,12 @@
 //! A real Kubernetes control plane on loopback: etcd, kube-apiserver with RBAC and service account
-//! tokens, and the controllers for namespaces and their accounts. `node` adds a kubelet.
+//! tokens, and the controllers for namespaces and their accounts. `node` adds a kubelet, and
+//! `workloads` everything else that runs StatefulSets, Jobs and Services.
 //!
 //! `cargo xtask setup` installs the programs. `PI_KUBERNETES_BIN` names another directory.
 
 mod node;
 mod sandbox;
+mod workloads;
 
 use std::fs;
 use std::net::TcpListener;
@@ -23,6 +25,7 @@ use serde_json::{Value, json};
 
 pub use self::node::{CredentialProvider, KubeNode};
 pub use self::sandbox::{Sandbox, in_sandbox};
+pub use self::workloads::KubeCluster;
 use crate::pi::output_of;
 use crate::{CommandOutput, Supervised, eventually};
 
@@ -30,6 +33,9 @@ use crate::{CommandOutput, Supervised, eventually};
 const INSTALLED: &str = "pi-secrets/kubernetes-1.34/bin";
 /// How long a program may take to become ready. They need several CPU seconds.
 const START_WITHIN: Duration = Duration::from_secs(180);
+
+/// The controllers that every control plane runs.
+const CONTROLLERS: &str = "namespace,serviceaccount,root-ca-cert-publisher,clusterrole-aggregation";
 
 const ADMIN_TOKEN: &str = "token-of-the-admin";
 const NODE_TOKEN: &str = "token-of-the-node";
@@ -96,13 +102,19 @@ impl ControlPlane {
     /// # Errors
     /// A program does not become ready. The error quotes its log.
     pub async fn start(flags: &[&str]) -> Result<Self> {
-        let this = Self::connect(Arc::new(Servers::prepare(flags)?)).await?;
+        Self::start_at("127.0.0.1", flags, CONTROLLERS).await
+    }
+
+    /// Like [`Self::start`], with the API server's IP address and the list of controllers.
+    async fn start_at(address: &str, flags: &[&str], controllers: &str) -> Result<Self> {
+        let this = Self::connect(Arc::new(Servers::prepare(address, flags)?)).await?;
         this.start_api_server().await?;
 
         let flags = [
             format!("--kubeconfig={}", this.kubeconfig().display()),
             format!("--root-ca-file={}", this.ca().display()),
-            "--controllers=namespace,serviceaccount,root-ca-cert-publisher,clusterrole-aggregation".into(),
+            format!("--service-account-private-key-file={}/accounts.key", this.dir().display()),
+            format!("--controllers={controllers}"),
             "--leader-elect=false".into(),
             "--secure-port=0".into(),
             "--kube-api-qps=500".into(),
@@ -151,7 +163,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// `https://127.0.0.1:PORT`: the API server, and the issuer of its tokens.
+    /// `https://ADDRESS:PORT`: the API server, and the issuer of its tokens.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.servers.url
@@ -320,11 +332,11 @@ impl ControlPlane {
 
 impl Servers {
     /// Writes keys and configuration, and starts etcd.
-    fn prepare(more_flags: &[&str]) -> Result<Self> {
+    fn prepare(address: &str, more_flags: &[&str]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-kubernetes-").tempdir()?;
         let port = free_port()?;
-        let url = format!("https://127.0.0.1:{port}");
-        write_files(dir.path(), &url)?;
+        let url = format!("https://{address}:{port}");
+        write_files(dir.path(), address, &url)?;
 
         let at = dir.path().display();
         let etcd_url = format!("http://127.0.0.1:{}", free_port()?);
@@ -352,12 +364,12 @@ impl Servers {
             format!("--service-account-signing-key-file={at}/accounts.key"),
             format!("--audit-policy-file={at}/audit-policy.json"),
             format!("--audit-log-path={at}/audit.log"),
-            "--bind-address=127.0.0.1".into(),
-            "--advertise-address=127.0.0.1".into(),
+            format!("--bind-address={address}"),
+            format!("--advertise-address={address}"),
+            format!("--service-cluster-ip-range={}", workloads::SERVICE_RANGE),
             "--endpoint-reconciler-type=none".into(),
             "--authorization-mode=Node,RBAC".into(),
             "--enable-admission-plugins=NodeRestriction".into(),
-            "--service-cluster-ip-range=10.96.0.0/24".into(),
         ];
         api_server_flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
         let (controllers, api_server) = (Mutex::default(), Mutex::default());
@@ -366,12 +378,13 @@ impl Servers {
 }
 
 /// Writes what the API server and its administrator need.
-fn write_files(dir: &Path, url: &str) -> Result<()> {
+fn write_files(dir: &Path, address: &str, url: &str) -> Result<()> {
     // The certificate's `pi://` identity grants nothing: no node or gateway trusts this CA.
     let now = SystemTime::now();
     let ca = pki::create_ca(dir, &"kubernetes".parse()?, now)?;
     let identity = "pi://kubernetes/gateway/api-server".parse()?;
-    let names = ["127.0.0.1", "localhost"].map(str::to_owned);
+    let names =
+        [address, "localhost", "kubernetes.default.svc", workloads::API_SERVICE_ADDRESS].map(str::to_owned);
     pki::issue(&ca, &identity, &names, pki::Validity::days(now, 1))?.write(dir, "server")?;
 
     // Most clusters sign their tokens with RSA.

@@ -32,7 +32,9 @@ use tonic::transport::{Channel, Endpoint};
 pub use certificates::replace_certificates;
 pub use cluster::{EU, Reservation, Shared, TestCluster, US, one_region, shared, small_snapshots};
 pub use containerd::Containerd;
-pub use control_plane::{ApiRequest, ControlPlane, CredentialProvider, KubeNode, Sandbox, in_sandbox};
+pub use control_plane::{
+    ApiRequest, ControlPlane, CredentialProvider, KubeCluster, KubeNode, Sandbox, in_sandbox,
+};
 pub use disk::SmallDisk;
 pub use generated::Generated;
 pub use issuer::Issuer;

@@ -60,6 +60,8 @@ struct Writer {
     /// Calls that were refused because disks were full.
     full: u64,
     total: Arc<AtomicU64>,
+    /// The pause before each further secret.
+    pause: Duration,
 }
 
 impl Load {
@@ -68,13 +70,7 @@ impl Load {
     /// # Errors
     /// The quotas cannot be raised.
     pub async fn start(cluster: &Cluster, region: &str, writers: usize) -> Result<Self> {
-        let (stop, total) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let mut load = Self {
-            region: region.to_owned(),
-            stop: Arc::clone(&stop),
-            acknowledged: Arc::clone(&total),
-            writers: JoinSet::new(),
-        };
+        let mut load = Self::without_writers(region);
         let operator = cluster.operator(region)?;
         for _ in 0..writers {
             let tenant = tenant("load");
@@ -85,20 +81,34 @@ impl Load {
                 pods_max: None,
             };
             operator.set_quota(request, CallOptions::default()).await?;
-            let writer = Writer {
-                client: cluster.client(&tenant, region).await?,
-                tenant,
-                model: BTreeMap::new(),
-                acknowledged: Vec::new(),
-                unknown: 0,
-                unavailable: 0,
-                failed_reads: 0,
-                full: 0,
-                total: Arc::clone(&total),
-            };
-            load.writers.spawn(writer.run(Arc::clone(&stop)));
+            load.add_writer(cluster.client(&tenant, region).await?, tenant, Duration::ZERO);
         }
         Ok(load)
+    }
+
+    /// A load for a region that `pi-dev` does not run. It needs [`Self::add_writer`].
+    #[must_use]
+    pub fn without_writers(region: &str) -> Self {
+        let (stop, acknowledged) = (Arc::default(), Arc::default());
+        Self { region: region.to_owned(), stop, acknowledged, writers: JoinSet::new() }
+    }
+
+    /// Starts a writer that waits for `pause` after each secret. The client's tenant must have no
+    /// secret and a high quota.
+    pub fn add_writer(&mut self, client: Client, tenant: String, pause: Duration) {
+        let writer = Writer {
+            client,
+            tenant,
+            model: BTreeMap::new(),
+            acknowledged: Vec::new(),
+            unknown: 0,
+            unavailable: 0,
+            failed_reads: 0,
+            full: 0,
+            total: Arc::clone(&self.acknowledged),
+            pause,
+        };
+        self.writers.spawn(writer.run(Arc::clone(&self.stop)));
     }
 
     /// Waits until `writes` more writes are acknowledged.
@@ -157,6 +167,9 @@ impl Writer {
             self.read_back(&name).await.with_context(|| format!("access {} {name}", self.tenant))?;
             if number.is_multiple_of(2) {
                 self.delete(&name).await.with_context(|| format!("delete {} {name}", self.tenant))?;
+            }
+            if !self.pause.is_zero() {
+                tokio::time::sleep(self.pause).await;
             }
         }
         Ok(self)

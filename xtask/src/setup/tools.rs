@@ -11,13 +11,13 @@ use crate::step;
 const KUBERNETES: &str = "1.34";
 const HELM: &str = "4.2";
 /// One program of each package.
-const KUBERNETES_PROGRAMS: [&str; 5] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm"];
+const KUBERNETES_PROGRAMS: [&str; 6] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm", "coredns"];
 const BUF: &str = "1.66";
 /// It must support the JSON format of this toolchain's rustdoc.
 const SEMVER_CHECKS: &str = "0.51.0";
 
-/// Installs Kubernetes, etcd and Helm if they are missing. Without micromamba it prints what to do,
-/// and the tests that need them are skipped.
+/// Installs Kubernetes, etcd, CoreDNS and Helm if they are missing. Without micromamba it prints
+/// what to do, and the tests that need them are skipped.
 ///
 /// # Errors
 /// micromamba fails.
@@ -28,7 +28,7 @@ pub fn kubernetes() -> Result<()> {
 
     let mut packages =
         ["server", "node", "client"].map(|part| format!("kubernetes-{part}={KUBERNETES}")).to_vec();
-    packages.extend(["etcd".to_owned(), format!("kubernetes-helm={HELM}")]);
+    packages.extend(["etcd".to_owned(), "coredns".to_owned(), format!("kubernetes-helm={HELM}")]);
     if from_conda_forge(&format!("kubernetes-{KUBERNETES}"), &packages, &KUBERNETES_PROGRAMS)?.is_none() {
         eprintln!(
             "warning: the tests with Kubernetes will be skipped, because micromamba is not on PATH. It installs \

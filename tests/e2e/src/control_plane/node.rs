@@ -1,7 +1,7 @@
 //! A real kubelet with containerd, for a [`ControlPlane`] in a [`Sandbox`].
 //!
-//! There is no scheduler, pod network or DNS. Pods name the node and use its network, so they reach
-//! everything that the test started on 127.0.0.1.
+//! Without `workloads` there is no scheduler, pod network or DNS. Pods then name the node and use
+//! its network, so they reach everything that the test started on 127.0.0.1.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::sandbox::NODE_ADDRESS;
 use super::{ControlPlane, NODE_TOKEN, Sandbox, launch, run};
+use crate::containerd::Runtime;
 use crate::{Containerd, Supervised};
 
 /// Packs the static busybox into the image archive `image.tar`, with the name `$1`.
@@ -53,9 +54,18 @@ impl KubeNode {
         control_plane: &ControlPlane,
         provider: Option<&CredentialProvider>,
     ) -> Result<Self> {
+        Self::start_with(sandbox, control_plane, provider, Runtime::Plain).await
+    }
+
+    pub(super) async fn start_with(
+        sandbox: &Sandbox,
+        control_plane: &ControlPlane,
+        provider: Option<&CredentialProvider>,
+        runtime: Runtime<'_>,
+    ) -> Result<Self> {
         let dir = control_plane.dir();
         // The mounts of pods outlive containerd, so its files must go with the sandbox.
-        let containerd = Containerd::start_in(Path::new("/var/lib")).await?;
+        let containerd = Containerd::start_in(Path::new("/var/lib"), runtime).await?;
         run(Command::new("sh").args(["-c", BUILD_IMAGE, "sh", Self::IMAGE]).current_dir(dir))
             .context("cannot build an image. It needs the package busybox-static")?;
         containerd.import(&dir.join("image.tar"))?;
@@ -66,6 +76,11 @@ impl KubeNode {
             "containerRuntimeEndpoint": containerd.endpoint(),
             "cgroupRoot": format!("/{}", sandbox.cgroup),
             "resolvConf": "",
+            "clusterDNS": [NODE_ADDRESS],
+            "clusterDomain": "cluster.local",
+            // The API server has no credential for `kubectl logs` and `kubectl exec`.
+            "authentication": {"anonymous": {"enabled": true}, "webhook": {"enabled": false}},
+            "authorization": {"mode": "AlwaysAllow"},
             "failSwapOn": false,
             "oomScoreAdj": 0,
             "makeIPTablesUtilChains": false,

@@ -3,9 +3,12 @@
 //! The test program starts itself again there, with only the calling test selected. Everything that
 //! the test starts shares one loopback, has no route out, and ends with the test.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+
+use anyhow::{Result, bail};
 
 use super::ControlPlane;
 use crate::Containerd;
@@ -43,14 +46,34 @@ pub struct Sandbox {
     pub(super) cgroup: String,
 }
 
+impl Sandbox {
+    /// The sandbox in which this process runs, if any.
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        std::env::var(INSIDE).ok().map(|cgroup| Self { cgroup })
+    }
+
+    /// Runs this program again in a new sandbox, with the same arguments and output.
+    ///
+    /// # Errors
+    /// This machine cannot have a sandbox.
+    pub fn run_this_program() -> Result<ExitStatus> {
+        if let Some(reason) = skip_reason() {
+            bail!(reason);
+        }
+        let cgroup = Cgroup::create();
+        Ok(this_program(&cgroup, std::env::args_os().skip(1)).status()?)
+    }
+}
+
 /// Runs `test` in the namespaces, or reports a skip. `test` must be a closure that is written in
 /// the test function, because its type supplies the test's name.
 ///
 /// # Panics
 /// The test fails.
 pub async fn in_sandbox<F: AsyncFnOnce(&Sandbox)>(test: F) {
-    if let Ok(cgroup) = std::env::var(INSIDE) {
-        return test(&Sandbox { cgroup }).await;
+    if let Some(sandbox) = Sandbox::current() {
+        return test(&sandbox).await;
     }
     if let Some(reason) = skip_reason() {
         return pi_test_report::skip(reason);
@@ -59,15 +82,19 @@ pub async fn in_sandbox<F: AsyncFnOnce(&Sandbox)>(test: F) {
     let path = std::any::type_name::<F>().split("::").skip(1);
     let name = path.take_while(|part| !part.starts_with('{')).collect::<Vec<_>>().join("::");
     let cgroup = Cgroup::create();
+    let ran = output_of(this_program(&cgroup, ["--exact", &name])).await.expect("unshare runs");
+    pi_test_report::forward_skips(&ran.err);
+    assert!(ran.code == 0 && ran.out.contains(" 1 passed"), "{name}:\n{}{}", ran.out, ran.err);
+}
+
+/// The command that starts this program in new namespaces.
+fn this_program(cgroup: &Cgroup, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount", "--propagation=slave", "--uts", "--ipc"]);
     command.args(["--pid", "--mount-proc", "--kill-child", "sh", "-c", PREPARE, "sh", NODE_ADDRESS]);
-    command.arg(std::env::current_exe().expect("the test program has a path")).args(["--exact", &name]);
+    command.arg(std::env::current_exe().expect("the test program has a path")).args(arguments);
     command.env(INSIDE, &cgroup.0).stdin(Stdio::null());
-
-    let ran = output_of(command).await.expect("unshare runs");
-    pi_test_report::forward_skips(&ran.err);
-    assert!(ran.code == 0 && ran.out.contains(" 1 passed"), "{name}:\n{}{}", ran.out, ran.err);
+    command
 }
 
 fn skip_reason() -> Option<&'static str> {
