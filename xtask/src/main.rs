@@ -2,6 +2,7 @@
 
 mod bench;
 mod chaos;
+mod chart;
 mod compat;
 mod dev;
 mod fuzz;
@@ -15,7 +16,7 @@ mod verify;
 
 use std::process::ExitCode;
 
-use setup::Purpose::{Build, Demo, Test};
+use setup::Purpose::{Build, Cluster, Demo, Test};
 use step::Profile;
 
 const USAGE: &str = "\
@@ -41,6 +42,8 @@ Tasks:
                       --cost searches for the costliest valid requests instead
   chaos [--minutes N] [--seed N] [--fault NAME]
                       a cluster under load and faults, every answer checked (docs/testing.md)
+  chart [--keep] [STAGE…]
+                      the region's Helm chart on a real Kubernetes, under load (docs/testing.md)
   sim [--seeds N] [--first-seed S] [--planted BUG]
                       simulated worlds, one a seed, every answer checked (docs/testing.md)
   planted [--dir DIR] [NAME…]
@@ -64,6 +67,7 @@ fn main() -> ExitCode {
         "bench" => setup::run(Build).and_then(|()| bench::run(&rest)),
         "fuzz" => setup::run(Build).and_then(|()| fuzz::run(&rest)),
         "chaos" => setup::run(Test).and_then(|()| chaos::run(&rest)),
+        "chart" => setup::run(Cluster).and_then(|()| chart::run(&rest)),
         "sim" => setup::run(Build).and_then(|()| sim::run(&rest)),
         "planted" => setup::run(Build).and_then(|()| planted::run(&rest)),
         "setup" => setup::run(Test).and_then(|()| setup::tools::kubernetes()),

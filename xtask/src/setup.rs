@@ -7,7 +7,8 @@
 //! - PyJWT signs the tokens of an OIDC issuer.
 //! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
-//! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node.
+//! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node. Its
+//!   Services need nft, and its pod network the CNI plugins.
 
 pub mod tools;
 
@@ -16,7 +17,7 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
-use self::Purpose::{Build, Demo, Test};
+use self::Purpose::{Build, Cluster, Demo, Test};
 use crate::step;
 
 const REGISTRY: &str = "docker-registry";
@@ -35,6 +36,8 @@ pub enum Purpose {
     Demo,
     /// Run all tests.
     Test,
+    /// Run a Kubernetes cluster with a pod network and Services.
+    Cluster,
 }
 
 struct Need {
@@ -78,6 +81,15 @@ const NEEDS: &[Need] = &[
     Need { purpose: Test, what: "busybox", package: "busybox-static", present: || step::on_path("busybox") },
     Need { purpose: Test, what: "runc", package: "runc", present: || is_program("runc") },
     Need { purpose: Test, what: "ip", package: "iproute2", present: || is_program("ip") },
+    Need { purpose: Cluster, what: "nft", package: "nftables", present: || is_program("nft") },
+    Need {
+        purpose: Cluster,
+        what: "the CNI plugins",
+        package: "containernetworking-plugins",
+        present: || {
+            ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"].iter().any(|dir| Path::new(dir).is_dir())
+        },
+    },
 ];
 
 /// Whether the system's Python has a module. Another Python may come first in `PATH`.

@@ -9,9 +9,10 @@
 //!
 //! `pi-region generate` turns it into keys and configurations, and `pi cluster` into changes of
 //! members. This file has the validated [`Cluster`], with all defaults filled in. `written.rs` has
-//! the syntax and its validation.
+//! the syntax and its validation. With `nodes = [1, 2, 3]`, the region runs in [`Kubernetes`].
 
 mod host;
+mod kubernetes;
 pub mod plan;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 pub use host::Host;
+pub use kubernetes::Kubernetes;
 pub use pi_runtime::config::Error;
 use pi_types::{ClusterName, RegionName};
 use toml::Table;
@@ -68,6 +70,8 @@ pub struct Region {
     pub issuers: Vec<Table>,
     /// Settings of every node, as in `pi-region.toml`. Not validated here.
     pub settings: Table,
+    /// Set if the region runs in Kubernetes. It is then the cluster's only region.
+    pub kubernetes: Option<Kubernetes>,
 }
 
 /// A node of a region.

@@ -22,6 +22,21 @@ fn ports_have_defaults_and_each_can_be_changed() {
 }
 
 #[test]
+fn a_list_of_ids_is_a_region_in_kubernetes() {
+    for (section, namespace) in [("", "pi"), ("kubernetes.namespace = 'prod'", "prod")] {
+        let cluster = parse(&format!("{START}nodes = [4, 1]\n{section}")).unwrap();
+        let (region, kubernetes) = cluster.in_kubernetes().unwrap();
+
+        assert_eq!(kubernetes.namespace(), namespace);
+        assert_eq!(region.seeds(), [1, 4].map(|id| format!("pi-node-{id}.{namespace}.svc:7101")));
+    }
+    assert!(parse(&format!("{START}nodes = {{ 1 = 'a' }}")).unwrap().in_kubernetes().is_none());
+
+    let error = parse("name = 'pi'\ngateways = ['a', 'b']\nregions.eu.nodes = [1]").unwrap_err();
+    assert!(error.contains("key `gateways`: ") && error.contains("`gateway_names`"), "{error}");
+}
+
+#[test]
 fn each_mistake_gets_one_error_with_its_key() {
     for (region, expected) in [
         ("", "key `regions.eu.nodes`: missing"),
@@ -37,6 +52,13 @@ fn each_mistake_gets_one_error_with_its_key() {
         ("nodes = { 1 = { host = 'a', port = 1 } }", "key `regions.eu.nodes.1.port`: unknown field"),
         ("nodes = { 1 = { host = 'a', raft_port = 0 } }", "key `regions.eu.nodes.1.raft_port`: "),
         ("nodes = { 1 = 'a', 2 = 'a' }", "nodes.2`: a:7101 is already used by `regions.eu.nodes.1`"),
+        ("nodes = 3", "or [1, 2, 3] for Kubernetes"),
+        ("nodes = []", "key `regions.eu.nodes`: found 0, expected 1 to 9 nodes"),
+        ("nodes = [0]", "found the id \"0\", expected a number from 1"),
+        ("nodes = [1, 1]", "found the id 1 twice"),
+        ("nodes = [1]\nkubernetes.namespace = 'a.b'", "key `regions.eu.kubernetes.namespace`: "),
+        ("nodes = { 1 = 'a' }\nkubernetes = {}", "expected only ids in Kubernetes"),
+        ("nodes = [1]\n[regions.us]\nnodes = { 1 = 'a' }", "needs a cluster file of its own"),
         ("nodes = { 1 = 'a' }\nremoved = [1]", "key `regions.eu.removed`: node 1 is also in `nodes`"),
         ("nodes = { 1 = 'a' }\n[regions.eu.issuers]", "Write `[[regions.eu.issuers]]`"),
     ] {

@@ -7,18 +7,18 @@ use std::num::NonZeroU16;
 
 use pi_runtime::config::{Problem, Problems, Settings};
 use pi_types::{ClusterName, RegionName};
-use serde::de::value::{MapAccessDeserializer, MapDeserializer};
-use serde::de::{self, MapAccess, Visitor};
+use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqAccessDeserializer};
+use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::Table;
 
-use crate::{Cluster, Gateway, Host, Node, Region};
+use crate::{Cluster, Gateway, Host, Kubernetes, Node, Region, kubernetes};
 
 const GATEWAY_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 7101;
 const RAFT_PORT: u16 = 7102;
 const NODE_MONITOR_PORT: u16 = 7103;
-const GATEWAY_MONITOR_PORT: u16 = 7104;
+pub(crate) const GATEWAY_MONITOR_PORT: u16 = 7104;
 
 /// Five years. Certificates cannot be revoked, so a leaked key needs a new CA whatever its
 /// lifetime.
@@ -54,14 +54,23 @@ struct WrittenGateway {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WrittenRegion {
-    /// By id. The keys of a TOML table are always text.
-    nodes: BTreeMap<String, HostOr<WrittenNode>>,
+    nodes: WrittenNodes,
     #[serde(default)]
     removed: BTreeSet<u64>,
     #[serde(default)]
     issuers: Vec<Table>,
     #[serde(default)]
     settings: Table,
+    kubernetes: Option<Kubernetes>,
+}
+
+#[derive(Clone, Serialize)]
+#[serde(untagged)]
+enum WrittenNodes {
+    /// By id. The keys of a TOML table are always text.
+    Machines(BTreeMap<String, HostOr<WrittenNode>>),
+    /// Only the ids, which determine the addresses.
+    Pods(Vec<u64>),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -113,6 +122,7 @@ impl File {
             regions: regions.collect(),
         };
         check_addresses(&cluster, &mut problems);
+        kubernetes::check(&cluster, &mut problems);
         problems.finish().map(|()| cluster)
     }
 }
@@ -129,6 +139,10 @@ impl WrittenGateway {
 }
 
 impl WrittenNode {
+    fn at(host: Host) -> Self {
+        Self { host, client_port: None, raft_port: None, monitor_port: None, settings: Table::new() }
+    }
+
     fn with_defaults(self) -> Node {
         Node {
             host: self.host,
@@ -143,14 +157,30 @@ impl WrittenNode {
 impl WrittenRegion {
     fn check(self, name: RegionName, problems: &mut Problems) -> Region {
         let key = format!("regions.{name}.nodes");
-        if !(1..=NODES_MAX).contains(&self.nodes.len()) {
+        let (written, kubernetes): (Vec<_>, _) = match self.nodes {
+            WrittenNodes::Machines(nodes) => {
+                if self.kubernetes.is_some() {
+                    problems.push(Problem::found(&key, "hosts", "only ids in Kubernetes: nodes = [1, 2, 3]"));
+                }
+                (nodes.into_iter().map(|(id, HostOr(node))| (id, node)).collect(), None)
+            }
+            WrittenNodes::Pods(ids) => {
+                let kubernetes = self.kubernetes.unwrap_or_default();
+                let pod = |id: &u64| (id.to_string(), WrittenNode::at(kubernetes.node_host(*id)));
+                (ids.iter().map(pod).collect(), Some(kubernetes))
+            }
+        };
+        if !(1..=NODES_MAX).contains(&written.len()) {
             let expected = format!("1 to {NODES_MAX} nodes (usually 3)");
-            problems.push(Problem::found(&key, self.nodes.len(), expected));
+            problems.push(Problem::found(&key, written.len(), expected));
         }
 
         let mut nodes = BTreeMap::new();
-        for (text, HostOr(node)) in self.nodes {
+        for (text, node) in written {
             match node_id(&text) {
+                Some(id) if nodes.contains_key(&id) => {
+                    problems.push(Problem::found(&key, format!("the id {id} twice"), "each id once"));
+                }
                 Some(id) => _ = nodes.insert(id, node.with_defaults()),
                 None => {
                     problems.push(Problem::found(
@@ -173,7 +203,14 @@ impl WrittenRegion {
             );
             problems.push(Problem::new(&key, reason));
         }
-        Region { name, nodes, removed: self.removed, issuers: self.issuers, settings: self.settings }
+        Region {
+            name,
+            nodes,
+            removed: self.removed,
+            issuers: self.issuers,
+            settings: self.settings,
+            kubernetes,
+        }
     }
 }
 
@@ -204,6 +241,37 @@ fn check_addresses(cluster: &Cluster, problems: &mut Problems) {
                 break;
             }
         }
+    }
+}
+
+impl<'de> Deserialize<'de> for WrittenNodes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NodesVisitor)
+    }
+}
+
+struct NodesVisitor;
+
+const HOSTS_OR_IDS: &str = "{ 1 = \"HOST\", … } for machines, or [1, 2, 3] for Kubernetes";
+
+impl<'de> Visitor<'de> for NodesVisitor {
+    type Value = WrittenNodes;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HOSTS_OR_IDS)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, hosts: A) -> Result<WrittenNodes, A::Error> {
+        Deserialize::deserialize(MapAccessDeserializer::new(hosts)).map(WrittenNodes::Machines)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, ids: A) -> Result<WrittenNodes, A::Error> {
+        Deserialize::deserialize(SeqAccessDeserializer::new(ids)).map(WrittenNodes::Pods)
+    }
+
+    /// This key has two shapes, too: see [`HostOrVisitor`].
+    fn visit_bool<E: de::Error>(self, found: bool) -> Result<WrittenNodes, E> {
+        Err(E::custom(format!("found {found}, expected {HOSTS_OR_IDS}")))
     }
 }
 

@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod cert;
+mod pod;
 mod seal;
 mod setup;
 
@@ -14,6 +15,7 @@ use pi_runtime::{config, process, reload, server};
 
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
+use self::pod::Pod;
 use self::seal::Seal;
 use self::setup::{Generate, Install};
 use crate::config::{Config, ENV_PREFIX, RELOADED};
@@ -64,6 +66,9 @@ enum Command {
     /// Generates the key file that protects a region's secrets at rest.
     #[command(subcommand)]
     Seal(Seal),
+    /// Runs in the pods of the Helm chart.
+    #[command(subcommand)]
+    Pod(Pod),
 }
 
 /// Runs the program. On failure, prints the cause to stderr and returns a non-zero exit code.
@@ -81,6 +86,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Restore(command) => return print_output(|| command.run()),
         Command::Recover(command) => return print_output(|| command.run()),
         Command::Cert(command) => return print_output(|| command.run()),
+        Command::Pod(command) => return print_output(|| command.run()),
         Command::Seal(command) => return print_output(|| command.run()),
     };
     let loaded: Config = source.load(ENV_PREFIX)?;

@@ -3,7 +3,8 @@
 //! On the operator's machine, [`generate`] keeps the cluster's keys (`keys.rs`, `certificates.rs`,
 //! `import.rs`), works out what each server needs (`servers.rs`), and writes a [`bundle`] for each
 //! machine and the files of `pi` and Prometheus (`clients.rs`). On each machine, [`install`] puts
-//! the bundle in place, and [`machine`] handles owners and systemd.
+//! the bundle in place, and [`machine`] handles owners and systemd. For a region in Kubernetes,
+//! `kubernetes.rs` turns the bundles into Secrets and Helm values, and [`pod`] prepares a volume.
 //!
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
@@ -17,5 +18,7 @@ pub(crate) mod generate;
 mod import;
 pub(crate) mod install;
 mod keys;
+mod kubernetes;
 pub(crate) mod machine;
+pub(crate) mod pod;
 mod servers;

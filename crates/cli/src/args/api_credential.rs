@@ -55,7 +55,7 @@ pub enum ApiCredentialCommand {
 }
 
 /// `pi credential create`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct ApiCredentialCreateArgs {
     /// Name of the user or program that will use the credential, such as "alice" or "ci"
     #[arg(value_name = "NAME", required_unless_present = "resume")]
@@ -93,7 +93,7 @@ pub struct ApiCredentialCreateArgs {
 }
 
 /// The options that restrict a tenant's credential.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct RestrictionArgs {
     /// Restrict the credential to these namespaces, separated by commas
     #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "tenant")]

@@ -39,6 +39,9 @@ pub enum ClusterCommand {
         /// Form a region that has lost all its disks, without its secrets. Needs -r
         #[arg(long, conflicts_with = "nodes")]
         again: bool,
+        /// Also create the credential `admin` of a first tenant, in the file TENANT.yaml
+        #[arg(long, value_name = "TENANT", conflicts_with = "nodes")]
+        tenant: Option<TenantId>,
         /// How long to wait for the gateway and the nodes
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::timeout)]
         #[arg(conflicts_with = "nodes")]
@@ -64,6 +67,19 @@ pub enum ClusterCommand {
         /// catching up gets ten times as long
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::timeout)]
         wait: Duration,
+    },
+    /// Update a region's nodes and pods (for the Helm chart's Jobs)
+    ///
+    /// This command runs only in a pod. It changes the members as `pi cluster apply` does. Then it
+    /// restarts the outdated pods one at a time, the leader last. It waits as long as necessary,
+    /// and fails only if the cluster file conflicts with the region.
+    Rollout {
+        /// The cluster file
+        #[arg(short = 'f', long = "filename", value_name = "FILE")]
+        file: PathBuf,
+        /// Prepare an upgrade: check the file, and remove the running nodes in `removed`
+        #[arg(long)]
+        check: bool,
     },
     /// Add a node to a region
     ///

@@ -356,6 +356,7 @@ $ pi cluster replace-node 2 --with 4 --address n4.example.com:7102 \
 …
 node/2 replaced by node/4",
     ),
+    ("cluster rollout", "$ pi cluster rollout -f cluster.toml"),
     (
         "cluster rotate-key",
         r"

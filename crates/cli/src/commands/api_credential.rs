@@ -2,7 +2,7 @@
 //! so each command sends its request to all regions and prints a line for each. A command can be
 //! repeated until the regions agree.
 
-mod create;
+pub mod create;
 mod export;
 pub mod fetch;
 pub mod list;

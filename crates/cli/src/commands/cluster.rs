@@ -34,13 +34,21 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// Runs `pi cluster …`.
 pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     match command {
-        ClusterCommand::Form { file: Some(path), again, wait, .. } => {
+        ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
-            file::form::run(&ClusterFile::load(&path, wait, global)?, forming, host).await
+            let file = ClusterFile::load(&path, wait, global)?;
+            file::form::run(&file, forming, host).await?;
+            file::credentials::create(&file, tenant, host).await
         }
         ClusterCommand::Apply { file: path, dry_run, wait } => {
             let mode = if dry_run { Mode::DryRun } else { Mode::Change };
             file::apply::run(&ClusterFile::load(&path, wait, global)?, mode, host).await
+        }
+        ClusterCommand::Rollout { file: path, check: false } => {
+            file::rollout::run(&ClusterFile::load(&path, Duration::MAX, global)?, host).await
+        }
+        ClusterCommand::Rollout { file: path, check: true } => {
+            file::rollout::check(&ClusterFile::load(&path, file::rollout::CHECK_WAIT, global)?, host).await
         }
         command => run_in_session(command, global, host).await,
     }
@@ -59,7 +67,9 @@ async fn run_in_session(command: ClusterCommand, global: &GlobalArgs, host: &mut
             status::run(output, ignore_warnings, session, host).await
         }
         ClusterCommand::Form { nodes, .. } => members(false)?.form(nodes, host).await,
-        ClusterCommand::Apply { .. } => unreachable!("`run` handles the commands with a cluster file"),
+        ClusterCommand::Apply { .. } | ClusterCommand::Rollout { .. } => {
+            unreachable!("`run` handles the commands with a cluster file")
+        }
         ClusterCommand::AddNode { node, address, dry_run } => {
             members(dry_run)?.add(node, address, None, host).await
         }

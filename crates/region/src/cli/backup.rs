@@ -1,10 +1,11 @@
 //! The arguments of `pi-region backup`, `restore` and `recover`. `operations::backup` does the
 //! work.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use tempfile::NamedTempFile;
 
 use crate::config::Checked;
 use crate::operations::backup::contents::Contents;
@@ -70,7 +71,7 @@ pub struct Restore {
     /// Only check the backup and the key, and list what would come back. The nodes may be running.
     #[arg(long)]
     dry_run: bool,
-    /// The backup file.
+    /// The backup file, or `-` for standard input.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
 }
@@ -81,8 +82,21 @@ impl Restore {
     pub fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        restore::restore(&Checked::load(&self.config)?, &self.backup, options)
+        let config = Checked::load(&self.config)?;
+        if self.backup != Path::new("-") {
+            return restore::restore(&config, &self.backup, options);
+        }
+
+        // The backup is read twice, because it is verified before anything is written.
+        let copy = copy_of_stdin().context("cannot copy standard input to a temporary file")?;
+        restore::restore(&config, copy.path(), options)
     }
+}
+
+fn copy_of_stdin() -> std::io::Result<NamedTempFile> {
+    let mut copy = NamedTempFile::with_prefix("standard-input-")?;
+    std::io::copy(&mut std::io::stdin(), &mut copy)?;
+    Ok(copy)
 }
 
 /// `pi-region recover`.

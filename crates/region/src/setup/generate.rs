@@ -17,10 +17,11 @@ use pi_types::RegionName;
 use super::bundle::{self, Bundle, CA_FILE, NAMES_KEY_FILE, SEAL_FILE, Server, setting};
 use super::certificates::{Certificates, Pem};
 use super::keys::Keys;
-use super::{clients, disk, import, servers};
+use super::kubernetes::Release;
+use super::{clients, disk, import, kubernetes, servers};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
-const IGNORED: [&str; 4] = ["/keys/", "/hosts/", "/config", "/prometheus/*.key"];
+const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "/prometheus/*.key", "/*/secrets.yaml"];
 /// Keeps a gateway's name within the limit of its identity.
 const GATEWAY_NAME_BYTES_MAX: usize = 128;
 
@@ -88,7 +89,8 @@ impl Output {
 
 /// Generates everything for the cluster file at `file`. Returns the command's output.
 pub fn run(file: &Path, options: &Options<'_>) -> Result<String> {
-    let cluster = Cluster::load(file)?;
+    let mut cluster = Cluster::load(file)?;
+    kubernetes::adapt(&mut cluster);
     let mut output = Output { dir: file.parent().unwrap_or(Path::new("")).to_owned(), changes: Vec::new() };
     let keys = Keys { dir: output.dir.join("keys") };
 
@@ -115,16 +117,27 @@ pub fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let mut certificates = generator.certificates;
     let scraper = certificates.ensure(&keys.scraper(), Subject::Scraper(clients::SCRAPER), "Prometheus")?;
 
-    write_hosts(&mut output, &bundles)?;
+    let release = Release::of(&cluster);
+    if let Some(release) = &release {
+        release.write(&mut output, &bundles, &certificates.trusted, &scraper)?;
+    } else {
+        write_hosts(&mut output, &bundles)?;
+        clients::write_prometheus(&mut output, &cluster, &certificates.trusted, &scraper)?;
+    }
     clients::write_pi_config(&mut output, &cluster, &keys, &certificates.trusted)?;
-    clients::write_prometheus(&mut output, &cluster, &certificates.trusted, &scraper)?;
     for warning in certificates.warnings() {
         eprintln!("warning: {warning}");
     }
-    Ok(report(&certificates.issued, &output, &keys, options))
+    Ok(report(&certificates.issued, &output, &keys, release.as_ref(), options))
 }
 
-fn report(issued: &[String], output: &Output, keys: &Keys, options: &Options<'_>) -> String {
+fn report(
+    issued: &[String],
+    output: &Output,
+    keys: &Keys,
+    release: Option<&Release<'_>>,
+    options: &Options<'_>,
+) -> String {
     if output.changes.is_empty() {
         return "Nothing changed.\n".to_owned();
     }
@@ -134,6 +147,9 @@ fn report(issued: &[String], output: &Output, keys: &Keys, options: &Options<'_>
             "Keep a copy of {} in a safe place. No secret and no backup can be read without it.\n",
             keys.dir.display()
         );
+    }
+    if let Some(release) = release {
+        return text + &release.next_steps(&output.dir);
     }
     let hosts = output.dir.join("hosts");
     let hosts = hosts.display();

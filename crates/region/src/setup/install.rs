@@ -27,7 +27,7 @@ const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster f
 /// The file in a node's key directory that names the last `format_until` that this machine used.
 const FORMATTED_FILE: &str = "formatted";
 /// The file that a formatted data directory has.
-const MARKER_FILE: &str = "marker.json";
+pub const MARKER_FILE: &str = "marker.json";
 /// The keys and sections that a gateway applies at SIGHUP.
 const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
 /// The file in a server's key directory with a [`Machine::run_id`] in its first line, followed by

@@ -171,7 +171,8 @@ fn add_settings(config: &mut Table, layers: [&Table; 2]) -> Result<()> {
     Ok(())
 }
 
-fn merge(table: &mut Table, changes: &Table) {
+/// Sets the keys of `changes`, and keeps the other keys of their sections.
+pub fn merge(table: &mut Table, changes: &Table) {
     for (key, change) in changes {
         match (table.get_mut(key), change) {
             (Some(Value::Table(section)), Value::Table(changes)) => merge(section, changes),

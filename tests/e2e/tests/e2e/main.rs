@@ -37,6 +37,7 @@ mod prometheus;
 mod pulls;
 mod python;
 mod readiness;
+mod region_chart;
 mod regions;
 mod registry;
 mod released;

@@ -2,7 +2,9 @@
 //! session for each, and waiting for servers that have just been installed.
 
 pub mod apply;
+pub mod credentials;
 pub mod form;
+pub mod rollout;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -150,19 +152,24 @@ impl Patience {
             return Err(failure);
         }
 
-        // The advice for an unknown outcome does not apply, because every request can be repeated.
-        let cause = match &failure {
-            Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
-                cause.clone()
-            }
-            _ => failure.to_string(),
-        };
+        let cause = cause_of(&failure);
         self.pause(&cause).await?;
         if cause != self.noted {
             host.note(&format!("waiting: {cause}"));
             self.noted = cause;
         }
         Ok(())
+    }
+}
+
+/// The text of a failure without the advice for an unknown outcome, which does not apply: every
+/// request can be repeated.
+fn cause_of(failure: &Failure) -> String {
+    match failure {
+        Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
+            cause.clone()
+        }
+        _ => failure.to_string(),
     }
 }
 

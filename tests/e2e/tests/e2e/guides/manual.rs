@@ -16,7 +16,8 @@ use super::{follow, root, shell_in};
 const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/kubernetes-sync.md", "Kubernetes"),
     ("operating/kubernetes-moving.md", "Kubernetes: see `moving.rs`"),
-    ("operating/kubernetes-backups.md", "Kubernetes"),
+    ("operating/kubernetes.md", "Kubernetes: see `cargo xtask chart`"),
+    ("operating/kubernetes-backups.md", "Kubernetes: see `cargo xtask chart`"),
     ("../deploy/README.md", "Docker or Kubernetes"),
     ("renewing.md", "a cloud's credential helper"),
     ("operating/oidc.md", "an issuer: see `keyless.rs`"),

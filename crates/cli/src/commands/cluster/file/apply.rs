@@ -57,15 +57,15 @@ pub async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result 
 }
 
 /// One region of the file.
-struct Target<'a> {
-    file: &'a ClusterFile<'a>,
-    region: &'a Region,
-    session: Session,
+pub(super) struct Target<'a> {
+    pub file: &'a ClusterFile<'a>,
+    pub region: &'a Region,
+    pub session: Session,
 }
 
 impl Target<'_> {
     /// Takes steps until the region matches the file.
-    async fn converge(&self, host: &mut Host) -> Result {
+    pub(super) async fn converge(&self, host: &mut Host) -> Result {
         let mut patience = Patience::new(self.file.wait);
         let mut seen = self.observe(&mut patience, host).await?;
         let mut last_step = String::new();
@@ -108,7 +108,7 @@ impl Target<'_> {
         plan::next(self.region, seen).map_err(|refusal| Failure::local(self.refused(&refusal)))
     }
 
-    fn refused(&self, refusal: &Refusal) -> String {
+    pub(super) fn refused(&self, refusal: &Refusal) -> String {
         format!(
             "{} conflicts with region {}. Check that it is the latest version of the file:\n{refusal}",
             self.file.path.display(),
@@ -144,7 +144,7 @@ impl Target<'_> {
     }
 
     /// Reads the region's members, and waits for a leader if necessary.
-    async fn observe(&self, patience: &mut Patience, host: &mut Host) -> Result<Observed> {
+    pub(super) async fn observe(&self, patience: &mut Patience, host: &mut Host) -> Result<Observed> {
         loop {
             match self.ask_leader().await {
                 Ok(Some(seen)) => return Ok(seen),
@@ -165,7 +165,7 @@ impl Target<'_> {
     }
 
     /// `None` if a follower answered, whose list of members may be outdated.
-    async fn ask_leader(&self) -> Result<Option<Observed>> {
+    pub(super) async fn ask_leader(&self) -> Result<Option<Observed>> {
         let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
         let next_id = self.session.read(&self.region.name, Client::reserve_node, request).await?.node_id;
         let Some(seen) = self.inspect(next_id).await? else { return Ok(None) };

@@ -1,0 +1,43 @@
+//! The credentials that `pi cluster form -f` creates, as `pi credential create` would.
+
+use std::path::{Path, PathBuf};
+
+use pi_auth::Roles;
+use pi_cluster_file::Kubernetes;
+use pi_types::TenantId;
+
+use super::ClusterFile;
+use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
+use crate::commands::api_credential::create;
+use crate::failure::Result;
+use crate::host::Host;
+
+/// The name and the role of a tenant's first credential.
+const ADMIN: &str = "admin";
+
+/// Registers the credential of the chart's Jobs, and creates the administrator of `tenant`.
+pub async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, host: &mut Host) -> Result {
+    let region = file.cluster.regions.keys().map(ToString::to_string).collect();
+    let global = GlobalArgs { region, all_regions: false, ..file.global.clone() };
+
+    if let Some((region, _)) = file.cluster.in_kubernetes() {
+        let path = file.path.parent().unwrap_or(Path::new("")).join(Kubernetes::credential(&region.name));
+        let existing = ApiCredentialCreateArgs { resume: Some(path), ..Default::default() };
+        create::run(&existing, &global, host).await?;
+    }
+
+    let Some(tenant) = tenant else { return Ok(()) };
+    let path = PathBuf::from(format!("{tenant}.yaml"));
+    if path.exists() {
+        host.warn(&format!("{} exists, so no credential was created for tenant {tenant}", path.display()));
+        return Ok(());
+    }
+    let admin = ApiCredentialCreateArgs {
+        name: Some(ADMIN.parse().expect("it is a valid name")),
+        role: Some(ADMIN.parse::<Roles>().expect("it is a role")),
+        tenant: Some(tenant),
+        output: Some(path),
+        ..Default::default()
+    };
+    create::run(&admin, &global, host).await
+}

@@ -1,0 +1,224 @@
+//! `pi cluster rollout`: the Jobs of the Helm chart. `pods` talks to Kubernetes, `order` chooses
+//! the next pod to restart, and [`super::apply`] changes the members.
+//!
+//! The command keeps no state, so it can be interrupted at any point.
+//!
+//! **Invariant:** it never forms a region, and deletes nothing but outdated pods of nodes.
+
+mod order;
+mod pods;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use pi_client::admin::{DrainNodeRequest, InspectRegionRequest};
+use pi_client::{CallOptions, reason};
+use pi_cluster_file::plan::{self, Observed};
+use pi_cluster_file::{Kubernetes, Region};
+
+use self::order::Next;
+use self::pods::{Namespace, Pods};
+use super::apply::Target;
+use super::{ClusterFile, Patience, cause_of};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How long `--check` waits without progress. Helm waits five minutes for a hook.
+pub const CHECK_WAIT: Duration = Duration::from_secs(30);
+const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
+
+/// The outcome of one look at the pods and the region.
+enum Step {
+    Done,
+    /// Something has changed, and the next step can follow immediately.
+    Changed,
+    Wait(String),
+    /// The cluster file conflicts with the region.
+    Refused(String),
+}
+
+/// Changes members and restarts pods until both match the release. Retries everything but a refused
+/// cluster file, because no person is there to run the command again.
+pub async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+    let (region, kubernetes) = in_kubernetes(file)?;
+    let namespace = Namespace::of_this_pod(kubernetes)?;
+    let target = Target { file, region, session: file.open(region, host).await? };
+
+    let mut noted = String::new();
+    loop {
+        let cause = match step(&target, &namespace, host).await {
+            Ok(Step::Done) => return host.line(format!("region/{} is rolled out", region.name)),
+            Ok(Step::Changed) => continue,
+            Ok(Step::Refused(why)) => return Err(Failure::local(why)),
+            Ok(Step::Wait(cause)) => cause,
+            Err(failure) => explain(&failure, region),
+        };
+
+        if cause != noted {
+            host.note(&format!("waiting: {cause}"));
+            noted = cause;
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+async fn step(target: &Target<'_>, namespace: &Namespace, host: &mut Host) -> Result<Step> {
+    // This needs no answer from the region, so a release can repair one that is down.
+    let pods = namespace.pods(target.region).await?;
+    if let Some(id) = order::idle(&pods, None) {
+        return restart(id, &pods, namespace, host).await;
+    }
+
+    let Some(seen) = target.ask_leader().await? else {
+        return Ok(Step::Wait("the gateway does not reach the region's leader".to_owned()));
+    };
+    let change = match plan::next(target.region, &seen) {
+        Ok(change) => change,
+        Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
+    };
+    if let Some(id) = order::idle(&pods, Some(&seen)) {
+        return restart(id, &pods, namespace, host).await;
+    }
+    if change.is_some() {
+        return target.converge(host).await.map(|()| Step::Changed);
+    }
+
+    let (client, region) = (&target.session.client, target.region.name.to_string());
+    let request = InspectRegionRequest { region: region.clone() };
+    match order::next(&pods, &client.inspect_region(request, CallOptions::default()).await?) {
+        Next::Done => Ok(Step::Done),
+        Next::Wait(cause) => Ok(Step::Wait(cause)),
+        Next::Restart(id) => restart(id, &pods, namespace, host).await,
+        Next::DrainAndRestart(node_id) => {
+            let request = DrainNodeRequest { region, node_id, validate_only: false };
+            let leader = client.drain_node(request, CallOptions::default()).await?.leader_id;
+            let role = if node_id == seen.leader { " as the leader" } else { "" };
+            host.line(format!("node/{node_id} drained{role}; node/{leader} leads"))?;
+            restart(node_id, &pods, namespace, host).await
+        }
+    }
+}
+
+async fn restart(id: u64, pods: &Pods, namespace: &Namespace, host: &mut Host) -> Result<Step> {
+    namespace.delete(id, &pods[&id]).await?;
+    host.line(format!("node/{id} restarts"))?;
+    Ok(Step::Changed)
+}
+
+/// Runs before Helm changes the pods. Refuses an outdated file, and takes the running nodes out of
+/// the region whose pods would be deleted.
+pub async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+    let (region, kubernetes) = in_kubernetes(file)?;
+    let deployed = Namespace::of_this_pod(kubernetes)?.nodes().await?;
+    let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
+    if deployed.is_empty() || deployed == wanted {
+        return host.line("no node is added or removed".to_owned());
+    }
+
+    let target = Target { file, region, session: file.open(region, host).await? };
+    let seen = match target.observe(&mut Patience::new(file.wait), host).await {
+        Ok(seen) => seen,
+        // The release may bring back the pods whose absence stops the region.
+        Err(_) if deployed.is_subset(&wanted) => {
+            return host.line("the region does not answer, but no pod is deleted".to_owned());
+        }
+        Err(failure) => {
+            return Err(Failure::local(format!(
+                "the release deletes the pods of the nodes {:?}, and the region cannot confirm that this is \
+                 safe. Nothing was changed. To start from a backup or a surviving node, uninstall the release \
+                 first ({RESTORE_GUIDE}). The cause: {}",
+                Vec::from_iter(&deployed - &wanted),
+                explain(&failure, region)
+            )));
+        }
+    };
+
+    let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
+    plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
+    match without_new_nodes(region, &seen).map_err(unchanged)? {
+        Some(smaller) => Target { region: &smaller, ..target }.converge(host).await,
+        None => host.line("no running node leaves the region".to_owned()),
+    }
+}
+
+/// The members that the region must have before pods are deleted. `None` if all nodes that leave
+/// are down: they are replaced later, which needs no smaller region.
+fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
+    if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
+        return Ok(None);
+    }
+
+    let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
+    if staying == 0 || staying + 1 < region.nodes.len() {
+        return Err(format!(
+            "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
+             nodes in one upgrade, and remove the old ones in the next",
+            region.name,
+            region.nodes.len()
+        ));
+    }
+
+    let mut smaller = region.clone();
+    smaller.nodes.retain(|id, _| seen.members.contains_key(id));
+    Ok(Some(smaller))
+}
+
+fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kubernetes)> {
+    file.cluster.in_kubernetes().ok_or_else(|| {
+        let file = file.word();
+        Failure::usage(format!(
+            "{file} has no region in Kubernetes. For machines: `pi cluster apply -f {file}`"
+        ))
+    })
+}
+
+/// A region without data knows no credential, so the Job cannot tell these causes apart.
+fn explain(failure: &Failure, region: &Region) -> String {
+    if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
+        return cause_of(failure);
+    }
+    format!(
+        "region {} has no data, or does not know this Job's credential. If the region is new: `pi cluster form \
+         -f cluster.toml`. If it has lost its volumes, restore a backup ({RESTORE_GUIDE}). If it runs: `pi credential \
+         create --resume {}`",
+        region.name,
+        Kubernetes::credential(&region.name).display()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use pi_cluster_file::Cluster;
+    use pi_cluster_file::plan::Member;
+
+    use super::*;
+
+    /// The ids that stay, if a file with `lines` meets the voters 1 to `voters`.
+    fn staying(lines: &str, voters: u64, down: &[u64]) -> Result<Option<Vec<u64>>, String> {
+        let text = format!("name = 'pi'\ngateways = ['a']\n[regions.eu]\n{lines}");
+        let cluster = Cluster::parse(Path::new("cluster.toml"), &text).unwrap();
+        let (raft_address, client_address) = Default::default();
+        let voter = Member { raft_address, client_address, is_voter: true, is_up: true };
+        let members = (1..=voters).map(|id| (id, Member { is_up: !down.contains(&id), ..voter.clone() }));
+
+        let seen = Observed { members: members.collect(), ..Observed::default() };
+        let smaller = without_new_nodes(cluster.in_kubernetes().unwrap().0, &seen)?;
+        Ok(smaller.map(|region| region.nodes.into_keys().collect()))
+    }
+
+    #[test]
+    fn running_nodes_leave_before_their_pods_if_at_most_one_voter_is_missing_meanwhile() {
+        assert_eq!(staying("nodes = [1, 2, 3]\nremoved = [4, 5]", 5, &[]), Ok(Some(vec![1, 2, 3])));
+        assert_eq!(staying("nodes = [1, 3, 4]\nremoved = [2]", 3, &[]), Ok(Some(vec![1, 3])));
+        assert_eq!(staying("nodes = [1, 2, 3, 6, 7]\nremoved = [4, 5]", 5, &[4, 5]), Ok(None));
+
+        for (lines, voters) in [("nodes = [1, 4, 5]\nremoved = [2, 3]", 3), ("nodes = [2]\nremoved = [1]", 1)]
+        {
+            let refusal = staying(lines, voters, &[]).unwrap_err();
+            assert!(refusal.contains("Add the new nodes in one upgrade"), "{refusal}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads the StatefulSets and pods of a region's nodes, and deletes a pod. The names and labels are
+//! those of `deploy/helm/pi-secrets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::Method;
+use pi_cluster_file::{Kubernetes, Region};
+use serde_json::{Value, json};
+
+use crate::failure::{Failure, Result};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The pod of each node of the cluster file.
+pub type Pods = BTreeMap<u64, Pod>;
+
+/// A node's pod. The default stands for one that is about to be created or deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pod {
+    pub uid: String,
+    /// Whether its StatefulSet has a newer template.
+    pub is_outdated: bool,
+    /// False while it is pending, held, or waits after a crash.
+    pub runs_node: bool,
+}
+
+/// The namespace of a release.
+pub struct Namespace {
+    client: kube::Client,
+    name: String,
+}
+
+impl Namespace {
+    /// Connects with the service account of the pod that runs this command.
+    pub fn of_this_pod(kubernetes: &Kubernetes) -> Result<Self> {
+        let config = kube::Config::incluster().map_err(|cause| {
+            Failure::usage(format!(
+                "this command runs only in a Job of the Helm chart: {cause}. To change a region's nodes from \
+                 here: `pi cluster apply -f FILE`"
+            ))
+        })?;
+        let client = config.try_into().map_err(|error| failed("connect to Kubernetes", &error))?;
+        Ok(Self { client, name: kubernetes.namespace().to_owned() })
+    }
+
+    /// The ids of the nodes that have a StatefulSet.
+    pub async fn nodes(&self) -> Result<BTreeSet<u64>> {
+        Ok(self.list("apis/apps/v1", "statefulsets").await?.into_keys().collect())
+    }
+
+    pub async fn pods(&self, region: &Region) -> Result<Pods> {
+        let sets = self.list("apis/apps/v1", "statefulsets").await?;
+        let pods = self.list("api/v1", "pods").await?;
+        let pod = |id| describe(sets.get(id)?, pods.get(id)?);
+        Ok(region.nodes.keys().map(|id| (*id, pod(id).unwrap_or_default())).collect())
+    }
+
+    /// Deletes a node's pod, but not one that has replaced it.
+    pub async fn delete(&self, id: u64, pod: &Pod) -> Result {
+        let name = pod_name(id);
+        let path = format!("/api/v1/namespaces/{}/pods/{name}", self.name);
+        let options = json!({"preconditions": {"uid": pod.uid}}).to_string();
+        self.send(&format!("delete the pod {name}"), Method::DELETE, &path, options).await.map(drop)
+    }
+
+    /// The objects of a kind that belong to nodes, by id.
+    async fn list(&self, group: &str, kind: &str) -> Result<BTreeMap<u64, Value>> {
+        let label = Kubernetes::NODE_LABEL;
+        let path = format!("/{group}/namespaces/{}/{kind}?labelSelector={label}", self.name);
+        let list = self.send(&format!("list the {kind}"), Method::GET, &path, String::new()).await?;
+
+        let with_id =
+            |item: &Value| Some((item["metadata"]["labels"][label].as_str()?.parse().ok()?, item.clone()));
+        Ok(list["items"].as_array().into_iter().flatten().filter_map(with_id).collect())
+    }
+
+    async fn send(&self, action: &str, method: Method, path: &str, body: String) -> Result<Value> {
+        let request = http::Request::builder().method(method).uri(path);
+        let request = request.header("content-type", "application/json").body(body.into_bytes());
+        let sent = self.client.request(request.map_err(|error| failed(action, &error))?);
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, sent).await;
+        answer.map_err(|error| failed(action, &error))?.map_err(|error| failed(action, &error))
+    }
+}
+
+/// The name of a node's pod.
+pub fn pod_name(id: u64) -> String {
+    format!("{}-0", Kubernetes::node_name(id))
+}
+
+/// `None` if the pod is being deleted, or Kubernetes has not seen the latest template yet.
+fn describe(set: &Value, pod: &Value) -> Option<Pod> {
+    let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+    if !is_observed || !pod["metadata"]["deletionTimestamp"].is_null() {
+        return None;
+    }
+
+    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+    Some(Pod {
+        uid: pod["metadata"]["uid"].as_str()?.to_owned(),
+        is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
+        runs_node: containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object()),
+    })
+}
+
+fn failed(action: &str, error: &(dyn std::error::Error + 'static)) -> Failure {
+    Failure::local(format!("cannot {action}: {}", pi_runtime::causes::text(error)))
+}

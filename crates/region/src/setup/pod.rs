@@ -1,0 +1,42 @@
+//! What a node's pod does besides serving. It reads its keys and its configuration where Kubernetes
+//! mounts them, so only the volume needs work.
+//!
+//! **Invariant:** a volume is formatted only if it is empty, and only until the time in the node's
+//! Secret.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
+use pi_runtime::files;
+
+use super::disk;
+use super::install::MARKER_FILE;
+use crate::config::Checked;
+
+/// The file beside the configuration that says until when the volume may be formatted, in seconds
+/// since the Unix epoch.
+pub const FORMAT_UNTIL_FILE: &str = "format-until";
+
+/// Formats the volume of a new node. Returns the command's output.
+pub fn prepare(config_path: &Path) -> Result<String> {
+    let config = Checked::load(config_path)?;
+    let (id, dir) = (config.identity.node_id, &config.plain.data_dir);
+    if dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))? {
+        return Ok(format!("node {id} has its data\n"));
+    }
+
+    let until = disk::read_if_exists(&files::parent_dir(config_path).join(FORMAT_UNTIL_FILE))?;
+    let until = until.and_then(|text| text.trim().parse::<i64>().ok());
+    ensure!(
+        until.is_some_and(|until| Timestamp::now().as_second() < until),
+        "node {id} has no data in {}, and may have run before, so its volume was not formatted.\n  \
+         If its volume is lost: in the cluster file, replace {id} by a new id, and add {id} to `removed`.\n  \
+         If the volumes of most nodes are lost: restore or recover the region \
+         (/usr/share/doc/pi-secrets/operating/kubernetes-backups.md).\n  \
+         If it has never joined the region: run `pi-region generate FILE --format {id}`, and apply secrets.yaml",
+        dir.display()
+    );
+    config.format_data_dir(&config.new_marker())?;
+    Ok(format!("node {id} is formatted\n"))
+}

@@ -1,0 +1,151 @@
+{{/* The labels of every object. A pod has none that changes with the chart's version. */}}
+{{- define "pi.labels" -}}
+app.kubernetes.io/name: pi-secrets
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Selects the region's nodes. The alerts expect `app` as the name of the job. */}}
+{{- define "pi.nodes" -}}
+app: pi-region
+region: {{ .Values.generated.region | quote }}
+{{- end }}
+
+{{/* What all pods have in common. Takes the root context, and the values of the pod's kind. */}}
+{{- define "pi.pod" -}}
+{{- $root := index . 0 }}
+{{- $own := index . 1 -}}
+enableServiceLinks: false
+securityContext:
+  {{- toYaml $root.Values.podSecurityContext | nindent 2 }}
+{{- with $root.Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $own $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers have in common. Takes the same arguments. */}}
+{{- define "pi.container" -}}
+{{- $root := index . 0 }}
+{{- $own := index . 1 -}}
+image: {{ $root.Values.image | quote }}
+imagePullPolicy: {{ $root.Values.imagePullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+resources:
+  {{- toYaml $own.resources | nindent 2 }}
+{{- with $own.env }}
+env:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/*
+A pod's configuration is an annotation, which it reads as a file. Unlike a ConfigMap, it changes
+only with the pod, and a hook has it before Helm applies anything else.
+
+This renders the pod's annotations. It takes the values of the pod's kind, and the configuration.
+*/}}
+{{- define "pi.annotations" -}}
+{{- toYaml (merge (dict "secrets.pi/config" (index . 1)) (index . 0).podAnnotations) }}
+{{- end }}
+
+{{/* The source of a projected volume with that configuration. Takes the file's name. */}}
+{{- define "pi.config" -}}
+downwardAPI:
+  items:
+    - path: {{ . }}
+      fieldRef: {fieldPath: "metadata.annotations['secrets.pi/config']"}
+{{- end }}
+
+{{/*
+A Job of `pi cluster rollout` with its permissions. Takes `root`, `name`, `options`, `rules`,
+`jobSpec`, and the annotations `ofJob` and `ofAccess`.
+
+A Job cannot be changed, and runs once, so its name changes with the values and the revision.
+`helm template` always has the revision 1.
+*/}}
+{{- define "pi.job" -}}
+{{- $root := .root }}
+{{- $values := $root.Values }}
+{{- $hash := list $values $root.Chart.Version $root.Release.Revision | toJson | sha256sum | trunc 8 -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "pi.access" . | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "pi.access" . | nindent 2 }}
+rules:
+  {{- toYaml .rules | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "pi.access" . | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ .name }}, namespace: {{ $root.Release.Namespace | quote }}}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .name }}-{{ $hash }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  labels:
+    app: {{ .name }}
+    {{- include "pi.labels" $root | nindent 4 }}
+  {{- with .ofJob }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- toYaml .jobSpec | nindent 2 }}
+  template:
+    metadata:
+      labels:
+        {{- toYaml (merge (dict "app" .name) $values.rollout.podLabels) | nindent 8 }}
+      annotations:
+        {{- include "pi.annotations" (list $values.rollout $values.generated.clusterFile) | nindent 8 }}
+    spec:
+      serviceAccountName: {{ .name }}
+      restartPolicy: Never
+      # The command can be interrupted at any point.
+      terminationGracePeriodSeconds: 1
+      {{- include "pi.pod" (list $root $values.rollout) | nindent 6 }}
+      containers:
+        - name: rollout
+          command: {{ concat (list "pi" "cluster" "rollout" "-f" "/etc/pi/cluster.toml") .options | toJson }}
+          env: [{name: PI_CONFIG, value: /etc/pi/config}]
+          {{- include "pi.container" (list $root $values.rollout) | nindent 10 }}
+          volumeMounts:
+            - {name: files, mountPath: /etc/pi, readOnly: true}
+      volumes:
+        - name: files
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret: {name: pi-rollout, optional: {{ not (empty .ofJob) }}}
+              - {{ include "pi.config" "cluster.toml" | indent 16 | trim }}
+{{- end }}
+
+{{/* The metadata of a Job's account, role and binding. */}}
+{{- define "pi.access" -}}
+name: {{ .name }}
+namespace: {{ .root.Release.Namespace | quote }}
+labels:
+  {{- include "pi.labels" .root | nindent 2 }}
+{{- with .ofAccess }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}

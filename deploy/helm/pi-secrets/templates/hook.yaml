@@ -1,0 +1,13 @@
+{{- /*
+Runs before an upgrade or a rollback changes anything. It refuses an outdated cluster file, and takes
+nodes out of the region before Helm deletes their pods.
+
+Argo CD also runs it before the first installation. Its permissions are therefore hooks, too, and it
+starts without the Secret pi-rollout.
+*/}}
+{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $ofAccess := merge (dict "helm.sh/hook-weight" "-1") $hook }}
+{{- $ofJob := merge (dict "helm.sh/hook-output-log-policy" "hook-failed") $hook }}
+{{- $rules := list (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "list")) }}
+{{- $jobSpec := dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 86400 }}
+{{- include "pi.job" (dict "root" . "name" "pi-check" "options" (list "--check") "rules" $rules "jobSpec" $jobSpec "ofJob" $ofJob "ofAccess" $ofAccess) }}

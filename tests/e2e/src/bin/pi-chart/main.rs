@@ -1,0 +1,69 @@
+//! `cargo xtask chart`: operates the Helm chart `pi-secrets` on a real Kubernetes cluster, with the
+//! commands of its guides, under continuous reads and writes.
+//!
+//! `site.rs` is the operator's directory, `guide.rs` finds the commands, and `stages.rs` has the
+//! steps and checks. A full run takes too long for CI, which only runs `region_chart.rs`.
+
+mod guide;
+mod site;
+mod stages;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use pi_e2e::{KubeCluster, Sandbox};
+
+use self::site::Site;
+use self::stages::STAGES;
+
+/// Keeps the cluster after the last stage or a failure.
+const KEEP: &str = "--keep";
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run() -> Result<bool> {
+    let (keep, chosen): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|argument| argument == KEEP);
+    for name in &chosen {
+        ensure!(STAGES.contains(&name.as_str()), "unknown stage {name:?}. The stages: {}", STAGES.join(", "));
+    }
+    let Some(sandbox) = Sandbox::current() else { return Ok(Sandbox::run_this_program()?.success()) };
+
+    // Every run begins with the installation.
+    let chosen =
+        if chosen.is_empty() { STAGES.to_vec() } else { chosen.iter().map(String::as_str).collect() };
+    let names = [STAGES[0]].into_iter().chain(chosen.into_iter().filter(|name| *name != STAGES[0]));
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let cluster = KubeCluster::start(&sandbox, &[("pi.example.com", "pi-gateway.pi")]).await?;
+        let mut site = Site::new(&cluster).await?;
+        let passed = run_stages(&mut site, names).await;
+
+        if !keep.is_empty() {
+            site.hand_over().await?;
+        }
+        Ok(passed)
+    })
+}
+
+/// Stops at the first stage that fails.
+async fn run_stages(site: &mut Site<'_>, names: impl Iterator<Item = &str>) -> bool {
+    for name in names {
+        println!("==== {name}");
+        let started = Instant::now();
+        if let Err(error) = stages::run(name, site).await {
+            println!("FAILED {name}: {error:#}\n{}", site.describe().await);
+            return false;
+        }
+        println!("ok {name} ({} s)", started.elapsed().as_secs());
+    }
+    true
+}

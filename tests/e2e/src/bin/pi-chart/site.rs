@@ -1,0 +1,222 @@
+//! The operator's directory and shell, and what they show about the region.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use pi_client::{Client, KeyFile};
+use pi_e2e::{History, KubeCluster, Load, US};
+use serde_json::{Value, json};
+
+use crate::guide;
+
+/// How long a condition may take. Unoptimised programs share the machine with Kubernetes.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// Leaves some CPU to the cluster.
+const WRITER_PAUSE: Duration = Duration::from_secs(1);
+/// Keeps the leader while a busy machine delays all nodes.
+const SLOW_RAFT: &str =
+    "settings.raft = { heartbeat_ms = 500, election_min_ms = 2000, election_max_ms = 4000 }\n";
+const PACKED_IMAGE: &str = "docker.io/library/pi-secrets:dev";
+
+/// A region's files, and the cluster that it runs in.
+pub struct Site<'a> {
+    pub cluster: &'a KubeCluster,
+    dir: tempfile::TempDir,
+    pub nodes: Vec<u64>,
+    pub removed: Vec<u64>,
+    /// Further sections of the cluster file.
+    pub sections: String,
+    /// The content of `values.yaml`.
+    pub values: Value,
+    /// Everything that the region has acknowledged.
+    histories: Vec<History>,
+}
+
+impl<'a> Site<'a> {
+    /// Packs the programs beside this one into the image, and gives it to the cluster's node.
+    pub async fn new(cluster: &'a KubeCluster) -> Result<Self> {
+        let small = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
+        let values = json!({
+            "imagePullPolicy": "Never",
+            "node": {"ownMachine": false, "resources": small},
+            "gateway": {"replicas": 1, "service": {"type": "ClusterIP"}, "resources": small},
+        });
+        let dir = tempfile::Builder::new().prefix("pi-chart-").tempdir()?;
+        let (removed, sections, histories) = Default::default();
+        let mut this = Self { cluster, dir, nodes: vec![1, 2, 3], removed, sections, values, histories };
+
+        let (script, programs) = (deploy()?.join("image/pack.sh"), pi_dev::bin_dir()?);
+        this.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
+        cluster.node.containerd().import(&this.dir.path().join("image.tar"))?;
+        this.use_new_image()?;
+        Ok(this)
+    }
+
+    /// Names the same image by a new tag in the values, and returns that name.
+    pub fn use_new_image(&mut self) -> Result<String> {
+        let image = format!("localhost/pi-secrets:{}", pi_e2e::tenant("tag"));
+        self.cluster.node.containerd().tag(PACKED_IMAGE, &image)?;
+        self.values["image"] = image.clone().into();
+        Ok(image)
+    }
+
+    /// Moves these nodes to `removed`, and adds `count` new ones. Returns the first new id.
+    pub fn change_nodes(&mut self, leaving: &[u64], count: u64) -> u64 {
+        let next = self.nodes.iter().chain(&self.removed).max().unwrap_or(&0) + 1;
+        self.nodes.retain(|id| !leaving.contains(id));
+        self.removed.extend(leaving);
+        self.nodes.extend(next..next + count);
+        next
+    }
+
+    /// Saves the cluster file and the values.
+    pub fn save(&self) -> Result<()> {
+        let Self { nodes, removed, sections, .. } = self;
+        let nodes = format!("{nodes:?}\nremoved = {removed:?}");
+        let file = guide::block("Install", "toml", 0)?.replace("[1, 2, 3]", &nodes) + SLOW_RAFT + sections;
+        fs::write(self.dir.path().join("cluster.toml"), file)?;
+        Ok(fs::write(self.dir.path().join("values.yaml"), self.values.to_string())?)
+    }
+
+    /// Saves the files, and runs a block of the guides.
+    pub async fn follow(&self, heading: &str, index: usize) -> Result<String> {
+        self.save()?;
+        self.run(&guide::commands(heading, index)?).await
+    }
+
+    /// Runs commands that must succeed, and shows them with their output.
+    pub async fn run(&self, commands: &str) -> Result<String> {
+        commands.lines().for_each(|line| println!("$ {line}"));
+        let output = self.output(commands).await?;
+        print!("{output}");
+        Ok(output)
+    }
+
+    /// Runs commands that must succeed. Returns both their output streams.
+    pub async fn output(&self, commands: &str) -> Result<String> {
+        let mut bash = Command::new("bash");
+        bash.args(["-e", "-o", "pipefail", "-c", &format!("exec 2>&1\n{commands}")]);
+        bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
+
+        let ran = tokio::task::spawn_blocking(move || bash.output()).await??;
+        let output = String::from_utf8_lossy(&ran.stdout).into_owned();
+        ensure!(ran.status.success(), "{} of\n{commands}\n{output}", ran.status);
+        Ok(output)
+    }
+
+    fn environment(&self) -> Result<[(&str, String); 5]> {
+        let text = |path: &Path| path.display().to_string();
+        let path = [text(&pi_dev::bin_dir()?), text(&KubeCluster::clients()), std::env::var("PATH")?];
+        Ok([
+            ("PATH", path.join(":")),
+            ("HOME", text(self.dir.path())),
+            ("KUBECONFIG", text(&self.cluster.control_plane.kubeconfig())),
+            ("PI_CONFIG", text(&self.dir.path().join("config"))),
+            ("CHART", text(&deploy()?.join("helm/pi-secrets"))),
+        ])
+    }
+
+    /// Repeats commands until they succeed and print `text`. Returns their output.
+    pub async fn await_output(&self, commands: &str, text: &str) -> Result<String> {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            match self.output(commands).await {
+                Ok(output) if output.contains(text) => return Ok(output),
+                last => ensure!(Instant::now() < until, "`{commands}` never printed {text:?}: {last:?}"),
+            }
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+    }
+
+    /// Waits until the log of the current Job `pi-rollout` has `text`, and returns the log.
+    pub async fn await_rollout(&self, text: &str) -> Result<String> {
+        let job = "kubectl get jobs -n pi -l app=pi-rollout --sort-by=.metadata.creationTimestamp -o name";
+        let log = self.await_output(&format!("kubectl logs -n pi $({job} | tail -1)"), text).await?;
+        print!("{log}");
+        Ok(log)
+    }
+
+    /// The value at a JSON pointer in each node's pod, by the pod's name.
+    pub async fn pods(&self, pointer: &str) -> Result<BTreeMap<String, Value>> {
+        let list = self.cluster.control_plane.get("/api/v1/namespaces/pi/pods?labelSelector=app%3Dpi-region");
+        let list = list.await?.unwrap_or_default();
+        let entry =
+            |pod: &Value| Some((pod["metadata"]["name"].as_str()?.to_owned(), pod.pointer(pointer)?.clone()));
+        Ok(list["items"].as_array().into_iter().flatten().filter_map(entry).collect())
+    }
+
+    /// Starts a writer in a tenant of its own. It reads each payload back, as a pull does.
+    pub async fn start_load(&self) -> Result<Load> {
+        let tenant = pi_e2e::tenant("load");
+        self.output(&format!(
+            "pi credential create writer --tenant {tenant} --role admin --output {tenant}.yaml
+             pi cluster set-quota {tenant} --secrets 1000000"
+        ))
+        .await?;
+
+        let key = KeyFile::read(&self.dir.path().join(format!("{tenant}.yaml")))?;
+        let client = Client::builder().endpoints(vec!["pi.example.com:7100".to_owned()]).region(US.parse()?);
+        let client =
+            client.ca(self.dir.path().join("keys/ca/ca.crt")).credential(key.credential("pi".parse()?));
+        let mut load = Load::without_writers(US);
+        load.add_writer(client.connect_lazy()?, tenant, WRITER_PAUSE);
+        load.progress(3).await?;
+        Ok(load)
+    }
+
+    /// Stops a writer, and keeps what it wrote for [`Self::verify`].
+    pub async fn stop_load(&mut self, load: Load) -> Result<()> {
+        let progress = load.progress(3).await;
+        let history = load.stop().await?;
+        println!(
+            "load: {} writes acknowledged, {} retried, {} reads failed, longest gap {:.1?}",
+            history.acknowledged(),
+            history.failed(),
+            history.failed_reads(),
+            history.longest_gap()
+        );
+        self.histories.push(history);
+        progress
+    }
+
+    /// Checks that the region has exactly the file's nodes, and every write that it acknowledged.
+    pub async fn verify(&self) -> Result<()> {
+        let plan = self.output("pi cluster apply -f cluster.toml --dry-run").await?;
+        ensure!(plan.contains("matches"), "the region differs from the file: {plan}");
+        for history in &self.histories {
+            history.verify().await?;
+        }
+        Ok(())
+    }
+
+    /// The state of the pods, for a failure.
+    pub async fn describe(&self) -> String {
+        let commands = "set +e; kubectl get pods,jobs,pvc -n pi; kubectl events -n pi --types=Warning | tail -20
+                        kubectl logs -n pi -l app --all-containers --prefix --tail=4; pi cluster status; true";
+        self.output(commands).await.unwrap_or_else(|error| error.to_string())
+    }
+
+    /// Lets a person use the cluster, until the file `env` is deleted.
+    pub async fn hand_over(&self) -> Result<()> {
+        let file = self.dir.path().join("env");
+        let exports = self.environment()?.map(|(name, value)| format!("export {name}={value:?}\n"));
+        fs::write(&file, exports.concat() + "cd\n")?;
+        println!(
+            "The cluster runs until you delete {file:?}. For a shell:\n  \
+             nsenter --all --target $(pgrep --newest --exact pi-chart) bash --rcfile {file:?}"
+        );
+        while file.exists() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Ok(())
+    }
+}
+
+/// The directory `deploy` of the checkout in which this program was started.
+fn deploy() -> Result<PathBuf> {
+    fs::canonicalize("deploy").context("run this program in the root of a checkout")
+}

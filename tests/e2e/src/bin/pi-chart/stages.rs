@@ -1,0 +1,314 @@
+//! The stages of a run. Each begins and ends with a healthy region of three nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde_json::{Value, json};
+
+use crate::guide;
+use crate::site::Site;
+
+/// In the order of a full run. After the last one, Helm no longer knows the region.
+pub const STAGES: [&str; 12] = [
+    "install",
+    "upgrade",
+    "broken",
+    "scale",
+    "volume",
+    "issuers",
+    "renew",
+    "seal",
+    "reinstall",
+    "restore",
+    "recover",
+    "template",
+];
+
+const CHANGE: &str = "Change the region";
+const RESTORE: &str = "Restore a region";
+const ROLLED_OUT: &str = "is rolled out";
+const UID: &str = "/metadata/uid";
+const IMAGE: &str = "/spec/containers/0/image";
+/// Long enough for a Job that would wrongly restart another pod to do so.
+const OBSERVE_FOR: Duration = Duration::from_secs(20);
+
+/// Runs a stage, and checks that no write of any stage so far is lost.
+pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
+    if name == "install" {
+        return install(site).await;
+    }
+
+    let load = site.start_load().await?;
+    if let "reinstall" | "restore" | "recover" | "template" = name {
+        site.stop_load(load).await?;
+        with_downtime(name, site).await?;
+    } else {
+        under_load(name, site).await?;
+        site.stop_load(load).await?;
+    }
+    site.verify().await
+}
+
+async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
+    match name {
+        "upgrade" => upgrade_and_roll_back(site).await,
+        "broken" => roll_back_a_broken_release(site).await,
+        "scale" => grow_and_shrink(site).await,
+        "volume" => replace_a_lost_volume(site).await,
+        "issuers" => trust_issuers(site).await,
+        "renew" => renew_certificates(site).await,
+        "seal" => rotate_the_seal_key(site).await,
+        _ => bail!("unknown stage"),
+    }
+}
+
+async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
+    match name {
+        "reinstall" => uninstall_and_reinstall(site).await,
+        "restore" => lose_everything_and_restore(site).await,
+        "recover" => recover_from_one_volume(site).await,
+        "template" => apply_the_rendered_chart(site).await,
+        _ => bail!("unknown stage"),
+    }
+}
+
+async fn install(site: &Site<'_>) -> Result<()> {
+    site.cluster
+        .control_plane
+        .create_namespace("pi", &[("pod-security.kubernetes.io/enforce", "restricted")])
+        .await?;
+    site.follow("Install", 1).await?;
+    site.follow("Install", 2).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+    site.await_output("pi --config acme.yaml secret list", "regcred").await.map(drop)
+}
+
+async fn upgrade_and_roll_back(site: &mut Site<'_>) -> Result<()> {
+    let old = site.values["image"].clone();
+    let new = site.use_new_image()?.into();
+    site.follow(CHANGE, 0).await?;
+    check_rolled(site, &new).await?;
+
+    site.values["image"] = old.clone();
+    site.follow("Roll back", 0).await?;
+    check_rolled(site, &old).await
+}
+
+/// Checks that the Job has drained and restarted each node once, and the leader last.
+async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
+    let log = site.await_rollout(ROLLED_OUT).await?;
+    let drains: Vec<_> =
+        log.lines().filter(|line| line.starts_with("node/") && line.contains("drained")).collect();
+    ensure!(drains.len() == 3 && !drains[..2].concat().contains("as the leader"), "wrong order: {drains:?}");
+
+    let images = site.pods(IMAGE).await?;
+    ensure!(images.len() == 3 && images.values().all(|it| it == image), "expected {image}: {images:?}");
+    Ok(())
+}
+
+async fn roll_back_a_broken_release(site: &mut Site<'_>) -> Result<()> {
+    let before = site.pods(UID).await?;
+    site.values["node"]["env"] = json!([{"name": "PI_REGION_RAFT__HEARTBEAT_MS", "value": "never"}]);
+    change_without_waiting(site).await?;
+    site.await_output("kubectl get pods -n pi -l app=pi-region", "CrashLoopBackOff").await?;
+    tokio::time::sleep(OBSERVE_FOR).await;
+
+    site.values["node"]["env"] = json!([]);
+    site.follow("Roll back", 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+    let restarted = restarted(site, &before).await?;
+    ensure!(restarted.len() == 1, "a broken release must stop one node, but restarted {restarted:?}");
+    Ok(())
+}
+
+async fn grow_and_shrink(site: &mut Site<'_>) -> Result<()> {
+    let before = site.pods(UID).await?;
+    let first = site.change_nodes(&[], 2);
+    site.follow(CHANGE, 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+    site.await_output("pi cluster status || true", "survives the failure of 2 nodes").await?;
+    check_rollback_is_refused(site, "is a member, but the file does not list it").await?;
+
+    site.change_nodes(&[first, first + 1], 0);
+    site.follow(CHANGE, 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+    site.await_output("kubectl get pods -n pi -l app=pi-region -o name | wc -l", "3").await?;
+    ensure!(site.pods(UID).await? == before, "a change of members restarted a node");
+    check_rollback_is_refused(site, "its id was used before").await
+}
+
+/// Rolls back to the release before the last successful one.
+async fn check_rollback_is_refused(site: &Site<'_>, cause: &str) -> Result<()> {
+    let before = site.pods(UID).await?;
+    let history: Vec<Value> = serde_json::from_str(&site.output("helm history pi -n pi -o json").await?)?;
+    let earlier =
+        history.iter().rfind(|release| release["status"] == "superseded").context("no earlier release")?;
+
+    let output = site.run(&format!("! helm rollback pi {} -n pi", earlier["revision"])).await?;
+    ensure!(output.contains(cause), "the refusal lacks {cause:?}");
+    site.follow("Roll back", 1).await?;
+    ensure!(site.pods(UID).await? == before, "a refused rollback changed the pods");
+    site.verify().await
+}
+
+async fn replace_a_lost_volume(site: &mut Site<'_>) -> Result<()> {
+    let (before, lost) = (site.pods(UID).await?, site.nodes[1]);
+    let pod = format!("pi-node-{lost}-0");
+    site.run(&format!("kubectl delete -n pi pvc/data-{pod} pod/{pod}")).await?;
+
+    // The node is less than a day old, so it formats its new volume. Its peers refuse that.
+    site.await_output("pi cluster status || true", "DATA_LOST").await?;
+    site.use_new_image()?;
+    change_without_waiting(site).await?;
+    site.await_rollout(&format!("node {lost} has the alarm")).await?;
+    tokio::time::sleep(OBSERVE_FOR).await;
+    ensure!(restarted(site, &before).await? == [pod], "an upgrade stopped a second node");
+
+    site.change_nodes(&[lost], 1);
+    site.follow(CHANGE, 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+    let deleted = site.run(&guide::commands(CHANGE, 2)?.replace("=2", &format!("={lost}"))).await?;
+    ensure!(deleted.lines().count() == 2, "expected one volume and one Secret");
+    Ok(())
+}
+
+async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
+    site.follow("Issuers", 0).await?;
+    site.run("kubectl get --raw /openid/v1/jwks >jwks.json").await?;
+    let own = guide::block("Issuers", "toml", 0)?;
+    site.sections +=
+        &own.replace("https://kubernetes.default.svc.cluster.local", site.cluster.control_plane.url());
+    site.sections += "[[regions.us-central1.issuers]]\nname = 'copied'\nkind = 'kubernetes'\n\
+                      url = 'https://copied.invalid'\nkeys_file = 'jwks.json'\n";
+    site.follow(CHANGE, 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+
+    let status = site.run("pi get issuers; pi cluster status || true").await?;
+    ensure!(status.contains("copied") && !status.contains("ISSUER"), "a node lacks an issuer's keys");
+    let login = r#"pi apply -f - <<<'{"apiVersion": "secrets.pi/v1", "kind": "Credential",
+            "metadata": {"name": "pod", "tenant": "acme"},
+            "spec": {"roles": ["admin"], "issuer": "own", "claims": {"sub": "system:serviceaccount:pi:default"}}}'
+        pi credential export acme:pod >pod.yaml
+        PI_TOKEN=$(kubectl create token default -n pi --audience pi/acme:pod) pi --config pod.yaml secret list"#;
+    ensure!(site.run(login).await?.contains("regcred"), "a pod's token does not log in");
+    Ok(())
+}
+
+async fn renew_certificates(site: &Site<'_>) -> Result<()> {
+    let before = site.pods(UID).await?;
+    site.run(&guide::commands(CHANGE, 0)?.replace("generate cluster.toml", "generate cluster.toml --renew"))
+        .await?;
+
+    for (app, count) in [("pi-region", "3"), ("pi-gateway", "1")] {
+        let logs =
+            format!("kubectl logs -n pi -l app={app} --tail=-1 | grep -c 'reloaded the TLS certificates'");
+        site.await_output(&logs, count).await?;
+    }
+    ensure!(site.pods(UID).await? == before, "a renewal restarted a node");
+    Ok(())
+}
+
+async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
+    const FILE: &str = "keys/regions/us-central1/seal.keys";
+    site.run(&format!("head -c 32 /dev/urandom | base64 >new.key; cp {FILE} old.keys; cat new.key >>{FILE}"))
+        .await?;
+    site.follow(CHANGE, 0).await?;
+
+    let wrapped_by = "pi cluster keys -o json | grep -i 'key.*id'";
+    let old = site.run(wrapped_by).await?;
+    site.run(&format!("sed '/^pi-secrets-keys-v1/r new.key' old.keys >{FILE}")).await?;
+    site.follow(CHANGE, 0).await?;
+    site.await_output(&format!("! {wrapped_by} | grep -xF '{}'", old.trim_end()), "").await?;
+
+    site.run(&format!("(echo pi-secrets-keys-v1; cat new.key) >{FILE}")).await?;
+    site.follow(CHANGE, 0).await?;
+    let secrets = site.run("kubectl get secrets -n pi -o name").await?;
+    ensure!(secrets.matches("pi-seal-").count() == 4, "an earlier seal key is gone");
+    Ok(())
+}
+
+async fn uninstall_and_reinstall(site: &Site<'_>) -> Result<()> {
+    uninstall(site).await?;
+    site.follow("Uninstall", 1).await?;
+    site.await_rollout(ROLLED_OUT).await.map(drop)
+}
+
+async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
+    site.follow("Take a backup", 0).await?;
+    uninstall(site).await?;
+    site.run("kubectl delete pvc -n pi --all").await?;
+
+    // The nodes are new enough to be formatted again, but nothing forms the region.
+    site.run(&without_waiting(&guide::commands("Uninstall", 1)?)).await?;
+    site.await_rollout("restore a backup").await?;
+    let refusal = site.run("! pi cluster form -f cluster.toml").await?;
+    ensure!(refusal.contains("restore"), "the refusal does not name the remedy");
+    uninstall(site).await?;
+
+    let first = site.change_nodes(&site.nodes.clone(), 3);
+    hold(site, first).await?;
+    site.run(&guide::commands(RESTORE, 1)?.replace("pi-node-4", &format!("pi-node-{first}"))).await?;
+    site.follow(RESTORE, 2).await?;
+    site.await_rollout(ROLLED_OUT).await.map(drop)
+}
+
+async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
+    uninstall(site).await?;
+    let (survivor, lost) = (site.nodes[0], site.nodes[1..].to_vec());
+    site.change_nodes(&lost, 2);
+    hold(site, survivor).await?;
+
+    let recover = guide::commands("A majority is lost for good", 0)?;
+    site.run(&recover.replace("pi-node-1", &format!("pi-node-{survivor}"))).await?;
+    site.follow(RESTORE, 2).await?;
+    site.await_rollout(ROLLED_OUT).await.map(drop)
+}
+
+async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
+    uninstall(site).await?;
+    site.follow("GitOps", 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+
+    let load = site.start_load().await?;
+    let image = site.use_new_image()?;
+    site.change_nodes(&[site.nodes[0]], 1);
+    site.save()?;
+    site.run("pi-region generate cluster.toml; kubectl apply --server-side -f us-central1/secrets.yaml")
+        .await?;
+    site.follow("GitOps", 0).await?;
+    site.await_rollout(ROLLED_OUT).await?;
+
+    let images = site.pods(IMAGE).await?;
+    ensure!(images.len() == 3 && images.values().all(|it| *it == *image), "expected {image}: {images:?}");
+    site.stop_load(load).await
+}
+
+/// Installs the release with a held node.
+async fn hold(site: &Site<'_>, id: u64) -> Result<()> {
+    site.save()?;
+    let commands = guide::commands(RESTORE, 0)?.replace("{4}", &format!("{{{id}}}"));
+    site.run(&commands.replace("pi-node-4", &format!("pi-node-{id}"))).await.map(drop)
+}
+
+async fn uninstall(site: &Site<'_>) -> Result<()> {
+    site.follow("Uninstall", 0).await?;
+    let pods = site.pods(UID).await?;
+    ensure!(pods.is_empty(), "nodes run after the release is uninstalled: {pods:?}");
+    Ok(())
+}
+
+async fn change_without_waiting(site: &Site<'_>) -> Result<()> {
+    site.save()?;
+    site.run(&without_waiting(&guide::commands(CHANGE, 0)?)).await.map(drop)
+}
+
+fn without_waiting(commands: &str) -> String {
+    commands.replace(" --wait --wait-for-jobs", "")
+}
+
+/// The pods that are not those of `before`.
+async fn restarted(site: &Site<'_>, before: &BTreeMap<String, Value>) -> Result<Vec<String>> {
+    let now = site.pods(UID).await?;
+    Ok(before.keys().filter(|name| now.get(*name) != before.get(*name)).cloned().collect())
+}

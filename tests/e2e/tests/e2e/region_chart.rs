@@ -1,0 +1,244 @@
+//! The Helm chart `pi-secrets` against a real API server, and the commands of its pods.
+//! `cargo xtask chart` runs it on a cluster with a kubelet.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, eventually, tenant};
+use serde_json::Value;
+
+/// Relative to this package, like [`BACKUP`].
+const CHART: &str = "../../deploy/helm/pi-secrets";
+/// A backup of region `us-central1` of the cluster `pi-dev`.
+const BACKUP: &str = "fixtures/0.3.0/us-central1.pibackup";
+
+/// A generated region whose Secrets are in a namespace of its own.
+struct Release {
+    kube: ControlPlane,
+    namespace: String,
+    dir: tempfile::TempDir,
+}
+
+impl Release {
+    async fn new() -> Option<Self> {
+        let kube = ControlPlane::shared_or_skip().await?;
+        let namespace = tenant("region");
+        let levels = ["enforce", "warn"].map(|mode| format!("pod-security.kubernetes.io/{mode}"));
+        let labels = [(&*levels[0], "restricted"), (&*levels[1], "restricted")];
+        kube.create_namespace(&namespace, &labels).await.unwrap();
+
+        let this = Self { kube, namespace, dir: tempfile::tempdir().unwrap() };
+        let file = format!(
+            "name = 'pi-dev'\ngateways = ['pi.example.com']\n[regions.us-central1]\nnodes = [1, 2, 10]\n\
+             kubernetes.namespace = '{}'\n[[regions.us-central1.issuers]]\nname = 'own'\nkind = 'kubernetes'\n\
+             url = '{}'\nca = 'own.crt'\ntoken_file = 'own.token'\n",
+            this.namespace,
+            this.kube.url()
+        );
+        fs::write(this.path("cluster.toml"), file).unwrap();
+        fs::copy(this.kube.ca(), this.path("own.crt")).unwrap();
+        fs::write(this.path("own.token"), "the-token-of-an-issuer").unwrap();
+        this.generate(&["--new"]).await;
+        Some(this)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    async fn generate(&self, options: &[&str]) -> String {
+        let generated =
+            pi_region().args(["generate", &self.path("cluster.toml")]).args(options).output().unwrap();
+        assert!(generated.status.success(), "{generated:?}");
+        self.apply(&self.path("us-central1/secrets.yaml"), "--dry-run=none").await;
+        String::from_utf8(generated.stdout).unwrap()
+    }
+
+    /// PodSecurity only warns of a controller whose pods it would refuse.
+    async fn apply(&self, file: &str, dry_run: &str) {
+        let apply = ["apply", "--server-side", "--warnings-as-errors", dry_run, "-f", file];
+        succeeded(self.kube.kubectl(&apply).await.unwrap());
+    }
+
+    async fn helm(&self, verb: &str, options: &[&str]) -> CommandOutput {
+        let values = self.path("us-central1/values.yaml");
+        let chart = in_package(CHART);
+        let usual = [verb, "pi", &chart, "-n", &self.namespace, "-f", &values, "--set=image=localhost/pi:1"];
+        self.kube.helm(&[&usual, options].concat()).await.unwrap()
+    }
+
+    async fn get(&self, group: &str, name: &str) -> Value {
+        let path = format!("/{group}/namespaces/{}/{name}", self.namespace);
+        self.kube.get(&path).await.unwrap().unwrap_or_else(|| panic!("{path} does not exist"))
+    }
+
+    /// Writes the files that a kubelet would mount for node 1, with paths below this directory.
+    async fn mount_node(&self) -> PathBuf {
+        let pod = &self.get("apis/apps/v1", "statefulsets/pi-node-1").await["spec"]["template"];
+        let config = pod["metadata"]["annotations"]["secrets.pi/config"].as_str().unwrap();
+        let config =
+            config.replace("/etc/pi-region", &self.path("files")).replace("/var/lib", &self.path("volume"));
+        let mut files = vec![("pi-region.toml".to_owned(), config.into_bytes())];
+
+        let sources = pod["spec"]["volumes"][0]["projected"]["sources"].as_array().unwrap();
+        for name in sources.iter().filter_map(|source| source["secret"]["name"].as_str()) {
+            let secret = self.get("api/v1", &format!("secrets/{name}")).await;
+            files.extend(decoded(&secret));
+        }
+
+        let dir = PathBuf::from(self.path("files"));
+        fs::create_dir(&dir).unwrap();
+        fs::create_dir(self.path("volume")).unwrap();
+        for (name, content) in files {
+            fs::write(dir.join(&name), content).unwrap();
+            fs::set_permissions(dir.join(name), Permissions::from_mode(0o440)).unwrap();
+        }
+        dir
+    }
+}
+
+fn in_package(path: &str) -> String {
+    format!("{}/{path}", std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it"))
+}
+
+fn pi_region() -> Command {
+    Command::new(pi_dev::bin_dir().unwrap().join("pi-region"))
+}
+
+#[track_caller]
+fn succeeded(ran: CommandOutput) -> String {
+    assert_eq!(ran.code, 0, "{ran:?}");
+    ran.out
+}
+
+fn decoded(secret: &Value) -> Vec<(String, Vec<u8>)> {
+    let data = secret["data"].as_object().unwrap().iter();
+    data.map(|(name, text)| (name.clone(), BASE64.decode(text.as_str().unwrap()).unwrap())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
+    let Some(release) = Release::new().await else { return };
+    let secrets = release.get("api/v1", "secrets").await["items"].clone();
+    assert_eq!(release.generate(&[]).await, "Nothing changed.\n");
+
+    let mut rendered = String::new();
+    for options in [&[][..], &["--set=hold={10}", "--set=gateway.service.type=ClusterIP"]] {
+        rendered = succeeded(release.helm("template", options).await);
+        fs::write(release.path("rendered.yaml"), &rendered).unwrap();
+        release.apply(&release.path("rendered.yaml"), "--dry-run=server").await;
+    }
+    assert_eq!(rendered.matches("[pi-region, pod, hold]").count(), 1);
+    assert!(!rendered.contains("app: pi-rollout"), "a Job would change a region that is being restored");
+
+    succeeded(release.helm("install", &[]).await);
+    let stored = succeeded(release.kube.helm(&["get", "all", "pi", "-n", &release.namespace]).await.unwrap());
+    let ca_key = fs::read(release.path("keys/ca/ca.key")).unwrap();
+    for (name, content) in secrets.as_array().unwrap().iter().flat_map(decoded) {
+        let text = String::from_utf8(content.clone()).unwrap();
+        let longest = text.split_whitespace().max_by_key(|word| word.len()).unwrap();
+        assert!(!stored.contains(longest) && !stored.contains(&BASE64.encode(&content)), "Helm has {name}");
+        assert!(content != ca_key, "{name} is the CA's key");
+    }
+
+    succeeded(release.kube.helm(&["uninstall", "pi", "-n", &release.namespace]).await.unwrap());
+    assert_eq!(release.get("api/v1", "secrets").await["items"], secrets);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_secrets_file_replaces_a_seal_key() {
+    let Some(release) = Release::new().await else { return };
+    let seal_keys = async || {
+        let secrets = release.get("api/v1", "secrets").await;
+        let files = secrets["items"].as_array().unwrap().iter().flat_map(decoded);
+        files.filter(|(name, _)| name == "seal.keys").map(|(_, keys)| keys).collect::<Vec<_>>()
+    };
+    let before = seal_keys().await;
+
+    fs::remove_dir_all(release.path("keys")).unwrap();
+    release.generate(&["--new"]).await;
+    let after = seal_keys().await;
+    assert!(before.len() == 1 && after.len() == 2 && after.contains(&before[0]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_regions_chart_refuses_bad_values() {
+    let Some(release) = Release::new().await else { return };
+    for (option, expected) in [
+        ("--set=image=", "`image` is missing"),
+        ("--set=image=two words", "/image"),
+        ("--set=replicas=5", "replicas"),
+        ("--set=node.storage=20", "/node/storage"),
+        ("--set=gateway.replicas=0", "/gateway/replicas"),
+        ("--set=gateway.service.type=Ingress", "/gateway/service/type"),
+        ("--set=networkPolicy.egressPorts={70000}", "/networkPolicy/egressPorts"),
+        ("--set=hold={3}", "cannot hold node 3"),
+        ("--namespace=default", "Add `--namespace region-"),
+    ] {
+        let ran = release.helm("template", &[option]).await;
+        assert!(ran.code != 0 && ran.err.contains(expected), "{option}: {ran:?}");
+    }
+
+    let ran = release
+        .kube
+        .helm(&["template", "pi", &in_package(CHART), "--set=image=localhost/pi:1"])
+        .await
+        .unwrap();
+    assert!(ran.err.contains("pi-region generate"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys() {
+    if let Some(reason) = SmallDisk::skip_reason() {
+        return pi_test_report::skip(reason);
+    }
+    let Some(release) = Release::new().await else { return };
+    succeeded(release.helm("install", &[]).await);
+    let files = release.mount_node().await;
+    let (config, marker) = (files.join("pi-region.toml"), release.path("volume/pi-region/marker.json"));
+    let run = |command: &[&str]| {
+        let mut pi_region = pi_region();
+        let ran = pi_region
+            .args(command)
+            .arg("--config")
+            .arg(&config)
+            .stdin(File::open(in_package(BACKUP)).unwrap());
+        let ran = ran.output().unwrap();
+        (ran.status.success(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+    };
+
+    assert_eq!(run(&["pod", "prepare"]), (true, "node 1 is formatted\n".to_owned()));
+    let formatted = fs::read(&marker).unwrap();
+    assert_eq!(run(&["pod", "prepare"]), (true, "node 1 has its data\n".to_owned()));
+    assert_eq!(fs::read(&marker).unwrap(), formatted);
+
+    // A key that the group can read is accepted only where its mode cannot be changed.
+    let (served, error) = run(&["serve"]);
+    assert!(!served && error.contains("chmod 0600"), "{error}");
+    serve_with_read_only_files(&files, Path::new(&release.path("node.log"))).await;
+
+    fs::remove_dir_all(release.path("volume/pi-region")).unwrap();
+    fs::write(files.join("format-until"), "1000000000").unwrap();
+    let (prepared, error) = run(&["pod", "prepare"]);
+    assert!(!prepared && error.contains("add 1 to `removed`") && !Path::new(&marker).exists(), "{error}");
+
+    let (restored, output) = run(&["restore", "--alone", "--accept-wrong-key", "-"]);
+    assert!(restored && Path::new(&marker).exists(), "{output}");
+}
+
+/// Runs a node until it serves, with its own mounts and without a network.
+async fn serve_with_read_only_files(files: &Path, log: &Path) {
+    let script = r#"mount --bind -o ro "$1" "$1" && exec "$2" serve --config "$1/pi-region.toml""#;
+    let program = pi_region().get_program().to_owned();
+    let arguments =
+        ["--mount", "--net", "sh", "-c", script, "sh", files.to_str().unwrap(), program.to_str().unwrap()];
+
+    let node = Supervised::start(log, Path::new("unshare"), &arguments).unwrap();
+    let served =
+        eventually("the node serves", || async { node.output().contains("\"serving\"").then_some(()) }).await;
+    assert!(served.is_ok(), "{}", node.output());
+}
