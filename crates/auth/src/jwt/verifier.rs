@@ -11,7 +11,7 @@ use std::sync::Arc;
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use parking_lot::Mutex;
 
-use super::cache::{Cache, Proof};
+use super::cache::{Cache, Hash, Proof};
 use super::codec::{self, Times};
 use super::{Audience, Error, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
 use crate::{AccessKeyId, CredentialRecord};
@@ -53,10 +53,11 @@ impl<C: Credentials> Verifier<C> {
         &self.credentials
     }
 
-    /// Whether the signature of the token in a header was checked before. It may have expired.
-    pub fn is_cached(&self, header: &str) -> bool {
-        let token = crate::strip_bearer(header).filter(|token| token.len() <= TOKEN_BYTES_MAX);
-        token.map(hash).is_some_and(|hash| self.cache.lock().get(&hash).is_some())
+    /// The result for a header whose token was verified before and is still valid. After `None`,
+    /// [`Self::verify`] finds the cause.
+    pub fn cached(&self, header: &str, now_ms: i64) -> Option<Verified> {
+        let token = crate::strip_bearer(header).filter(|token| token.len() <= TOKEN_BYTES_MAX)?;
+        self.recheck(&hash(token), now_ms)?.ok()
     }
 
     /// Verifies the value of the `authorization` metadata.
@@ -69,17 +70,11 @@ impl<C: Credentials> Verifier<C> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::TooLong);
         }
-        let now_s = now_ms.div_euclid(1_000);
         let hash = hash(token);
-        let cached = self.cache.lock().get(&hash);
-        if let Some(Proof { access_key_id, public_key, times }) = cached {
-            let record = self.credentials.lookup(&access_key_id).ok_or(Error::UnknownKey)?;
-            // If the credential has another key now, the cached signature check proves nothing.
-            if record.public_key == public_key && record.grant.binding().is_none() {
-                check_record(&record, now_ms)?;
-                return admit(record, times, now_s);
-            }
+        if let Some(result) = self.recheck(&hash, now_ms) {
+            return result;
         }
+
         let token = codec::parse(token)?;
         let record = self.credentials.lookup(&token.access_key_id).ok_or(Error::UnknownKey)?;
         // Only its issuer's tokens prove such a credential, whatever key its record has.
@@ -92,9 +87,21 @@ impl<C: Credentials> Verifier<C> {
         check_record(&record, now_ms)?;
         let times = token.claims(&self.here)?;
         let proof = Proof { access_key_id: token.access_key_id, public_key: record.public_key, times };
-        let verified = admit(record, times, now_s)?;
+        let verified = admit(record, times, now_ms)?;
         self.cache.lock().insert(hash, proof);
         Ok(verified)
+    }
+
+    /// Checks all but the signature of a cached token. `None` if the signature must be checked.
+    fn recheck(&self, hash: &Hash, now_ms: i64) -> Option<Result<Verified, Error>> {
+        let Proof { access_key_id, public_key, times } = self.cache.lock().get(hash)?;
+        let Some(record) = self.credentials.lookup(&access_key_id) else {
+            return Some(Err(Error::UnknownKey));
+        };
+
+        // If the credential has another key now, the cached signature check proves nothing.
+        let is_same = record.public_key == public_key && record.grant.binding().is_none();
+        is_same.then(|| check_record(&record, now_ms).and_then(|()| admit(record, times, now_ms)))
     }
 }
 
@@ -110,13 +117,13 @@ pub fn check_record(record: &CredentialRecord, now_ms: i64) -> Result<(), Error>
 }
 
 /// Checks a token's times. The arithmetic saturates because the client chooses them.
-fn admit(record: Arc<CredentialRecord>, times: Times, now_s: i64) -> Result<Verified, Error> {
+fn admit(record: Arc<CredentialRecord>, times: Times, now_ms: i64) -> Result<Verified, Error> {
     let Times { issued_s, expires_s, .. } = times;
     let lifetime_s = expires_s.saturating_sub(issued_s);
     if !(1..=LIFETIME_S_MAX).contains(&lifetime_s) {
         return Err(Error::WrongLifetime { lifetime_s });
     }
-    check_current(times, now_s)?;
+    check_current(times, now_ms.div_euclid(1_000))?;
     Ok(Verified { record, expires_s })
 }
 

@@ -65,19 +65,23 @@ impl Core {
             time_ms: Some(self.clock.now_ms()),
             ..RequestInfo::default()
         };
+
+        // The check of a signature is expensive, so a new token waits for its turn.
+        let token = header(metadata::AUTHORIZATION);
+        let cached = token.and_then(|token| self.identities.identify_cached(token, self.clock.now_ms()));
         let turn = async {
-            let token = header(metadata::AUTHORIZATION);
-            match token.and_then(|token| self.identities.named_by_new(token, self.clock.now_ms())) {
-                Some(named) => {
-                    self.wait_to_verify(named, action, self.deadline(arrived, timeout_of(headers)?)).await
-                }
-                None => Ok(()),
+            if cached.is_none()
+                && let Some(named) = token.and_then(|token| self.identities.named_by(token))
+            {
+                self.wait_to_verify(named, action, self.deadline(arrived, timeout_of(headers)?)).await?;
             }
+            Ok::<_, Failure>(())
         };
         let mut admitted = match turn.await {
-            Ok(()) => self.check(request, region, action, arrived, &mut info),
+            Ok(()) => self.check(request, region, action, arrived, cached, &mut info),
             Err(failure) => Err(failure.into()),
         };
+
         // A node that lags, was just elected or has not joined yet may lack the caller's
         // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
         // point the configured operator is the only credential.
@@ -85,16 +89,17 @@ impl Core {
         if !forming && admitted.as_ref().is_err_and(|refused| refused.failure.is_by_credential()) {
             let current = async { self.read(self.deadline(arrived, timeout_of(headers)?)).await }.await;
             admitted = match current {
-                Ok(_) => self.check(request, region, action, arrived, &mut info),
+                Ok(_) => self.check(request, region, action, arrived, None, &mut info),
                 Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
             };
         }
+
         admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
             info.request_id = request_id.map(str::to_owned);
-            let shown_key = header(metadata::AUTHORIZATION).and_then(|it| self.identities.shown_key(it));
+            let shown_key = token.and_then(|token| self.identities.shown_key(token));
             let mut notes = Notes { shown_key, ..Notes::default() };
             match named(request.get_ref()) {
                 Some(Named::Secret(target)) => info.secret = Some((target.namespace, target.name)),
@@ -117,6 +122,7 @@ impl Core {
         region: &str,
         action: Action,
         arrived: Instant,
+        cached: Option<Identified>,
         info: &mut RequestInfo,
     ) -> Result<Call, NotAdmitted> {
         let headers = request.metadata();
@@ -127,7 +133,10 @@ impl Core {
         self.check_region(region)?;
         let token = headers.get(metadata::AUTHORIZATION).map(|value| value.to_str());
         let token = token.transpose().map_err(|_| pi_auth::Error::Malformed)?;
-        let identified = self.identities.identify(token, info.peer, self.clock.now_ms())?;
+        let identified = match cached {
+            Some(identified) => identified,
+            None => self.identities.identify(token, info.peer, self.clock.now_ms())?,
+        };
         info.tenant = identified.tenant().map(ToString::to_string);
         info.workload = identified.login.as_ref().map(|login| login.workload.clone());
         let request_id = self

@@ -89,33 +89,39 @@ impl Identities {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
             return Ok(Identified { caller, credential: None, login: None, since: None });
         }
-        // Read before the lookup, so that `is_unchanged` detects any change after it.
-        let settled = self.verifier.credentials().credentials.version();
-        let (record, login) = self.verify(header, now_ms)?;
-        // An operator's credential may come from the configuration and not be in the state yet.
-        let since = if record.grant == Grant::Operator { None } else { settled };
-
-        let mut caller = Caller::from(&*record);
-        if let Some(namespace) = login.as_ref().and_then(|login| login.namespace.clone())
-            && let Caller::Tenant { namespaces, .. } = &mut caller
-        {
-            *namespaces = Some([namespace].into_iter().collect());
+        // Another request may have had the same token verified while this one waited.
+        if let Some(identified) = header.and_then(|header| self.identify_cached(header, now_ms)) {
+            return Ok(identified);
         }
-        Ok(Identified { caller, credential: Some(record), login, since })
+
+        let settled = self.credentials_version();
+        Ok(Identified::new(self.verify(header, now_ms)?, settled))
     }
 
-    /// The caller that a token names, if its signature has not been checked yet. All new tokens
-    /// that name no known credential count as one caller.
-    pub fn named_by_new(&self, header: &str, now_ms: i64) -> Option<Holder> {
-        let credentials = self.verifier.credentials();
-        let is_known = pi_auth::is_insecure_token(header)
-            || self.verifier.is_cached(header)
-            || self.oidc.cached(header, credentials, now_ms).is_some();
-        if is_known {
+    /// Authenticates a caller whose token was verified before and is still valid, which is cheap.
+    /// After `None`, [`Self::identify`] decides.
+    pub fn identify_cached(&self, header: &str, now_ms: i64) -> Option<Identified> {
+        let settled = self.credentials_version();
+        let proof = match self.oidc.cached(header, self.verifier.credentials(), now_ms) {
+            Some((record, login)) => (record, Some(login)),
+            None => (self.verifier.cached(header, now_ms)?.record, None),
+        };
+        Some(Identified::new(proof, settled))
+    }
+
+    /// Read it before a credential, so that `is_unchanged` detects any change after the lookup.
+    fn credentials_version(&self) -> Option<CredentialsVersion> {
+        self.verifier.credentials().credentials.version()
+    }
+
+    /// The caller that a token names, not verified. All tokens that name no known credential count
+    /// as one caller. `None` if the token has no signature to check.
+    pub fn named_by(&self, header: &str) -> Option<Holder> {
+        if pi_auth::is_insecure_token(header) {
             return None;
         }
 
-        let record = self.shown_key(header).and_then(|key| credentials.lookup(&key));
+        let record = self.shown_key(header).and_then(|key| self.verifier.credentials().lookup(&key));
         Some(Holder::of(&record.map_or(Caller::Anonymous, |record| Caller::from(&*record))))
     }
 
@@ -124,19 +130,13 @@ impl Identities {
         Ok(identified.credential.iter().try_for_each(|record| self.rate.take(&record.access_key_id))?)
     }
 
-    /// Verifies a token that a secret key or an issuer signed. The token is parsed as an issuer's
-    /// last, so that cached tokens of both kinds are never parsed.
+    /// Verifies a token that a secret key or an issuer signed.
     fn verify(&self, header: Option<&str>, now_ms: i64) -> Result<Proof, jwt::Error> {
-        let credentials = self.verifier.credentials();
-        if let Some((record, login)) = header.and_then(|it| self.oidc.cached(it, credentials, now_ms)) {
-            return Ok((record, Some(login)));
-        }
-
         let by_key = match self.verifier.verify(header, now_ms) {
             Ok(verified) => return Ok((verified.record, None)),
             Err(error) => error,
         };
-        let by_issuer = header.and_then(|it| self.oidc.verify(it, credentials, now_ms));
+        let by_issuer = header.and_then(|it| self.oidc.verify(it, self.verifier.credentials(), now_ms));
         by_issuer.unwrap_or(Err(by_key)).map(|(record, login)| (record, Some(login)))
     }
 
@@ -207,6 +207,20 @@ impl Identities {
 }
 
 impl Identified {
+    /// `settled` is the version of the credentials before the proof's record was read.
+    fn new((record, login): Proof, settled: Option<CredentialsVersion>) -> Self {
+        // An operator's credential may come from the configuration and not be in the state yet.
+        let since = if record.grant == Grant::Operator { None } else { settled };
+
+        let mut caller = Caller::from(&*record);
+        if let Some(namespace) = login.as_ref().and_then(|login| login.namespace.clone())
+            && let Caller::Tenant { namespaces, .. } = &mut caller
+        {
+            *namespaces = Some([namespace].into_iter().collect());
+        }
+        Self { caller, credential: Some(record), login, since }
+    }
+
     /// Fails once the credential or an issuer's token has expired. A token that a secret key signed
     /// may expire, because its holder could sign another one.
     pub(super) fn check_times(&self, now_ms: i64) -> Result<(), jwt::Error> {
@@ -350,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_token_whose_signature_is_unchecked_names_a_caller_for_the_queue() {
+    fn a_token_names_its_caller_at_once_and_is_cached_after_its_check() {
         let (access_key, secret_key) = pi_auth::credential::generate().unwrap();
         let operator = Operator::new(Some((access_key, secret_key.public_key())), true);
         let audience: Audience = "pi/us-central1".parse().unwrap();
@@ -359,12 +373,14 @@ mod tests {
         let identities =
             Identities::new(audience, Arc::default(), operator, Arc::default(), policy, RateLimit::off());
 
-        let named = identities.named_by_new(token, 0);
+        assert!(identities.identify_cached(token, 0).is_none());
         let caller = identities.identify(Some(token), None, 0).unwrap().caller;
-        assert_eq!(named, Some(Holder::of(&caller)));
-        assert_eq!(identities.named_by_new(token, 0), None);
-        assert_eq!(identities.named_by_new("Bearer insecure:acme", 0), None);
-        assert_eq!(identities.named_by_new("Bearer x.y.z", 0), Some(Holder::of(&Caller::Anonymous)));
+        assert_eq!(identities.identify_cached(token, 0).unwrap().caller, caller);
+        assert!(identities.identify_cached(token, i64::MAX).is_none(), "the token has expired");
+
+        assert_eq!(identities.named_by(token), Some(Holder::of(&caller)));
+        assert_eq!(identities.named_by("Bearer insecure:acme"), None);
+        assert_eq!(identities.named_by("Bearer x.y.z"), Some(Holder::of(&Caller::Anonymous)));
     }
 
     #[test]
