@@ -323,8 +323,7 @@ fn outcomes() -> Vec<Row> {
             true,
         ),
         (
-            Kind::MembersAbsent(problem::Unreached { members: vec!["node 3 at h:1: refused".into()] })
-                .into(),
+            Kind::MembersAbsent(problem::Unreached { members: vec!["node 3 at h:1: refused".into()] }).into(),
             Code::Unavailable,
             reason::NOT_BOOTSTRAPPED,
             &["was not formed", "node 3 at h:1: refused", "pi-region serve"],
