@@ -1,6 +1,6 @@
 # Runs Pi's kubelets on the machines with the label pi-kubelet=true. Each needs its own credential,
 # which is therefore stored on the machine and not in a Secret: /etc/pi-kubelet/kubelet.yaml and
-# ca.crt, owned by root, mode 0600. See ../README.md.
+# ca.crt, owned by root, mode 0600. See README.md.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# kubectl apply -k deploy/kubernetes     (first create the namespace, Secrets and images: ../README.md)
+# kubectl apply -k deploy/kubernetes     (first create the namespace, Secrets and images: README.md)
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -2,7 +2,7 @@
 # sed 's/us-central1/eu-west1/g'
 #
 # Applying this file again changes no node. A node's id is on its disk, and only the ConfigMap
-# pi-us-central1-orders, which is not here, lets a pod format a disk: ../README.md.
+# pi-us-central1-orders, which is not here, lets a pod format a disk: README.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
