@@ -210,7 +210,7 @@ printf '\n[log]\nlevel = "debug"\n' >>/etc/$unit.toml
 systemctl reload $unit
 until journalctl --unit $unit | grep -q 'configuration reloaded.*log.level'; do sleep 1; done
 # dpkg runs the same scripts as in an upgrade.
-dpkg --install /root/pi-secrets_*.deb | grep "$unit runs the previous version"
+dpkg --install /root/pi-secrets_*.deb | grep "$unit keeps running the previous version"
 [ "$(pid)" = "$first" ]
 
 # A server is restarted after exit code 0, too.
