@@ -34,7 +34,7 @@ const TEXTS: [&str; 13] = [
     "InsecurePolicy",
     "IssuerKind",
     "IssuerName",
-    "NamesAre",
+    "NameMode",
     "NodeName",
     "Provider",
     "ReadyNeeds",

@@ -20,6 +20,7 @@ const ONLY_PARSED: &[&str] = &[
     // These need a failed node, or change the whole region.
     "pi-region",
     "pi cluster add-node",
+    "pi cluster apply",
     "pi cluster form",
     "pi cluster history",
     "pi cluster keys",
