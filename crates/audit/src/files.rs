@@ -5,7 +5,7 @@
 //! | `audit-<first record>.jsonl` | a segment, one record per line; the last segment is open |
 //! | `reserve` | preallocated space for the next segment |
 //! | `cut-….bytes` | invalid lines that were truncated at startup, kept as evidence |
-//! | `forwarded` | the cursor of [`crate::forward`] |
+//! | `forwarded` | the cursor of the forwarder |
 //! | `LOCK` | locked by the writing process, and synced to time the disk |
 //!
 //! `fallocate` preallocates space without changing a file's length, so a segment has no padding. A
