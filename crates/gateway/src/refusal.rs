@@ -8,7 +8,7 @@ use pi_runtime::rate::Exceeded;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::source::{Source, TooMany};
+use crate::source::{SourceAddress, TooMany};
 
 pub(crate) fn compressed(error: &frame::Error) -> Status {
     let mut refused = Status::from(Kind::Compressed(error.to_string()));
@@ -45,18 +45,18 @@ pub(crate) fn gateway_overloaded(resource: &str, limit: usize) -> Status {
 }
 
 /// One source sends too many requests that need no credential.
-pub(crate) fn rate_limited(source: Source, exceeded: Exceeded) -> Status {
+pub(crate) fn rate_limited(source: SourceAddress, exceeded: Exceeded) -> Status {
     let wait_ns = exceeded.retry_after.as_nanos() as u64;
     Kind::RateLimited(Rate { source: Some(source.to_string()), per_s: exceeded.per_s, wait_ns }).into()
 }
 
 /// One source has too many health and reflection streams open.
-pub(crate) fn too_many_streams(source: Source, limit: usize) -> Status {
+pub(crate) fn too_many_streams(source: SourceAddress, limit: usize) -> Status {
     Kind::SourceStreamsFull(Streams { source: source.to_string(), limit: limit as u64 }).into()
 }
 
 /// A connection exceeds a limit.
-pub(crate) fn too_many_connections(source: Source, TooMany { setting, limit }: TooMany) -> Status {
+pub(crate) fn too_many_connections(source: SourceAddress, TooMany { setting, limit }: TooMany) -> Status {
     let setting = format!("limits.{setting}");
     Kind::ConnectionLimit(ConnectionLimit { source: source.to_string(), setting, limit: limit as u64 }).into()
 }

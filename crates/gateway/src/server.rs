@@ -25,7 +25,7 @@ use crate::body::status_response;
 use crate::config::Limits;
 use crate::refusal;
 use crate::service::Gateway;
-use crate::source::{Admission, Source};
+use crate::source::{Admission, SourceAddress};
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lifetime of a connection that is open only to report the limit that it exceeds.
@@ -60,7 +60,7 @@ pub(crate) async fn serve(listener: Listener, users: Acceptor, gateway: Arc<Gate
                 }
             },
         };
-        let source = Source::of(Some(remote.ip()));
+        let source = SourceAddress::of(Some(remote.ip()));
         match gateway.sources.connection(source) {
             Ok(held) => _ = connections.spawn(connection(socket, users.clone(), Arc::clone(&gateway), held)),
             Err(why) => {
@@ -152,7 +152,7 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
     let Some(Some(stream)) = gateway.draining.run(handshake(socket, users)).await else { return };
     let peer = stream.info().remote;
     let remote = peer.map(|remote| remote.ip().to_canonical());
-    let (outside, source) = (outside_address(remote), Source::of(remote));
+    let (outside, source) = (outside_address(remote), SourceAddress::of(remote));
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(address) = &outside {

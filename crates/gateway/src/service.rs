@@ -35,7 +35,7 @@ use crate::forward::{Call, forward};
 use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT};
 use crate::region::Region;
 use crate::regions::Regions;
-use crate::source::{Source, Sources};
+use crate::source::{SourceAddress, Sources};
 use crate::{local, refusal};
 
 const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
@@ -68,7 +68,12 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) async fn answer(&self, request: Request, source: Source, connection: Connection) -> Answer {
+    pub(crate) async fn answer(
+        &self,
+        request: Request,
+        source: SourceAddress,
+        connection: Connection,
+    ) -> Answer {
         if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
             self.limit_public(source)?;
             // Boxed, because it is rare and would enlarge every request's future.
@@ -90,11 +95,11 @@ impl Gateway {
     }
 
     /// Counts an answer that needs no credential against the source's rate.
-    fn limit_public(&self, source: Source) -> Result<(), Status> {
+    fn limit_public(&self, source: SourceAddress) -> Result<(), Status> {
         self.sources.public_answer(source).map_err(|exceeded| refusal::rate_limited(source, exceeded))
     }
 
-    async fn answer_here(&self, request: Request, source: Source) -> Answer {
+    async fn answer_here(&self, request: Request, source: SourceAddress) -> Answer {
         if !is_grpc(&request) {
             let refused = refusal::invalid(
                 "content-type",

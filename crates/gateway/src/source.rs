@@ -36,7 +36,7 @@ pub(crate) type Refusals = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// The unit of limiting: an IPv4 address, or an IPv6 /64, the smallest network that a client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Source {
+pub(crate) enum SourceAddress {
     V4(Ipv4Addr),
     /// The first four groups.
     V6([u16; 4]),
@@ -44,7 +44,7 @@ pub(crate) enum Source {
     Unknown,
 }
 
-impl Source {
+impl SourceAddress {
     pub(crate) fn of(address: Option<IpAddr>) -> Self {
         match address.map(|address| address.to_canonical()) {
             Some(IpAddr::V4(address)) => Self::V4(address),
@@ -57,7 +57,7 @@ impl Source {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for SourceAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::V4(address) => write!(f, "address {address}"),
@@ -68,16 +68,16 @@ impl fmt::Display for Source {
 }
 
 /// A connection's permits under the total limit and under its source's limit.
-pub(crate) type Admission = (Permit<()>, Permit<Source>);
+pub(crate) type Admission = (Permit<()>, Permit<SourceAddress>);
 
 /// The limits that apply before a client is identified.
 pub(crate) struct Sources {
     all_connections: Permits<()>,
-    connections: Permits<Source>,
-    new_connections: RateLimit<Source>,
+    connections: Permits<SourceAddress>,
+    new_connections: RateLimit<SourceAddress>,
     /// Answers that need no credential.
-    public: RateLimit<Source>,
-    pub(crate) local_streams: Permits<Source>,
+    public: RateLimit<SourceAddress>,
+    pub(crate) local_streams: Permits<SourceAddress>,
     explaining: Permits<()>,
     explanations: RateLimit<()>,
     pub(crate) refusals: Refusals,
@@ -113,7 +113,7 @@ impl Sources {
     }
 
     /// Admits a connection that was just accepted, before its handshake costs anything.
-    pub(crate) fn connection(&self, source: Source) -> Result<Admission, TooMany> {
+    pub(crate) fn connection(&self, source: SourceAddress) -> Result<Admission, TooMany> {
         let refuse = |setting, limit| {
             self.count_refusal(setting);
             TooMany { setting, limit }
@@ -133,7 +133,7 @@ impl Sources {
     }
 
     /// Admits an answer that needs no credential.
-    pub(crate) fn public_answer(&self, source: Source) -> Result<(), Exceeded> {
+    pub(crate) fn public_answer(&self, source: SourceAddress) -> Result<(), Exceeded> {
         self.public.take(&source).inspect_err(|_| self.count_refusal(PUBLIC))
     }
 
@@ -146,8 +146,8 @@ impl Sources {
 mod tests {
     use super::*;
 
-    fn source(text: &str) -> Source {
-        Source::of(Some(text.parse().unwrap()))
+    fn source(text: &str) -> SourceAddress {
+        SourceAddress::of(Some(text.parse().unwrap()))
     }
 
     #[test]
@@ -208,10 +208,11 @@ mod tests {
             ..Limits::default()
         };
         let sources = Sources::new(&limits);
-        let places: Vec<_> = (0..10_000).map(|_| sources.connection(Source::Unknown).unwrap()).collect();
-        (0..10_000).for_each(|_| sources.public.take(&Source::Unknown).unwrap());
+        let places: Vec<_> =
+            (0..10_000).map(|_| sources.connection(SourceAddress::Unknown).unwrap()).collect();
+        (0..10_000).for_each(|_| sources.public.take(&SourceAddress::Unknown).unwrap());
         assert_eq!(
-            sources.connection(Source::Unknown).err(),
+            sources.connection(SourceAddress::Unknown).err(),
             Some(TooMany { setting: IN_TOTAL, limit: 10_000 })
         );
         drop(places);

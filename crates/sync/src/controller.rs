@@ -17,7 +17,7 @@ use self::events::Events;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
-use crate::region::{ALL_NAMESPACES, Changes, Region, Source};
+use crate::region::{ALL_NAMESPACES, Changes, PiNamespace, Region};
 use crate::report::Report;
 
 pub struct Controller<'a> {
@@ -67,7 +67,7 @@ impl<'a> Controller<'a> {
         if self.is_cluster_wide() { "" } else { namespace }
     }
 
-    fn source_of<'n>(&'n self, namespace: &'n str) -> Option<Source<'n>> {
+    fn source_of<'n>(&'n self, namespace: &'n str) -> Option<PiNamespace<'n>> {
         self.region.source(self.options.rules.source_of(namespace)?)
     }
 

@@ -22,7 +22,7 @@ pub use self::feed::{Feed, Item, Update};
 use self::pause::Pause;
 use crate::Error;
 use crate::fault::{Fault, Throttle};
-use crate::plan::{Found, MANAGER};
+use crate::plan::{MANAGER, Observed};
 use crate::report::Report;
 
 /// Above the 10 s that an admission webhook gets by default, so that its error is the one shown.
@@ -144,15 +144,17 @@ impl Cluster {
         self.send(self.api(namespace).patch(name, &merge_params(), &Patch::Merge(patch))).await
     }
 
-    /// Deletes a Secret if it is still as `found`. Returns false if it does not exist.
+    /// Deletes a Secret if it is still as `observed`. Returns false if it does not exist.
     pub(crate) async fn delete_secret(
         &self,
         namespace: &str,
         name: &str,
-        found: &Found,
+        observed: &Observed,
     ) -> Result<bool, Fault> {
-        let preconditions =
-            Preconditions { uid: Some(found.uid.clone()), resource_version: Some(found.version.clone()) };
+        let preconditions = Preconditions {
+            uid: Some(observed.uid.clone()),
+            resource_version: Some(observed.version.clone()),
+        };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         match self.send(self.api::<Secret>(namespace).delete(name, &params)).await {
             Ok(_) => Ok(true),

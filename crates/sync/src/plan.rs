@@ -4,7 +4,7 @@
 //! copy's labels name its owner and its annotations its origin, so the sync needs no storage.
 
 mod account;
-mod found;
+mod observed;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 pub use self::account::Account;
-pub use self::found::{Found, handover_patch};
+pub use self::observed::{Observed, handover_patch};
 pub use self::step::{Step, Write};
 
 /// The sync's field manager.
@@ -181,8 +181,8 @@ impl Plan<'_> {
     }
 
     /// Whether a Secret is this sync's copy of a secret that exists in Pi.
-    pub fn is_live_copy(&self, found: &Found) -> bool {
-        self.ownership(found) == Ownership::Own && self.is_listed(found)
+    pub fn is_live_copy(&self, observed: &Observed) -> bool {
+        self.ownership(observed) == Ownership::Own && self.is_listed(observed)
     }
 
     fn own_labels(&self) -> [(&'static str, &str); 4] {
@@ -198,14 +198,16 @@ impl Plan<'_> {
         format!("{}/{name}", self.namespace)
     }
 
-    fn ownership(&self, found: &Found) -> Ownership {
+    fn ownership(&self, observed: &Observed) -> Ownership {
         let labels = self.own_labels();
-        if labels.iter().any(|(key, own)| found.mark(key).is_some_and(|value| value != *own)) {
+        if labels.iter().any(|(key, own)| observed.mark(key).is_some_and(|value| value != *own)) {
             Ownership::OtherSync
-        } else if found.mark(REGION).is_none() || found.mark(NAMESPACE).is_none() || self.is_duplicate(found)
+        } else if observed.mark(REGION).is_none()
+            || observed.mark(NAMESPACE).is_none()
+            || self.is_duplicate(observed)
         {
             Ownership::User
-        } else if labels.iter().all(|(key, _)| found.mark(key).is_some()) {
+        } else if labels.iter().all(|(key, _)| observed.mark(key).is_some()) {
             Ownership::Own
         } else {
             Ownership::Legacy
@@ -213,48 +215,48 @@ impl Plan<'_> {
     }
 
     /// Whether Pi has this copy's very secret, and not only one with the same name.
-    fn is_listed(&self, found: &Found) -> bool {
-        self.listing.uids.get(&found.name).is_some_and(|uid| found.mark(UID) == Some(uid))
+    fn is_listed(&self, observed: &Observed) -> bool {
+        self.listing.uids.get(&observed.name).is_some_and(|uid| observed.mark(UID) == Some(uid))
     }
 
     /// Whether a user duplicated a copy, with its marks, to a place where the sync puts none.
-    fn is_duplicate(&self, found: &Found) -> bool {
-        let is_listed = self.is_listed(found);
-        match found.mark(PLACE) {
-            Some(place) => place != self.place_of(&found.name) && !(is_listed && self.is_selected),
-            None => !is_listed && self.listing.uids.values().any(|uid| found.mark(UID) == Some(uid)),
+    fn is_duplicate(&self, observed: &Observed) -> bool {
+        let is_listed = self.is_listed(observed);
+        match observed.mark(PLACE) {
+            Some(place) => place != self.place_of(&observed.name) && !(is_listed && self.is_selected),
+            None => !is_listed && self.listing.uids.values().any(|uid| observed.mark(UID) == Some(uid)),
         }
     }
 
     /// Whether the sync looks after a copy here. Outside its selection, a copy may belong to a sync
     /// of the same tenant with another selector.
-    fn is_responsible_for(&self, found: &Found) -> bool {
-        self.is_selected || found.selectors().any(|selector| Some(selector) == self.selector)
+    fn is_responsible_for(&self, observed: &Observed) -> bool {
+        self.is_selected || observed.selectors().any(|selector| Some(selector) == self.selector)
     }
 
     /// Whether a copy has all that [`Self::copy`] would give it, and no password in an annotation.
-    fn is_current(&self, original: &Original, found: &Found) -> bool {
-        let has_label = |(key, value): (&String, &String)| found.labels.get(key) == Some(value);
+    fn is_current(&self, original: &Original, observed: &Observed) -> bool {
+        let has_label = |(key, value): (&String, &String)| observed.labels.get(key) == Some(value);
         let has_annotation = |(key, value): (&String, &String)| {
-            found.annotations.get(key) == Some(value) || found.revealing.contains(key)
+            observed.annotations.get(key) == Some(value) || observed.revealing.contains(key)
         };
-        found.has_payload_of(original)
+        observed.has_payload_of(original)
             && self.labels(original).iter().all(has_label)
-            && self.annotations(original, Some(found)).iter().all(has_annotation)
-            && self.cleanup_patch(original, found).is_none()
+            && self.annotations(original, Some(observed)).iter().all(has_annotation)
+            && self.cleanup_patch(original, observed).is_none()
     }
 
-    /// The object for a server-side apply. It fails unless the Secret is still as `found`.
-    pub fn copy(&self, original: &Original, found: Option<&Found>) -> Value {
+    /// The object for a server-side apply. It fails unless the Secret is still as `observed`.
+    pub fn copy(&self, original: &Original, observed: Option<&Observed>) -> Value {
         let mut metadata = json!({
             "name": original.metadata.name,
-            "resourceVersion": found.map_or(NO_VERSION, |copy| &copy.version),
+            "resourceVersion": observed.map_or(NO_VERSION, |copy| &copy.version),
             "labels": self.labels(original),
-            "annotations": self.annotations(original, found),
+            "annotations": self.annotations(original, observed),
         });
-        if let Some(found) = found {
+        if let Some(observed) = observed {
             // Without the uid, the request would create a Secret that was deleted meanwhile.
-            metadata["uid"] = json!(found.uid);
+            metadata["uid"] = json!(observed.uid);
         }
         let data = json!({PAYLOAD_KEY: ByteString(original.payload.to_vec())});
         json!({"apiVersion": "v1", "kind": "Secret", "type": SECRET_TYPE, "metadata": metadata, "data": data})
@@ -262,10 +264,10 @@ impl Plan<'_> {
 
     /// A merge patch that removes what a server-side apply would leave: passwords in annotations,
     /// and the former owner of an adopted Secret, which could otherwise delete it.
-    pub fn cleanup_patch(&self, original: &Original, found: &Found) -> Option<Value> {
-        let is_adopted = self.ownership(found) == Ownership::User;
+    pub fn cleanup_patch(&self, original: &Original, observed: &Observed) -> Option<Value> {
+        let is_adopted = self.ownership(observed) == Ownership::User;
         let claims = is_adopted.then_some(CLAIMS).into_iter().flatten();
-        let revealing = found.revealing.iter().map(String::as_str);
+        let revealing = observed.revealing.iter().map(String::as_str);
 
         // The apply would add the annotations of the secret in Pi again.
         let is_from_pi =
@@ -276,7 +278,7 @@ impl Plan<'_> {
             return None;
         }
 
-        let mut metadata = json!({"resourceVersion": found.version, "annotations": annotations});
+        let mut metadata = json!({"resourceVersion": observed.version, "annotations": annotations});
         if is_adopted {
             metadata["labels"] = claims.map(|key| (key, Value::Null)).collect();
             metadata["ownerReferences"] = Value::Null;
@@ -291,7 +293,7 @@ impl Plan<'_> {
         all
     }
 
-    fn annotations(&self, original: &Original, found: Option<&Found>) -> Map {
+    fn annotations(&self, original: &Original, observed: Option<&Observed>) -> Map {
         let secret = &original.metadata;
         let mut all: Map = secret.annotations.clone().into_iter().collect();
         all.retain(|key, _| {
@@ -308,7 +310,7 @@ impl Plan<'_> {
 
         // Other selectors stay listed, so that two syncs do not keep overwriting each other.
         if let Some(own) = self.selector {
-            let mut selectors: Vec<&str> = found.into_iter().flat_map(Found::selectors).collect();
+            let mut selectors: Vec<&str> = observed.into_iter().flat_map(Observed::selectors).collect();
             if !selectors.contains(&own) {
                 selectors.insert(0, own);
                 selectors.truncate(SELECTORS_MAX);

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub use self::reader::Changes;
 use self::reader::Reader;
-pub use self::source::{Source, View};
+pub use self::source::{PiNamespace, View};
 use crate::Error;
 use crate::fault::delays;
 use crate::plan::Owner;
@@ -90,9 +90,9 @@ impl<'a> Region<'a> {
     }
 
     /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::connect`].
-    pub fn source<'s>(&'s self, namespace: &'s str) -> Option<Source<'s>> {
+    pub fn source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
         let reader = self.readers.get(namespace).or_else(|| self.readers.get(ALL_NAMESPACES))?;
-        Some(Source { namespace, reader })
+        Some(PiNamespace { namespace, reader })
     }
 
     /// Keeps the sources current, and calls `changed` when they change. Never returns.

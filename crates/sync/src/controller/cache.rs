@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::plan::{Account, Found, Memory};
+use crate::plan::{Account, Memory, Observed};
 
 #[derive(Default)]
 pub struct Cache {
@@ -12,7 +12,7 @@ pub struct Cache {
     /// Whether the watch of namespaces works, so that a namespace outside `selected` is unwanted.
     pub is_selection_current: bool,
     /// The pull secrets of all owners, and other Secrets that were in the way.
-    pub secrets: Table<Found>,
+    pub secrets: Table<Observed>,
     /// The objects of each account in `--service-accounts`.
     pub accounts: BTreeMap<String, Table<Account>>,
     /// The scopes whose watch of Secrets works.
@@ -44,8 +44,8 @@ impl Cache {
     }
 
     /// The Secrets of a namespace.
-    pub fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Found> {
-        self.secrets.within(namespace).map(|(_, found)| &**found)
+    pub fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Observed> {
+        self.secrets.within(namespace).map(|(_, observed)| &**observed)
     }
 }
 
@@ -105,12 +105,12 @@ impl<T> Table<T> {
     }
 }
 
-impl Table<Found> {
+impl Table<Observed> {
     /// Stores a Secret, which inherits the owner of its earlier version.
-    pub fn update(&mut self, namespace: &str, name: &str, mut found: Option<Found>) {
-        if let (Some(found), Some(before)) = (&mut found, self.get(namespace, name)) {
-            found.succeed(&before);
+    pub fn update(&mut self, namespace: &str, name: &str, mut observed: Option<Observed>) {
+        if let (Some(observed), Some(before)) = (&mut observed, self.get(namespace, name)) {
+            observed.succeed(&before);
         }
-        self.set(namespace, name, found);
+        self.set(namespace, name, observed);
     }
 }

@@ -17,7 +17,7 @@ use super::Controller;
 use super::queue::{Key, Kind};
 use crate::fault::Fault;
 use crate::kubernetes::{Feed, Item, Update};
-use crate::plan::{Account, Found};
+use crate::plan::{Account, Observed};
 use crate::report::Subject;
 
 /// The state of the watches.
@@ -153,7 +153,7 @@ impl Observer<'_> {
             api: &|| cluster.api::<Secret>(scope),
             selection: watcher::Config::default().fields(&format!("type={SECRET_TYPE}")),
             only: None,
-            reduce: Found::from,
+            reduce: Observed::from,
         };
         let listed = Notify::new();
         let secrets = feed.follow(cluster, |update| {
@@ -172,7 +172,7 @@ impl Observer<'_> {
         tokio::join!(secrets, accounts);
     }
 
-    fn secrets_changed(&self, scope: &str, update: Update<Found>) {
+    fn secrets_changed(&self, scope: &str, update: Update<Observed>) {
         let Controller { cache, report, .. } = self.controller;
         let subject = subject(scope, "secrets");
         match update {
@@ -202,7 +202,7 @@ impl Observer<'_> {
         }
     }
 
-    fn replace_secrets(&self, scope: &str, items: Vec<Item<Found>>) {
+    fn replace_secrets(&self, scope: &str, items: Vec<Item<Observed>>) {
         let mut cache = self.controller.cache.borrow_mut();
         let before = cache.secrets.take(scope);
         for Item { namespace, name, mut value } in items {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::Controller;
 use super::queue::{Key, Kind, Trigger};
 use crate::fault::Fault;
-use crate::plan::{Account, Found, Original, Plan, Step, Write, handover_patch};
-use crate::region::{Source, View};
+use crate::plan::{Account, Observed, Original, Plan, Step, Write, handover_patch};
+use crate::region::{PiNamespace, View};
 
 /// How often the sync looks whether a Secret of another type is still in the way.
 const POLL_IN_THE_WAY_EVERY: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ enum Outcome {
 enum Change {
     None(Outcome),
     Write(Write, Rc<Original>),
-    Delete(Rc<Found>),
+    Delete(Rc<Observed>),
 }
 
 /// One turn of one object.
@@ -39,7 +39,7 @@ struct Job<'a> {
     controller: &'a Controller<'a>,
     key: &'a Key,
     trigger: Trigger,
-    source: Source<'a>,
+    source: PiNamespace<'a>,
     /// False in a namespace that the label selector no longer matches.
     is_selected: bool,
 }
@@ -101,7 +101,7 @@ impl<'a> Controller<'a> {
             .borrow()
             .secrets
             .get(&key.namespace, &key.name)
-            .is_some_and(|found| !found.is_pull_secret)
+            .is_some_and(|observed| !observed.is_pull_secret)
         {
             self.queue.poll_at(key, Instant::now() + POLL_IN_THE_WAY_EVERY);
         }
@@ -122,13 +122,13 @@ impl<'a> Controller<'a> {
         }
 
         let plan = self.plan(namespace, source, &view);
-        let copies = cache.secrets_in(namespace).filter(|found| plan.is_live_copy(found)).count();
+        let copies = cache.secrets_in(namespace).filter(|observed| plan.is_live_copy(observed)).count();
         self.report.frontend.note(&plan.summary(copies));
         cache.announced.insert(namespace.to_owned());
     }
 
     /// The plan for a selected namespace.
-    fn plan<'p>(&'p self, namespace: &'p str, source: Source<'p>, view: &'p View) -> Plan<'p> {
+    fn plan<'p>(&'p self, namespace: &'p str, source: PiNamespace<'p>, view: &'p View) -> Plan<'p> {
         Plan {
             owner: &self.region.owner,
             source: source.namespace,
@@ -167,19 +167,21 @@ impl Job<'_> {
 
     async fn reconcile_secret(&self, latest: &View) -> Result<Outcome, Fault> {
         let Key { namespace, name, .. } = self.key;
-        let found = self.controller.cache.borrow().secrets.get(namespace, name);
-        if found.as_ref().is_some_and(|secret| !secret.is_pull_secret) && self.is_gone().await? {
+        let observed = self.controller.cache.borrow().secrets.get(namespace, name);
+        if observed.as_ref().is_some_and(|secret| !secret.is_pull_secret) && self.is_gone().await? {
             return Ok(Outcome::Waiting);
         }
-        if let Change::None(outcome) = self.change(latest, found.as_ref()).await? {
+        if let Change::None(outcome) = self.change(latest, observed.as_ref()).await? {
             return Ok(outcome);
         }
 
         let Some(view) = self.source.confirmed(self.trigger.at).await else { return Ok(Outcome::Waiting) };
-        match self.change(&view, found.as_ref()).await? {
+        match self.change(&view, observed.as_ref()).await? {
             Change::None(outcome) => return Ok(outcome),
-            Change::Write(write, original) => self.write(&self.plan(&view), write, &original, found).await?,
-            Change::Delete(found) => self.delete(&found).await?,
+            Change::Write(write, original) => {
+                self.write(&self.plan(&view), write, &original, observed).await?
+            }
+            Change::Delete(observed) => self.delete(&observed).await?,
         }
         Ok(Outcome::Done)
     }
@@ -187,17 +189,17 @@ impl Job<'_> {
     /// Whether a Secret of another type has been removed or replaced. It is then queued again.
     async fn is_gone(&self) -> Result<bool, Fault> {
         let Key { namespace, name, .. } = self.key;
-        let found = self.controller.cluster.secret(namespace, name).await?.map(Found::from);
-        let is_gone = found.as_ref().is_none_or(|secret| secret.is_pull_secret);
+        let observed = self.controller.cluster.secret(namespace, name).await?.map(Observed::from);
+        let is_gone = observed.as_ref().is_none_or(|secret| secret.is_pull_secret);
         if is_gone {
-            self.remember(found);
+            self.remember(observed);
             self.controller.queue.enqueue(self.key.clone());
         }
         Ok(is_gone)
     }
 
     /// Asks the plan, with the payload from Pi if the namespace should have a copy.
-    async fn change(&self, view: &View, found: Option<&Rc<Found>>) -> Result<Change, Fault> {
+    async fn change(&self, view: &View, observed: Option<&Rc<Observed>>) -> Result<Change, Fault> {
         let Key { namespace, name, .. } = self.key;
         let plan = self.plan(view);
         let original = match view.secrets.get(name) {
@@ -209,12 +211,12 @@ impl Job<'_> {
         };
 
         let step = self.controller.cache.borrow_mut().with_memory(namespace, |cache, memory| {
-            if let Some(found) = found {
-                plan.look_for_witness(found, cache.secrets_in(namespace), memory);
+            if let Some(observed) = observed {
+                plan.look_for_witness(observed, cache.secrets_in(namespace), memory);
             }
-            match (&original, found) {
-                (Some(original), found) => plan.step(original, found.map(Rc::as_ref), memory),
-                (None, Some(found)) => plan.step_without_original(found, memory),
+            match (&original, observed) {
+                (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref), memory),
+                (None, Some(observed)) => plan.step_without_original(observed, memory),
                 (None, None) => Step::Nothing,
             }
         });
@@ -225,11 +227,11 @@ impl Job<'_> {
             Step::Write(write) => {
                 Change::Write(write, original.expect("only a step with an original writes"))
             }
-            Step::Delete => Change::Delete(found.cloned().expect("only a step with a Secret deletes")),
+            Step::Delete => Change::Delete(observed.cloned().expect("only a step with a Secret deletes")),
         })
     }
 
-    async fn delete(&self, found: &Found) -> Result<(), Fault> {
+    async fn delete(&self, observed: &Observed) -> Result<(), Fault> {
         let Controller { cache, cluster, options, queue, region, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
         self.source.check_visible(region).await?;
@@ -239,7 +241,7 @@ impl Job<'_> {
         if !options.service_accounts.is_empty() {
             cache.borrow_mut().with_memory(namespace, |_, memory| memory.deleted.insert(name.clone()));
         }
-        if cluster.delete_secret(namespace, name, found).await? {
+        if cluster.delete_secret(namespace, name, observed).await? {
             report.wrote(&self.key.subject(), "deleted");
         }
         self.remember(None);
@@ -251,29 +253,30 @@ impl Job<'_> {
         plan: &Plan<'_>,
         write: Write,
         original: &Original,
-        found: Option<Rc<Found>>,
+        observed: Option<Rc<Observed>>,
     ) -> Result<(), Fault> {
         let Controller { cluster, queue, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
         queue.count_write(self.key)?;
 
         let hide = |fault| without_password(fault, original);
-        let version = found.as_ref().map(|found| found.version.clone());
-        let mut found = match (write, found) {
-            (Write::Replace, Some(found)) => {
-                self.delete_for_replacement(plan, original, &found).await?;
+        let version = observed.as_ref().map(|observed| observed.version.clone());
+        let mut observed = match (write, observed) {
+            (Write::Replace, Some(observed)) => {
+                self.delete_for_replacement(plan, original, &observed).await?;
                 None
             }
-            (Write::AdoptLegacy, Some(found)) => Some(self.take_over_fields(found).await?),
-            (_, found) => found,
+            (Write::AdoptLegacy, Some(observed)) => Some(self.take_over_fields(observed).await?),
+            (_, observed) => observed,
         };
         // Before the apply, after which nothing shows that the Secret had another owner.
-        if let Some(patch) = found.as_ref().and_then(|found| plan.cleanup_patch(original, found)) {
-            found = Some(Rc::new(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?.into()));
+        if let Some(patch) = observed.as_ref().and_then(|observed| plan.cleanup_patch(original, observed)) {
+            observed =
+                Some(Rc::new(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?.into()));
         }
 
-        let object = plan.copy(original, found.as_deref());
-        let written = Found::from(cluster.apply_secret(namespace, name, object).await.map_err(hide)?);
+        let object = plan.copy(original, observed.as_deref());
+        let written = Observed::from(cluster.apply_secret(namespace, name, object).await.map_err(hide)?);
         if version.as_ref() != Some(&written.version) {
             report.wrote(&self.key.subject(), write.verb());
         }
@@ -286,13 +289,13 @@ impl Job<'_> {
         &self,
         plan: &Plan<'_>,
         original: &Original,
-        found: &Found,
+        observed: &Observed,
     ) -> Result<(), Fault> {
         let cluster = self.controller.cluster;
         let Key { namespace, name, .. } = self.key;
         let tried = cluster.try_create_secret(namespace, plan.copy(original, None)).await;
         match tried.map_err(|fault| without_password(fault, original)) {
-            Ok(()) => cluster.delete_secret(namespace, name, found).await.map(drop),
+            Ok(()) => cluster.delete_secret(namespace, name, observed).await.map(drop),
             Err(Fault::Answered { code, message }) => {
                 Err(Fault::Answered { code, message: message + &plan.replacement_refused(name) })
             }
@@ -301,23 +304,23 @@ impl Job<'_> {
     }
 
     /// Makes the sync the field manager of a copy from release 0.2.0, and returns the copy.
-    async fn take_over_fields(&self, found: Rc<Found>) -> Result<Rc<Found>, Fault> {
+    async fn take_over_fields(&self, observed: Rc<Observed>) -> Result<Rc<Observed>, Fault> {
         let cluster = self.controller.cluster;
         let Key { namespace, name, .. } = self.key;
         let secret = cluster.secret(namespace, name).await?;
         let unchanged =
-            secret.filter(|secret| secret.metadata.resource_version.as_ref() == Some(&found.version));
+            secret.filter(|secret| secret.metadata.resource_version.as_ref() == Some(&observed.version));
         match unchanged.as_ref().and_then(handover_patch) {
             Some(patch) => Ok(Rc::new(cluster.patch_secret(namespace, name, patch).await?.into())),
-            None => Ok(found),
+            None => Ok(observed),
         }
     }
 
     /// Caches the answer about a Secret, unless the watch has reported something meanwhile.
-    fn remember(&self, found: Option<Found>) {
+    fn remember(&self, observed: Option<Observed>) {
         let Key { namespace, name, .. } = self.key;
         if self.is_latest() {
-            self.controller.cache.borrow_mut().secrets.update(namespace, name, found);
+            self.controller.cache.borrow_mut().secrets.update(namespace, name, observed);
             self.controller.enqueue_accounts(namespace);
         }
     }
@@ -339,7 +342,7 @@ impl Job<'_> {
         let cluster = self.controller.cluster;
         let Key { namespace, kind, name } = self.key;
         match kind {
-            Kind::Secret => self.remember(cluster.secret(namespace, name).await?.map(Found::from)),
+            Kind::Secret => self.remember(cluster.secret(namespace, name).await?.map(Observed::from)),
             Kind::Account => {
                 self.remember_account(cluster.account(namespace, name).await?.map(Account::from))
             }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::ServiceAccount;
 use serde_json::{Value, json};
 
-use super::{Found, Map, Memory, Owner, Ownership, Plan};
+use super::{Map, Memory, Observed, Owner, Ownership, Plan};
 
 /// What the sync remembers of a service account.
 #[derive(Debug, Clone)]
@@ -53,10 +53,11 @@ impl Plan<'_> {
     pub fn account_patch<'f>(
         &self,
         account: &Account,
-        secrets: impl Iterator<Item = &'f Found>,
+        secrets: impl Iterator<Item = &'f Observed>,
         memory: &Memory,
     ) -> Option<Value> {
-        let secrets: BTreeMap<&str, &Found> = secrets.map(|found| (found.name.as_str(), found)).collect();
+        let secrets: BTreeMap<&str, &Observed> =
+            secrets.map(|observed| (observed.name.as_str(), observed)).collect();
         let is_own = |name: &str| {
             secrets
                 .get(name)
@@ -95,10 +96,10 @@ impl Plan<'_> {
         }))
     }
 
-    fn fate(&self, name: &str, found: Option<&Found>, memory: &Memory) -> Disposition {
+    fn fate(&self, name: &str, observed: Option<&Observed>, memory: &Memory) -> Disposition {
         // Outside its selection, the sync removes only the names of copies that it deleted.
         let is_responsible = self.is_selected || memory.deleted.contains(name);
-        match found.map(|found| self.ownership(found)) {
+        match observed.map(|observed| self.ownership(observed)) {
             _ if !is_responsible => Disposition::Stays,
             Some(Ownership::Own | Ownership::Legacy) => Disposition::Stays,
             None if self.wants(name) => Disposition::Stays,

@@ -3,7 +3,7 @@
 //! **Invariant:** without `--adopt`, a payload is deleted or overwritten only if the region that
 //! answers has or had its secret. Any other copy may be the last place that has the password.
 
-use super::{Found, GROUP, Memory, Original, Ownership, Plan, RESTORES};
+use super::{GROUP, Memory, Observed, Original, Ownership, Plan, RESTORES};
 
 const LEGACY: &str =
     "this Secret's tenant is unknown, because an older pi sync (0.2.0) created it without a tenant label";
@@ -47,22 +47,23 @@ impl Write {
 }
 
 impl Plan<'_> {
-    /// Looks for evidence about `found` among the `secrets` of its namespace, if it needs any.
+    /// Looks for evidence about `observed` among the `secrets` of its namespace, if it needs any.
     ///
     /// Releases up to 0.3.0 recorded no group, and kept all their copies equal to one region. If a
     /// group has the secret of one such copy, the others are from that group too. For release 0.2.0
     /// this also proves the tenant. The result is remembered, because a write removes the evidence.
     pub fn look_for_witness<'f>(
         &self,
-        found: &Found,
-        mut secrets: impl Iterator<Item = &'f Found>,
+        observed: &Observed,
+        mut secrets: impl Iterator<Item = &'f Observed>,
         memory: &mut Memory,
     ) {
-        let kind = self.ownership(found);
-        let is_candidate = |found: &Found| found.mark(GROUP).is_none() && self.ownership(found) == kind;
+        let kind = self.ownership(observed);
+        let is_candidate =
+            |observed: &Observed| observed.mark(GROUP).is_none() && self.ownership(observed) == kind;
         let entry = (kind, self.listing.group.clone());
         if matches!(kind, Ownership::Own | Ownership::Legacy)
-            && is_candidate(found)
+            && is_candidate(observed)
             && !memory.witnessed.contains(&entry)
             && secrets.any(|other| self.is_listed(other) && is_candidate(other))
         {
@@ -71,128 +72,136 @@ impl Plan<'_> {
     }
 
     /// Whether the region that answers has this copy's secret, or had it and deleted it.
-    fn knows(&self, found: &Found, memory: &Memory) -> bool {
-        self.is_listed(found)
-            || match found.mark(GROUP) {
+    fn knows(&self, observed: &Observed, memory: &Memory) -> bool {
+        self.is_listed(observed)
+            || match observed.mark(GROUP) {
                 Some(group) => group == self.own_group(),
                 None => {
-                    found.is_written_by_sync
-                        && self.restores_of(found) == self.listing.restores
-                        && memory.witnessed.contains(&(self.ownership(found), self.listing.group.clone()))
+                    observed.is_written_by_sync
+                        && self.restores_of(observed) == self.listing.restores
+                        && memory.witnessed.contains(&(self.ownership(observed), self.listing.group.clone()))
                 }
             }
     }
 
     /// The step for a name that the namespace [wants](Self::wants).
-    pub fn step(&self, original: &Original, found: Option<&Found>, memory: &Memory) -> Step {
-        let Some(found) = found else { return Step::Write(Write::Create) };
-        let write = match self.right_to_write(original, found, memory) {
+    pub fn step(&self, original: &Original, observed: Option<&Observed>, memory: &Memory) -> Step {
+        let Some(observed) = observed else { return Step::Write(Write::Create) };
+        let write = match self.right_to_write(original, observed, memory) {
             Ok(write) => write,
             Err(text) => return Step::Leave(text),
         };
 
-        let has_payload = found.has_payload_of(original);
+        let has_payload = observed.has_payload_of(original);
         // Outdated nodes have the same uid. A user who stored the copy in a new region has another.
-        let is_stored_again = has_payload && !self.is_listed(found);
-        if self.is_from_later_restore(found) && !is_stored_again {
-            Step::Refuse(self.outdated_nodes(found))
-        } else if self.is_current(original, found) {
+        let is_stored_again = has_payload && !self.is_listed(observed);
+        if self.is_from_later_restore(observed) && !is_stored_again {
+            Step::Refuse(self.outdated_nodes(observed))
+        } else if self.is_current(original, observed) {
             Step::Nothing
-        } else if has_payload || !found.is_immutable {
+        } else if has_payload || !observed.is_immutable {
             Step::Write(write)
-        } else if found.finalizers.is_empty() {
+        } else if observed.finalizers.is_empty() {
             Step::Write(Write::Replace)
         } else {
-            Step::Leave(self.held_by_finalizer(found, "is immutable and has an outdated password"))
+            Step::Leave(self.held_by_finalizer(observed, "is immutable and has an outdated password"))
         }
     }
 
     /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
-    pub fn step_without_original(&self, found: &Found, memory: &Memory) -> Step {
-        let ownership = self.ownership(found);
-        if !matches!(ownership, Ownership::Own | Ownership::Legacy) || !self.is_responsible_for(found) {
+    pub fn step_without_original(&self, observed: &Observed, memory: &Memory) -> Step {
+        let ownership = self.ownership(observed);
+        if !matches!(ownership, Ownership::Own | Ownership::Legacy) || !self.is_responsible_for(observed) {
             return Step::Nothing;
         }
 
-        let is_known = self.knows(found, memory);
+        let is_known = self.knows(observed, memory);
         // `--keep` expects copies of deleted secrets, also from before a restore or an upgrade.
-        let is_of_other_installation = !is_known && found.mark(GROUP).is_some() && self.listing.restores == 0;
+        let is_of_other_installation =
+            !is_known && observed.mark(GROUP).is_some() && self.listing.restores == 0;
         if self.keep && !is_of_other_installation {
             Step::Nothing
-        } else if found.is_deleted {
-            Step::Leave(self.held_by_finalizer(found, "was deleted, but still has its password"))
+        } else if observed.is_deleted {
+            Step::Leave(self.held_by_finalizer(observed, "was deleted, but still has its password"))
         } else if !is_known && ownership == Ownership::Legacy {
             Step::Leave(format!(
                 "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown tenants. \
                  To delete the Secret yourself: `{}`",
-                self.delete_command(&found.name)
+                self.delete_command(&observed.name)
             ))
         } else if !is_known {
-            Step::Leave(self.unknown_to_region(found))
-        } else if self.is_from_later_restore(found) {
-            Step::Refuse(self.outdated_nodes(found))
+            Step::Leave(self.unknown_to_region(observed))
+        } else if self.is_from_later_restore(observed) {
+            Step::Refuse(self.outdated_nodes(observed))
         } else {
             Step::Delete
         }
     }
 
     /// How the sync may overwrite a Secret that has the name of a secret in Pi, or why it may not.
-    fn right_to_write(&self, original: &Original, found: &Found, memory: &Memory) -> Result<Write, String> {
-        let (what, alternative) = match self.ownership(found) {
-            _ if !found.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
-            Ownership::Own if self.knows(found, memory) => return Ok(Write::Update),
+    fn right_to_write(
+        &self,
+        original: &Original,
+        observed: &Observed,
+        memory: &Memory,
+    ) -> Result<Write, String> {
+        let (what, alternative) = match self.ownership(observed) {
+            _ if !observed.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
+            Ownership::Own if self.knows(observed, memory) => return Ok(Write::Update),
             // A user hands a copy over to this region by changing its label.
             Ownership::Own
-                if self.adopt || found.has_payload_of(original) || self.former_region(found).is_some() =>
+                if self.adopt
+                    || observed.has_payload_of(original)
+                    || self.former_region(observed).is_some() =>
             {
                 return Ok(Write::Adopt);
             }
-            Ownership::Own => return Err(self.unknown_to_region(found) + ADOPT),
-            Ownership::Legacy if self.adopt || self.knows(found, memory) => return Ok(Write::AdoptLegacy),
+            Ownership::Own => return Err(self.unknown_to_region(observed) + ADOPT),
+            Ownership::Legacy if self.adopt || self.knows(observed, memory) => return Ok(Write::AdoptLegacy),
             Ownership::Legacy => (LEGACY.to_owned(), ADOPT),
             Ownership::User if self.adopt => return Ok(Write::Adopt),
             Ownership::User => ("this Secret was not created by pi sync".to_owned(), ADOPT),
-            Ownership::OtherSync => (format!("this Secret was synced from {}", found.origin()), ""),
+            Ownership::OtherSync => (format!("this Secret was synced from {}", observed.origin()), ""),
         };
         Err(format!(
             "{what}. The Kubernetes Secret was left unchanged. To have it replaced with the secret from Pi, \
              delete it: `{}`{alternative}",
-            self.delete_command(&found.name)
+            self.delete_command(&observed.name)
         ))
     }
 
     /// The region that wrote a copy, if that is not this one.
-    fn former_region<'f>(&self, found: &'f Found) -> Option<&'f str> {
-        let (region, _) = found.mark(GROUP)?.split_once(':')?;
+    fn former_region<'f>(&self, observed: &'f Observed) -> Option<&'f str> {
+        let (region, _) = observed.mark(GROUP)?.split_once(':')?;
         (region != self.owner.region).then_some(region)
     }
 
     /// How often this region had been restored when it wrote a copy.
-    fn restores_of(&self, found: &Found) -> u64 {
-        let count = found.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
+    fn restores_of(&self, observed: &Observed) -> u64 {
+        let count = observed.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
         count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
     }
 
     /// Whether a copy comes from a later restore than the region that answers. The nodes from
     /// before a restore can still form a majority, so their reads are linearizable and yet old.
-    fn is_from_later_restore(&self, found: &Found) -> bool {
-        self.restores_of(found) > self.listing.restores
+    fn is_from_later_restore(&self, observed: &Observed) -> bool {
+        self.restores_of(observed) > self.listing.restores
     }
 
-    fn unknown_to_region(&self, found: &Found) -> String {
-        let (Plan { namespace, source, .. }, region, name) = (self, &self.owner.region, &found.name);
+    fn unknown_to_region(&self, observed: &Observed) -> String {
+        let (Plan { namespace, source, .. }, region, name) = (self, &self.owner.region, &observed.name);
         let other_installation = format!(
             "another installation (region {region} was formed again, or the credential is for another \
              cluster with the same names)"
         );
-        let cause = if let Some(former) = self.former_region(found) {
+        let cause = if let Some(former) = self.former_region(observed) {
             format!("this copy is from region {former}, and region {region} does not have its secret")
-        } else if found.mark(GROUP).is_none() {
+        } else if observed.mark(GROUP).is_none() {
             format!(
                 "this copy does not record its installation, so its secret was either deleted in Pi, or is \
                  from {other_installation}"
             )
-        } else if self.is_from_later_restore(found) {
+        } else if self.is_from_later_restore(observed) {
             format!(
                 "this copy is from {other_installation}, or the nodes that answer are from before a restore"
             )
@@ -218,10 +227,10 @@ impl Plan<'_> {
         )
     }
 
-    fn outdated_nodes(&self, found: &Found) -> String {
-        let (Plan { namespace, .. }, region, name) = (self, &self.owner.region, &found.name);
+    fn outdated_nodes(&self, observed: &Observed) -> String {
+        let (Plan { namespace, .. }, region, name) = (self, &self.owner.region, &observed.name);
         let accept = format!("kubectl annotate secret {name} -n {namespace} {RESTORES}-");
-        if self.is_listed(found) {
+        if self.is_listed(observed) {
             format!(
                 "refusing to change this Secret: pi sync is connected to outdated nodes. They still serve the \
                  data that region {region} had before it was restored from a backup. Stop these nodes. To \
@@ -236,12 +245,12 @@ impl Plan<'_> {
         }
     }
 
-    fn held_by_finalizer(&self, found: &Found, state: &str) -> String {
+    fn held_by_finalizer(&self, observed: &Observed, state: &str) -> String {
         format!(
             "this Secret {state}. It cannot be removed or replaced while it has the finalizers {}. Ask their \
              owner, or remove them: `kubectl patch secret {} -n {} -p '{{\"metadata\":{{\"finalizers\":null}}}}'`",
-            found.finalizers.join(", "),
-            found.name,
+            observed.finalizers.join(", "),
+            observed.name,
             self.namespace
         )
     }

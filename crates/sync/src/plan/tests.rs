@@ -46,12 +46,12 @@ impl Region {
     }
 
     /// The copy of a secret with the password `old-password`.
-    fn copy(&self, name: &str) -> Found {
+    fn copy(&self, name: &str) -> Observed {
         edited(self.plan(), name, |_| {})
     }
 
     /// The copy that release 0.3.0 wrote.
-    fn older_copy(&self, name: &str) -> Found {
+    fn older_copy(&self, name: &str) -> Observed {
         let mut copy = self.copy(name);
         copy.annotations.retain(|key, _| key != GROUP && key != PLACE);
         copy
@@ -70,7 +70,7 @@ fn original(plan: Plan<'_>, name: &str, password: &str) -> Original {
 }
 
 /// A copy with the password `old-password`, as Kubernetes has stored it after `edit`.
-fn edited(plan: Plan<'_>, name: &str, edit: impl FnOnce(&mut Value)) -> Found {
+fn edited(plan: Plan<'_>, name: &str, edit: impl FnOnce(&mut Value)) -> Observed {
     let mut object = plan.copy(&original(plan, name, "old-password"), None);
     let fields = json!({"f:metadata": {"f:annotations": {format!("f:{UID}"): {}}}});
     object["metadata"]["managedFields"] = json!([{"manager": MANAGER, "fieldsV1": fields}]);
@@ -79,24 +79,24 @@ fn edited(plan: Plan<'_>, name: &str, edit: impl FnOnce(&mut Value)) -> Found {
 }
 
 /// The step for the first of a namespace's Secrets, if Pi's secrets have this password.
-fn step_with(plan: Plan<'_>, password: &str, secrets: &[&Found], memory: &mut Memory) -> Step {
-    let found = secrets[0];
-    plan.look_for_witness(found, secrets.iter().copied(), memory);
-    if plan.wants(&found.name) {
-        plan.step(&original(plan, &found.name, password), Some(found), memory)
+fn step_with(plan: Plan<'_>, password: &str, secrets: &[&Observed], memory: &mut Memory) -> Step {
+    let observed = secrets[0];
+    plan.look_for_witness(observed, secrets.iter().copied(), memory);
+    if plan.wants(&observed.name) {
+        plan.step(&original(plan, &observed.name, password), Some(observed), memory)
     } else {
-        plan.step_without_original(found, memory)
+        plan.step_without_original(observed, memory)
     }
 }
 
 /// The step if Pi has another password than the copies.
-fn step(plan: Plan<'_>, secrets: &[&Found]) -> Step {
+fn step(plan: Plan<'_>, secrets: &[&Observed]) -> Step {
     step_with(plan, "new-password", secrets, &mut Memory::default())
 }
 
 /// The step if Pi has the copy's password.
-fn step_if_equal(plan: Plan<'_>, found: &Found) -> Step {
-    step_with(plan, "old-password", &[found], &mut Memory::default())
+fn step_if_equal(plan: Plan<'_>, observed: &Observed) -> Step {
+    step_with(plan, "old-password", &[observed], &mut Memory::default())
 }
 
 #[track_caller]
@@ -369,7 +369,12 @@ fn nothing_to_copy_is_a_warning() {
 }
 
 /// The list, the own record and the shared record of an account after its patch, if there is one.
-fn patched(plan: Plan<'_>, before: [&str; 3], secrets: &[&Found], deleted: &[&str]) -> Option<[String; 3]> {
+fn patched(
+    plan: Plan<'_>,
+    before: [&str; 3],
+    secrets: &[&Observed],
+    deleted: &[&str],
+) -> Option<[String; 3]> {
     let [listed, own, shared] = before;
     let account = json!({
         "metadata": {"annotations": {RECORD: own, LEGACY_RECORD: shared}},

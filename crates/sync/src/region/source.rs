@@ -22,12 +22,12 @@ const FAILURE_SHARED_FOR: Duration = Duration::from_secs(2);
 
 /// One namespace in Pi.
 #[derive(Clone, Copy)]
-pub struct Source<'a> {
+pub struct PiNamespace<'a> {
     pub namespace: &'a str,
     pub(super) reader: &'a Reader,
 }
 
-/// The secrets of a [`Source`] in one read.
+/// The secrets of a [`PiNamespace`] in one read.
 #[derive(Default)]
 pub struct View {
     pub listing: Listing,
@@ -46,7 +46,7 @@ enum Payload {
     Read(Rc<Original>),
 }
 
-impl Source<'_> {
+impl PiNamespace<'_> {
     /// The latest view. It may show that nothing needs to change, but justifies no write.
     pub fn latest(&self) -> Option<Rc<View>> {
         Some(self.reader.latest()?.view(self.namespace))

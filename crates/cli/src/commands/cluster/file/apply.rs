@@ -34,7 +34,7 @@ pub async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result 
     let mut tally = Tally::default();
     let mut checked = Vec::new();
     for region in file.cluster.regions.values() {
-        let target = Target { file, region, session: file.open(region, host).await? };
+        let target = FileRegion { file, region, session: file.open(region, host).await? };
         match target.observe(&mut Patience::new(file.wait), host).await {
             Ok(seen) => {
                 let refused = |refusal| Failure::local(target.refused(&refusal) + "\nNothing was changed");
@@ -57,13 +57,13 @@ pub async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result 
 }
 
 /// One region of the file.
-pub(super) struct Target<'a> {
+pub(super) struct FileRegion<'a> {
     pub file: &'a ClusterFile<'a>,
     pub region: &'a Region,
     pub session: Session,
 }
 
-impl Target<'_> {
+impl FileRegion<'_> {
     /// Takes steps until the region matches the file.
     pub(super) async fn converge(&self, host: &mut Host) -> Result {
         let mut patience = Patience::new(self.file.wait);

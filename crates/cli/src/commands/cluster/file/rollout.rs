@@ -18,7 +18,7 @@ use pi_cluster_file::{Kubernetes, Region};
 
 use self::order::Next;
 use self::pods::{Namespace, Pods};
-use super::apply::Target;
+use super::apply::FileRegion;
 use super::{ClusterFile, Patience, cause_of};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -43,7 +43,7 @@ enum Step {
 pub async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::of_this_pod(kubernetes)?;
-    let target = Target { file, region, session: file.open(region, host).await? };
+    let target = FileRegion { file, region, session: file.open(region, host).await? };
 
     let mut noted = String::new();
     loop {
@@ -63,7 +63,7 @@ pub async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     }
 }
 
-async fn step(target: &Target<'_>, namespace: &Namespace, host: &mut Host) -> Result<Step> {
+async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -> Result<Step> {
     // This needs no answer from the region, so a release can repair one that is down.
     let pods = namespace.pods(target.region).await?;
     if let Some(id) = order::idle(&pods, None) {
@@ -116,7 +116,7 @@ pub async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
         return host.line("no node is added or removed".to_owned());
     }
 
-    let target = Target { file, region, session: file.open(region, host).await? };
+    let target = FileRegion { file, region, session: file.open(region, host).await? };
     let seen = match target.observe(&mut Patience::new(file.wait), host).await {
         Ok(seen) => seen,
         // The release may bring back the pods whose absence stops the region.
@@ -137,7 +137,7 @@ pub async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
     plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
     match without_new_nodes(region, &seen).map_err(unchanged)? {
-        Some(smaller) => Target { region: &smaller, ..target }.converge(host).await,
+        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(host).await,
         None => host.line("no running node leaves the region".to_owned()),
     }
 }

@@ -18,7 +18,7 @@ const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE]
 
 /// A Secret in Kubernetes, with only a digest of its payload.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct Observed {
     pub name: String,
     pub uid: String,
     pub version: String,
@@ -39,8 +39,8 @@ pub struct Found {
     removed_marks: Map,
 }
 
-impl From<Secret> for Found {
-    fn from(secret: Secret) -> Found {
+impl From<Secret> for Observed {
+    fn from(secret: Secret) -> Observed {
         let payload = secret.data.and_then(|mut data| data.remove(PAYLOAD_KEY));
         let payload = payload.map(|payload| Zeroizing::new(payload.0));
         let metadata = secret.metadata;
@@ -48,7 +48,7 @@ impl From<Secret> for Found {
         let revealing = take_revealing(&mut annotations, payload.as_deref().map_or(&[], Vec::as_slice));
         let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
 
-        Found {
+        Observed {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
@@ -83,9 +83,9 @@ fn take_revealing(annotations: &mut Map, payload: &[u8]) -> Vec<String> {
     keys
 }
 
-impl Found {
+impl Observed {
     /// Keeps the marks of `before`, so that an edit which removes them is repaired too.
-    pub fn succeed(&mut self, before: &Found) {
+    pub fn succeed(&mut self, before: &Observed) {
         for key in MARKS {
             if let Some(value) = before.mark(key)
                 && before.uid == self.uid
