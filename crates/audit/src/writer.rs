@@ -14,7 +14,7 @@ mod stepped;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -104,6 +104,7 @@ struct Handle {
     wake: Wake,
     forwarder: Option<Forwarder>,
     denials_per_s: usize,
+    queue_records_max: usize,
 }
 
 /// The state that the writer and the handles share.
@@ -114,6 +115,10 @@ struct Shared {
     failing: AtomicBool,
     /// Whether the writer is lingering, so that a waiting caller must unpark it.
     lingering: AtomicBool,
+    /// The number of records that the writer has not begun to write.
+    queued: AtomicUsize,
+    /// The number of records that a failing trail keeps in its backlog.
+    deferred: AtomicUsize,
     lost: AtomicU64,
     refused: AtomicU64,
     /// Of unauthenticated clients and of authenticated callers. Each kind has its own limit.
@@ -166,7 +171,8 @@ impl Audit {
         origin: Origin,
         launch: impl FnOnce(Writer<S>, Queue) -> io::Result<(Wake, T)>,
     ) -> io::Result<(Self, T)> {
-        let (queue, items) = sync_channel(options.queue_records_max);
+        let queue_records_max = options.queue_records_max;
+        let (queue, items) = sync_channel(queue_records_max);
         let shared = Arc::new(Shared { probe: Some(sink.probe()), ..Shared::default() });
         let denials_per_s = options.denials_per_second_max as usize;
         let mut writer = Writer {
@@ -185,15 +191,28 @@ impl Audit {
         writer.try_open();
         let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
         let (wake, launched) = launch(writer, items)?;
-        let handle = Handle { queue, shared, wake, forwarder, denials_per_s };
+        let handle = Handle { queue, shared, wake, forwarder, denials_per_s, queue_records_max };
         Ok((Self { handle: Some(Arc::new(handle)) }, launched))
     }
 
     /// Queues a record without blocking. If the queue is full, the record is dropped and counted.
     pub fn record(&self, body: Body) {
         let Some(handle) = &self.handle else { return };
-        if handle.queue.try_send(Item::Record((body, None))).is_err() {
+        if !handle.try_queue((body, None)) {
             handle.shared.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Records a permitted request that failed. Such requests are cheap and do not wait for the
+    /// disk, so one caller could fill the queue or the backlog with them. Once half a queue of
+    /// records is unwritten, they are therefore limited like [refusals](Audit::record_refusal).
+    pub fn record_rejection(&self, refusal: impl FnOnce() -> Refusal, body: impl FnOnce() -> Body) {
+        let Some(handle) = &self.handle else { return };
+        let Shared { queued, deferred, .. } = &*handle.shared;
+        if queued.load(Ordering::Relaxed) + deferred.load(Ordering::Relaxed) < handle.queue_records_max / 2 {
+            self.record(body());
+        } else {
+            self.record_refusal(refusal(), body);
         }
     }
 
@@ -220,7 +239,7 @@ impl Audit {
             return Err(handle.shared.refuse());
         }
         let (flushed, done) = oneshot::channel();
-        if handle.queue.try_send(Item::Record((body, Some(flushed)))).is_err() {
+        if !handle.try_queue((body, Some(flushed))) {
             handle.shared.refused.fetch_add(1, Ordering::Relaxed);
             return Err(Unavailable { cause: "too many audit records are waiting to be written".to_owned() });
         }
@@ -270,6 +289,19 @@ impl Audit {
         if let Some(forwarder) = &handle.forwarder {
             forwarder.stop().await;
         }
+    }
+}
+
+impl Handle {
+    /// Returns false if the queue is full.
+    fn try_queue(&self, record: Pending) -> bool {
+        // Counted first, so that the writer never subtracts a record that is not counted.
+        self.shared.queued.fetch_add(1, Ordering::Relaxed);
+        let is_queued = self.queue.try_send(Item::Record(record)).is_ok();
+        if !is_queued {
+            self.shared.queued.fetch_sub(1, Ordering::Relaxed);
+        }
+        is_queued
     }
 }
 
@@ -407,6 +439,7 @@ impl<S: Sink> Writer<S> {
 
     /// Writes a batch and answers its waiting callers.
     fn write(&mut self, batch: &mut Vec<Pending>) {
+        self.shared.queued.fetch_sub(batch.len(), Ordering::Relaxed);
         let now = Instant::now();
         for refusals in &self.shared.refusals {
             batch.extend(refusals.lock().take_due(now).into_iter().map(|body| (body, None)));
@@ -453,6 +486,7 @@ impl<S: Sink> Writer<S> {
             self.retention_at = Instant::now();
         }
         self.backlog.clear();
+        self.shared.deferred.store(0, Ordering::Relaxed);
         self.head = Some(head);
         self.shared.progress.synced.store(head.sequence, Ordering::Release);
         let mut status = self.shared.status.lock();
@@ -472,6 +506,7 @@ impl<S: Sink> Writer<S> {
                 self.shared.lost.fetch_add(1, Ordering::Relaxed);
             }
         }
+        self.shared.deferred.store(self.backlog.len(), Ordering::Relaxed);
     }
 
     /// Adds the counts of dropped and suppressed records to the backlog.

@@ -8,7 +8,10 @@
 //! | is unauthenticated, denied or invalid | up to a rate limit, then counted | no |
 //! | is refused for overload or an outage | counted | no |
 //!
-//! **Invariant:** every refusal of an authenticated caller is recorded or counted under its name.
+//! While the disk is far behind, rejections are also limited to that rate.
+//!
+//! **Invariant:** while the disk works, every refusal of an authenticated caller is recorded or
+//! counted under its name.
 //!
 //! **Invariant:** if records cannot be written, only `Access` and `AccessImage` are refused.
 //!
@@ -145,8 +148,10 @@ pub fn is_change(action: Action) -> bool {
 
 /// How a failed request is audited.
 enum Trace {
-    /// It gets a record.
+    /// It gets a record, because it may have changed something.
     Record,
+    /// It gets a record, unless the disk is far behind. Then it is a [`Trace::LimitedRecord`].
+    Rejection,
     /// It gets a record within its caller's share of a rate limit, and is counted beyond that.
     LimitedRecord,
     /// It is counted. Records would add to the load or the outage that caused the refusal.
@@ -156,17 +161,25 @@ enum Trace {
 impl Trace {
     /// `None` if the failure refuses nothing, or precedes authentication.
     fn of(context: AuditContext<'_>, failure: &Failure, code: Code) -> Option<Self> {
+        let is_read = Policy::of(context.action) == Policy::Reading;
         Some(match failure {
             Failure::Unauthenticated(_) | Failure::Token(_) => Self::LimitedRecord,
+            // This can replace the refusal of a token, which must not vanish in a flood.
+            Failure::Problem(kind)
+                if matches!(
+                    **kind,
+                    Kind::TooManyRequests(_) | Kind::TooManyReads(()) | Kind::TooManyProposals(())
+                ) =>
+            {
+                Self::Count
+            }
             _ if context.caller.is_none() => return None,
 
-            Failure::Rejected(_)
-            | Failure::NoCredentialForImage { .. }
-            | Failure::DoesNotOpen(_)
-            | Failure::Propose(ProposeError::Unknown(_))
-                if Policy::of(context.action) != Policy::Reading =>
+            Failure::Propose(ProposeError::Unknown(_)) if !is_read => Self::Record,
+            Failure::Rejected(_) | Failure::NoCredentialForImage { .. } | Failure::DoesNotOpen(_)
+                if !is_read =>
             {
-                Self::Record
+                Self::Rejection
             }
             // That is a read's answer. For a kubelet's report, it can hide a denial.
             Failure::Rejected(Reject::NotFound | Reject::PodNotFound)
@@ -256,6 +269,7 @@ impl Recorder {
 
         match trace {
             Trace::Record => self.0.trail.record(body()),
+            Trace::Rejection => self.0.trail.record_rejection(refusal, body),
             Trace::LimitedRecord => self.0.trail.record_refusal(refusal(), body),
             Trace::Count => self.0.trail.count_refusal(refusal()),
         }

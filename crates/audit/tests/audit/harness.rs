@@ -116,9 +116,13 @@ pub struct Faulty {
 }
 
 impl Faulty {
-    pub fn start(options: Options) -> (Audit, Arc<Faults>) {
+    pub fn new(options: &Options) -> (Self, Arc<Faults>) {
         let faults = Arc::new(Faults::default());
-        let sink = Faulty { files: Files::new(options.clone()), faults: Arc::clone(&faults) };
+        (Self { files: Files::new(options.clone()), faults: Arc::clone(&faults) }, faults)
+    }
+
+    pub fn start(options: Options) -> (Audit, Arc<Faults>) {
+        let (sink, faults) = Self::new(&options);
         (Audit::start_on(sink, options, origin()).unwrap(), faults)
     }
 }

@@ -2,5 +2,6 @@
 
 mod forwarding;
 mod harness;
+mod shares;
 mod tampering;
 mod trail;

@@ -1,0 +1,81 @@
+//! One caller's rejections must leave the writer's queue and backlog to the records of others.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use pi_audit::writer::Stepper;
+use pi_audit::{Audit, Options, Refusal};
+use pi_types::shares::Holder;
+use serde_json::Value;
+
+use crate::harness::*;
+
+const FLOOD: usize = 20_000;
+/// The numbers in the records of each kind of request.
+const FLOODING: usize = 1;
+const REJECTION_OF_ZETA: usize = 2;
+const CHANGE: usize = 3;
+const LATER: usize = 4;
+
+fn start_stepped(dir: &Path) -> (Audit, Stepper<Faulty>, Arc<Faults>) {
+    let options = Options { denials_per_second_max: 8, retry_every: Duration::ZERO, ..options(dir) };
+    let (sink, faults) = Faulty::new(&options);
+    let (audit, writer) = Audit::start_stepped(sink, options, origin(), || ()).unwrap();
+    (audit, writer, faults)
+}
+
+fn reject(audit: &Audit, tenant: &str, number: usize) {
+    let holder = Holder::for_namespace(tenant.parse().unwrap(), "dev".parse().unwrap());
+    let refusal = || Refusal { holder, principal: Some(tenant.to_owned()), outcome: "NOT_FOUND".to_owned() };
+    audit.record_rejection(refusal, || body(number));
+}
+
+/// Lets the writer catch up. Checks that nothing is lost, and that the limit has ended.
+async fn check_trail(dir: &Path, audit: &Audit, mut writer: Stepper<Faulty>) {
+    for _ in 0..4 {
+        writer = writer.step().unwrap();
+    }
+    (0..100).for_each(|_| reject(audit, "acme", LATER));
+    tokio::join!(biased; audit.stop(), async { assert!(writer.step().is_none()) });
+
+    let lines = lines(dir);
+    let recorded = |wanted| lines.iter().filter(|line| number(line) == Some(wanted)).count();
+    let records = lines.iter().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let counts = records.filter(|record| record["principal"] == "acme");
+    let counted: u64 = counts.filter_map(|count| count["detail"]["outcomes"]["NOT_FOUND"].as_u64()).sum();
+    assert_eq!([REJECTION_OF_ZETA, CHANGE, LATER].map(recorded), [1, 1, 100]);
+    assert_eq!(recorded(FLOODING) as u64 + counted, FLOOD as u64);
+    assert!(recorded(FLOODING) >= 8_192);
+}
+
+#[tokio::test]
+async fn while_the_disk_stalls() {
+    let dir = tempfile::tempdir().unwrap();
+    let (audit, writer, _) = start_stepped(dir.path());
+
+    (0..FLOOD).for_each(|_| reject(&audit, "acme", FLOODING));
+    reject(&audit, "zeta", REJECTION_OF_ZETA);
+    audit.record(body(CHANGE));
+
+    check_trail(dir.path(), &audit, writer).await;
+}
+
+#[tokio::test]
+async fn while_the_disk_is_full() {
+    let dir = tempfile::tempdir().unwrap();
+    let (audit, mut writer, faults) = start_stepped(dir.path());
+
+    faults.append.store(true, Ordering::SeqCst);
+    for _ in 0..FLOOD / 1_000 {
+        (0..1_000).for_each(|_| reject(&audit, "acme", FLOODING));
+        writer = writer.step().unwrap();
+    }
+    reject(&audit, "zeta", REJECTION_OF_ZETA);
+    audit.record(body(CHANGE));
+    writer = writer.step().unwrap();
+    faults.append.store(false, Ordering::SeqCst);
+
+    check_trail(dir.path(), &audit, writer).await;
+}
