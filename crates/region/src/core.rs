@@ -54,9 +54,7 @@ macro_rules! serve {
         serve!($self, $request, $action, $handler, |_| None)
     };
     ($self:ident, $request:ident, $action:expr, $handler:ident, $named:expr) => {{
-        let mut call = $self.core.admit(&$request, &$request.get_ref().region, $action, $named).await?;
-        // This drops the extensions, and with them the permit of `server::bound`.
-        let message = $request.into_inner();
+        let (mut call, message) = $self.core.admit($request, |it| &it.region, $action, $named).await?;
         let turn = $self.core.wait_for_turn(&call).await;
         let _turn = turn.map_err(|failure| $self.core.refuse(&call, &failure))?;
         let result = $self.$handler(&mut call, message).await;

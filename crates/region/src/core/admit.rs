@@ -47,20 +47,22 @@ impl<T: Into<Failure>> From<T> for NotAdmitted {
 }
 
 impl Core {
-    /// Admits a request whose field 1 is `region`, or audits its refusal.
+    /// Admits a request and returns its message, or audits its refusal.
     pub async fn admit<T: Namespaced>(
         &self,
-        request: &Request<T>,
-        region: &str,
+        mut request: Request<T>,
+        region_of: fn(&T) -> &str,
         action: Action,
         named: impl FnOnce(&T) -> Option<Named>,
-    ) -> Result<Call, Status> {
-        let (headers, arrived) = (request.metadata(), Instant::now());
+    ) -> Result<(Call, T), Status> {
+        // The extensions hold the permit of `server::bound`.
+        let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
+        let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let mut info = RequestInfo {
             region: self.region().to_string(),
             leader: self.replica.leader(),
-            peer: peer(request),
+            peer,
             clocks_differ_by: self.clock.differ_by(),
             time_ms: Some(self.clock.now_ms()),
             ..RequestInfo::default()
@@ -78,23 +80,33 @@ impl Core {
             Ok::<_, Failure>(())
         };
         let mut admitted = match turn.await {
-            Ok(()) => self.check(request, region, action, arrived, cached, &mut info),
+            Ok(()) => self.check(&request, region, action, arrived, cached, &mut info),
             Err(failure) => Err(failure.into()),
         };
+        // Permits are not divided between callers, so every further wait is in the fair queue.
+        drop(permit);
 
         // A node that lags, was just elected or has not joined yet may lack the caller's
         // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
         // point the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
-        if !forming && admitted.as_ref().is_err_and(|refused| refused.failure.is_by_credential()) {
-            let current = async { self.read(self.deadline(arrived, timeout_of(headers)?)).await }.await;
-            admitted = match current {
-                Ok(_) => self.check(request, region, action, arrived, None, &mut info),
+        if !forming
+            && let Err(refused) = &admitted
+            && refused.failure.is_by_credential()
+        {
+            let caller = refused.caller.as_deref().unwrap_or(&Caller::Anonymous);
+            let confirmed = async {
+                let deadline = self.deadline(arrived, timeout_of(headers)?);
+                let _turn = self.wait_to_refuse(caller, action, deadline).await?;
+                self.read(deadline).await
+            };
+            admitted = match confirmed.await {
+                Ok(_) => self.check(&request, region, action, arrived, None, &mut info),
                 Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
             };
         }
 
-        admitted.map_err(|NotAdmitted { failure, caller }| {
+        let call = admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
@@ -112,7 +124,8 @@ impl Core {
             let context = AuditContext { action, caller: caller.as_deref(), info: &info, notes: &notes };
             self.audit.refused(context, &failure, &status);
             status
-        })
+        })?;
+        Ok((call, request.into_inner()))
     }
 
     /// Runs the checks against what this node has applied. On success the call takes `info`.

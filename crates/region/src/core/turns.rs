@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use pi_proto::problem::Kind;
 use pi_raft::Threads;
-use pi_types::authorize::Action;
+use pi_types::authorize::{Action, Caller};
 use pi_types::shares::Holder;
 
 use super::queue::{Busy, Queue, Turn};
@@ -57,6 +57,17 @@ impl Core {
         Ok(())
     }
 
+    /// Waits until a refusal may ask the majority to confirm it. All unauthenticated clients are
+    /// one caller, because the credential that a token names may be forged.
+    pub(super) async fn wait_to_refuse(
+        &self,
+        caller: &Caller,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<Turn> {
+        self.enter(&self.turns.requests, Holder::of(caller), action, deadline).await
+    }
+
     /// Waits until an admitted request may run. Keep the turn until the reply is built.
     pub async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
         let holder = Holder::of(&call.identified.caller);
@@ -96,5 +107,34 @@ impl Core {
             };
             kind.into()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flood_of_new_tokens_leaves_permits_and_turns_to_other_callers() {
+        const PERMITS: usize = 4_096;
+        let turns = Turns::new(PERMITS, Threads::Inline);
+        let deadline = Instant::now() + Duration::from_secs(3_600);
+        let enter = |tenant: &str, namespace: &str| {
+            let holder = Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
+            Box::pin(turns.signatures.enter(holder, deadline))
+        };
+
+        let mut flood: Vec<_> = (0..PERMITS).map(|_| enter("acme", "dev")).collect();
+        let answers: Vec<_> = flood.iter_mut().map(|it| it.now_or_never()).collect();
+        let refused = answers.iter().filter(|it| matches!(it, Some(Err(Busy::Full)))).count();
+        assert_eq!(refused, 256, "each refusal returns a permit");
+
+        for (tenant, namespace) in [("zeta", "dev"), ("acme", "prod")] {
+            assert!(matches!(enter(tenant, namespace).now_or_never(), Some(Ok(_))), "{tenant}/{namespace}");
+        }
     }
 }

@@ -39,7 +39,7 @@ pub struct Bound {
 
 type CurrentLeader = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
 
-/// An extension of a request, so that it is dropped when the core has admitted the request.
+/// An extension of a request, so that it is dropped when the core has checked the credential.
 #[derive(Clone)]
 struct Permit {
     _permit: Arc<OwnedSemaphorePermit>,

@@ -107,6 +107,37 @@ async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
     leader.secrets().list(tenant("zeta", stale())).await.unwrap();
 }
 
+/// A refusal waits for the majority to confirm the credential.
+#[tokio::test]
+async fn refusals_that_fill_the_node_do_not_block_other_callers() {
+    const REQUESTS_MAX: usize = 30;
+    let (leader, dev, prod) = stalled_leader(REQUESTS_MAX).await;
+    let stranger = Holder::new();
+
+    for sender in [&dev, &stranger] {
+        let list = |_| {
+            let request = sender.sign(ListRequest { namespace: "prod".into(), ..list_request() });
+            let mut secrets = leader.secrets();
+            async move { secrets.list(request).await }
+        };
+        // Earlier gates can refuse a part of a burst, so later bursts take the remaining places.
+        let mut flood = FuturesUnordered::new();
+        for _ in 0..3 {
+            flood.extend((0..=REQUESTS_MAX).map(list));
+            while flood.len() > REQUESTS_MAX {
+                assert_eq!(refusal(flood.next().await.unwrap()).reason.as_deref(), Some("OVERLOADED"));
+            }
+        }
+
+        let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
+        leader.secrets().list(prod.sign(stale())).await.unwrap();
+        leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+    }
+
+    let (_, counted) = recorded_and_counted(&final_records(leader).await, "system", "OVERLOADED");
+    assert!(counted > 0, "the stranger's requests left no trace");
+}
+
 #[tokio::test]
 async fn a_caller_with_many_large_changes_leaves_space_for_those_of_others() {
     let (leader, dev, prod) = stalled_leader(Limits::default().requests_max).await;
