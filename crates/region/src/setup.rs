@@ -20,5 +20,6 @@ pub(crate) mod install;
 mod keys;
 mod kubernetes;
 pub(crate) mod machine;
+mod output;
 pub(crate) mod pod;
 mod servers;

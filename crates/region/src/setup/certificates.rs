@@ -1,6 +1,6 @@
 //! Decides when a certificate is issued or renewed. The CA's key is opened only to sign.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -11,7 +11,6 @@ use pi_runtime::files;
 use pi_types::ClusterName;
 
 use super::disk;
-use super::generate::Options;
 use super::keys::{Keys, Pair};
 
 /// Keeps the certificates in the directory `keys` valid.
@@ -37,7 +36,7 @@ pub struct Pem {
 }
 
 impl Certificates {
-    pub fn open(cluster: &Cluster, keys: &Keys, options: &Options<'_>) -> Result<Self> {
+    pub fn open(cluster: &Cluster, keys: &Keys, ca_key: Option<&Path>, renews_all: bool) -> Result<Self> {
         let Pair { certificate, key } = keys.ca();
         let path = certificate.display();
         let trusted = disk::read(&certificate)?;
@@ -58,9 +57,9 @@ impl Certificates {
             issued: Vec::new(),
             cluster: cluster.name.clone(),
             ca,
-            ca_files: Pair { key: options.ca_key.map_or(key, PathBuf::from), certificate },
+            ca_files: Pair { key: ca_key.map_or(key, PathBuf::from), certificate },
             validity: Validity { not_after: wanted.not_after.min(ca_expiry), ..wanted },
-            renews_all: options.renews_all,
+            renews_all,
             first_unrenewed: None,
         })
     }

@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::certificates::Pem;
 use super::disk;
-use super::generate::Output;
 use super::keys::{Keys, OPERATOR};
+use super::output::Output;
 
 const CONTEXT: &str = "operator";
 /// The name in the certificate of Prometheus.

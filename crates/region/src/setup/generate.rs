@@ -4,20 +4,20 @@
 //! The output depends only on the cluster file and on `keys`, so a second run changes no byte.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_auth::pki::{Description, MONITOR_NAME, Subject};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
-use pi_runtime::files;
 use pi_types::RegionName;
 
 use super::bundle::{self, Bundle, CA_FILE, NAMES_KEY_FILE, SEAL_FILE, Server, setting};
 use super::certificates::{Certificates, Pem};
 use super::keys::Keys;
 use super::kubernetes::Release;
+use super::output::Output;
 use super::{clients, disk, import, kubernetes, servers};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
@@ -69,24 +69,6 @@ impl NodeChoice {
     }
 }
 
-/// The directory of the cluster file, and what this run changed in it.
-pub struct Output {
-    pub dir: PathBuf,
-    changes: Vec<String>,
-}
-
-impl Output {
-    /// Writes a file, unless it has this content.
-    pub fn write(&mut self, name: &str, text: &str) -> Result<()> {
-        let path = self.dir.join(name);
-        disk::create_dir(files::parent_dir(&path))?;
-        if disk::write(&path, text)? {
-            self.changes.push(format!("Wrote {}", path.display()));
-        }
-        Ok(())
-    }
-}
-
 /// Generates everything for the cluster file at `file`. Returns the command's output.
 pub fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let mut cluster = Cluster::load(file)?;
@@ -107,7 +89,7 @@ pub fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     if options.creates_keys {
         keys.create_cluster(&cluster.name)?;
     }
-    let certificates = Certificates::open(&cluster, &keys, options)?;
+    let certificates = Certificates::open(&cluster, &keys, options.ca_key, options.renews_all)?;
     for (region, id) in formatted {
         keys.allow_format(region, id)?;
     }

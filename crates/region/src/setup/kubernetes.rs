@@ -17,7 +17,7 @@ use toml::{Table, toml};
 
 use super::bundle::{Bundle, CA_FILE, Program, SEAL_FILE, Server};
 use super::certificates::Pem;
-use super::generate::Output;
+use super::output::Output;
 use super::pod::FORMAT_UNTIL_FILE;
 use super::{disk, servers};
 

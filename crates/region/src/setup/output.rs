@@ -1,0 +1,26 @@
+//! Writes the files of `generate` that are not keys, and notes which ones changed.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use pi_runtime::files;
+
+use super::disk;
+
+/// The directory of the cluster file, and what this run changed in it.
+pub struct Output {
+    pub dir: PathBuf,
+    pub changes: Vec<String>,
+}
+
+impl Output {
+    /// Writes a file, unless it has this content.
+    pub fn write(&mut self, name: &str, text: &str) -> Result<()> {
+        let path = self.dir.join(name);
+        disk::create_dir(files::parent_dir(&path))?;
+        if disk::write(&path, text)? {
+            self.changes.push(format!("Wrote {}", path.display()));
+        }
+        Ok(())
+    }
+}
