@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use pi_gateway::Server;
 use pi_gateway::config::{Config, ENV_PREFIX};
-use pi_runtime::config::SourceAddress;
+use pi_runtime::config::Source;
 use pi_runtime::{config, reload, server};
 
 /// Faster than the system allocator for many small allocations. `pi-region` uses it too.
@@ -17,7 +17,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(name = "pi-gateway", version)]
 struct Arguments {
     #[command(flatten)]
-    source: SourceAddress,
+    source: Source,
 }
 
 fn main() -> ExitCode {
