@@ -236,6 +236,18 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
+    let cluster = Generated::started("nodes = { 1 = '@1' }").await.unwrap();
+    let form = ["cluster", "form", "-f", &cluster.file(), "--tenant", "acme"];
+    let formed = cluster.operator().command(&form).unwrap().current_dir(cluster.path("")).output().unwrap();
+    assert!(formed.status.success(), "{formed:?}");
+
+    Pi::with_config(cluster.path("acme.yaml")).ok(&["secret", "list"]).await;
+    let ignored = std::fs::read_to_string(cluster.path(".gitignore")).unwrap();
+    assert_has(&ignored, &["/keys/\n", "\n/acme.yaml\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_takes_a_second_region_at_a_reload_and_keeps_its_watches() {
     let first = "nodes = { 1 = '@1' }\n[gateway_settings.nodes]\nready_needs = 'every-region'";
     let mut cluster = formed(first).await;
