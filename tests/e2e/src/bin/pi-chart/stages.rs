@@ -200,10 +200,10 @@ async fn renew_certificates(site: &Site<'_>) -> Result<()> {
     site.run(&guide::commands(CHANGE, 0)?.replace("generate cluster.toml", "generate cluster.toml --renew"))
         .await?;
 
-    for (app, count) in [("pi-region", "3"), ("pi-gateway", "1")] {
-        let logs =
-            format!("kubectl logs -n pi -l app={app} --tail=-1 | grep -c 'reloaded the TLS certificates'");
-        site.await_output(&logs, count).await?;
+    let servers = site.output("kubectl get pods -n pi -l 'app in (pi-region, pi-gateway)' -o name").await?;
+    ensure!(servers.lines().count() == 4, "expected three nodes and a gateway: {servers}");
+    for pod in servers.lines() {
+        site.await_output(&format!("kubectl logs -n pi {pod}"), "reloaded the TLS certificates").await?;
     }
     ensure!(site.pods(UID).await? == before, "a renewal restarted a node");
     Ok(())
