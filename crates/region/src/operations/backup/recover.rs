@@ -210,7 +210,7 @@ fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<S
          1. Start this node: `pi-region serve`\n\
          2. Save the audit trails of the other nodes, then empty their data directories. Do not start those \
          nodes with their old data.\n\
-         3. Add them as new nodes: `pi cluster add-node`\n\
+         3. Add them as new nodes: `pi cluster apply -f FILE`, or without a cluster file `pi cluster add-node`\n\
          4. The lost writes may include revocations and purges. Review the credentials: `pi credential \
          list`\n",
         config.identity.node_id, group.at.index

@@ -98,7 +98,7 @@ pub fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Resul
     let next = match &others[..] {
         [] => {
             "start this node (`pi-region serve`). It is the region's only member. Then add more nodes with \
-             empty data directories (`pi cluster add-node`)"
+             empty data directories (`pi cluster apply -f FILE`, or without a cluster file `pi cluster add-node`)"
                 .to_owned()
         }
         others => format!(
