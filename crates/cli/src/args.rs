@@ -9,9 +9,9 @@ mod api_credential;
 mod cluster;
 mod config;
 mod create;
-pub mod examples;
+pub(crate) mod examples;
 mod format;
-pub mod help;
+pub(crate) mod help;
 mod history;
 mod ignored;
 mod integrate;
@@ -32,29 +32,31 @@ use clap::{Args, Parser, Subcommand};
 use pi_client::Hidden;
 use pi_types::duration::{self, NotADuration};
 
-pub use api_credential::{
+pub(crate) use api_credential::{
     ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs, AuthCommand, CredentialName,
     RestrictionArgs,
 };
-pub use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
-pub use config::{ConfigCommand, KeylessArgs, SetCredentialsArgs};
-pub use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
-pub use format::Format;
+pub(crate) use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
+pub(crate) use config::{ConfigCommand, KeylessArgs, SetCredentialsArgs};
+pub(crate) use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
+pub(crate) use format::Format;
 use format::{formats, output_file};
-pub use history::{ClusterHistoryArgs, HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
+pub(crate) use history::{ClusterHistoryArgs, HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
 use ignored::IgnoredInChanges;
-pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
-pub use machine::MachineCommand;
-pub use meant::{meant_argument, meant_command};
-pub use options::{ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs};
-pub use parse::{better_message, parse, rewrite_legacy_server};
-pub use pod::{PodCommand, PodCreateArgs};
-pub use readers::SecretReadersArgs;
-pub use secret::{
+pub(crate) use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
+pub(crate) use machine::MachineCommand;
+pub(crate) use meant::{meant_argument, meant_command};
+pub(crate) use options::{
+    ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs,
+};
+pub(crate) use parse::{better_message, parse, rewrite_legacy_server};
+pub(crate) use pod::{PodCommand, PodCreateArgs};
+pub(crate) use readers::SecretReadersArgs;
+pub(crate) use secret::{
     CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretImportArgs, SecretUpdateArgs,
 };
-pub use sync::SyncArgs;
-pub use verify::{RegistryArgs, SecretVerifyArgs, VerifyArgs};
+pub(crate) use sync::SyncArgs;
+pub(crate) use verify::{RegistryArgs, SecretVerifyArgs, VerifyArgs};
 
 /// The end of `pi options`, and of the man page of `pi`.
 const ENVIRONMENT_AND_EXIT_CODES: &str = "\
@@ -81,7 +83,7 @@ Exit codes:
     max_term_width = 110,
     after_help = ENVIRONMENT_AND_EXIT_CODES
 )]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(flatten)]
     pub global: GlobalArgs,
     #[command(subcommand)]
@@ -91,7 +93,7 @@ pub struct Cli {
 /// Options that every command takes.
 #[derive(Debug, Default, Clone, Args)]
 #[command(next_help_heading = "Global options")]
-pub struct GlobalArgs {
+pub(crate) struct GlobalArgs {
     /// Configuration file, or a credential file from `pi credential create`
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -145,7 +147,7 @@ pub struct GlobalArgs {
 
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create, show, update and delete secrets
     #[command(visible_alias = "secrets", subcommand)]
     Secret(SecretCommand),
@@ -298,7 +300,7 @@ pub enum Command {
 
 /// `pi region …`.
 #[derive(Debug, Subcommand)]
-pub enum RegionCommand {
+pub(crate) enum RegionCommand {
     /// List the regions and whether they are available
     #[command(visible_alias = "get")]
     List {

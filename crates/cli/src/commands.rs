@@ -24,7 +24,7 @@ mod read;
 mod readers;
 mod region;
 mod slips;
-pub mod sync;
+pub(crate) mod sync;
 mod update;
 mod verb;
 mod verify;
@@ -43,7 +43,7 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::Kind;
 
-pub async fn run(cli: Cli, host: &mut Host) -> Result {
+pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
     let global = &cli.global;
     if global.secret_key.is_some() {
         let safer = match cli.command {

@@ -24,12 +24,12 @@ const VARIABLE: &str = "PI_COMPLETE";
 const TIMEOUT: Duration = Duration::from_millis(900);
 
 /// If the shell requested completions, prints them and exits the process.
-pub fn complete_if_requested() {
+pub(crate) fn complete_if_requested() {
     CompleteEnv::with_factory(|| with_completers(Cli::command(), &[])).var(VARIABLE).complete();
 }
 
 /// The script that `pi completion` prints.
-pub fn script(shell: clap_complete::Shell) -> Result<Vec<u8>> {
+pub(crate) fn script(shell: clap_complete::Shell) -> Result<Vec<u8>> {
     let shells = clap_complete::env::Shells::builtins();
     let unknown = || Failure::usage(format!("completion is not supported for {shell}"));
     let shell = shells.completer(&shell.to_string()).ok_or_else(unknown)?;

@@ -15,8 +15,8 @@ use crate::docker_login::{self, LeftOut};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
-pub use accept::{Accepted, accept, refusal};
-pub use doubts::{doubts, looks_wrong};
+pub(crate) use accept::{Accepted, accept, refusal};
+pub(crate) use doubts::{doubts, looks_wrong};
 
 const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
      --docker-server and --docker-username (prompts for the password)\n  \
@@ -24,7 +24,7 @@ const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
      --from-docker-config";
 
 /// Whether any credential option was given.
-pub fn is_given(args: &CredentialArgs) -> bool {
+pub(crate) fn is_given(args: &CredentialArgs) -> bool {
     args.docker_server.is_some()
         || args.docker_username.is_some()
         || args.docker_password.is_some()
@@ -36,7 +36,7 @@ pub fn is_given(args: &CredentialArgs) -> bool {
 }
 
 /// Refuses several registries in `--docker-server`, which would become one unusable address.
-pub fn check_one_server(args: &CredentialArgs) -> Result {
+pub(crate) fn check_one_server(args: &CredentialArgs) -> Result {
     // The text before `@` may be a password, so the value is not quoted either.
     let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
     if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
@@ -49,7 +49,7 @@ pub fn check_one_server(args: &CredentialArgs) -> Result {
 }
 
 /// Builds the payload that the options describe.
-pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted> {
+pub(crate) async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted> {
     check_one_server(args)?;
     if let Some(from) = &args.from_file {
         if args.docker_server.is_some() {

@@ -17,7 +17,7 @@ use crate::failure::{Failure, Result};
 use crate::host::{Host, read_file};
 
 use config::Auth;
-pub use config::DockerConfig;
+pub(crate) use config::DockerConfig;
 use helper::{HelperAnswer, HelperFailure, Helpers};
 
 /// The environment variable that takes precedence over `config.json`.
@@ -35,25 +35,25 @@ const ACR_TOKEN_USER: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The registries for which Docker's configuration should have had a credential, but gave none.
 #[derive(Default)]
-pub struct LeftOut {
+pub(crate) struct LeftOut {
     servers: Vec<String>,
     /// The credential store did not list its registries, so any may be missing.
     is_list_missing: bool,
 }
 
 impl LeftOut {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.servers.is_empty() && !self.is_list_missing
     }
 
-    pub fn covers(&self, server: &str) -> bool {
+    pub(crate) fn covers(&self, server: &str) -> bool {
         self.is_list_missing || self.servers.iter().any(|skipped| same_registry(skipped, server))
     }
 }
 
 /// Reads the credential of `server`, or all credentials. Prints a note for each entry that is
 /// skipped or that Docker would not use. Fails if none is usable.
-pub async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<Credential>, LeftOut)> {
+pub(crate) async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<Credential>, LeftOut)> {
     let mut notes = Vec::new();
     let variable = host.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
         notes.push(format!(
@@ -99,13 +99,13 @@ pub async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<Credenti
 }
 
 /// The registries for which `DOCKER_AUTH_CONFIG` has a login. Docker ignores an invalid value.
-pub fn registries_in_variable(host: &Host) -> Vec<String> {
+pub(crate) fn registries_in_variable(host: &Host) -> Vec<String> {
     let auths = host.var(VARIABLE).and_then(|text| config::parse_variable(text).ok());
     auths.into_iter().flatten().map(|(registry, _)| registry).collect()
 }
 
 /// The path of Docker's configuration.
-pub fn config_path(host: &Host) -> Result<PathBuf> {
+pub(crate) fn config_path(host: &Host) -> Result<PathBuf> {
     let directory =
         host.var("DOCKER_CONFIG").map(PathBuf::from).or(host.home().map(|home| home.join(".docker")));
     let unknown = || Failure::local("cannot locate ~/.docker. Set HOME or DOCKER_CONFIG");

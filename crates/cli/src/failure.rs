@@ -6,28 +6,28 @@ use std::fmt;
 use pi_client::explain;
 use pi_client::settings::Unusable;
 
-pub const EXIT_OK: u8 = 0;
+pub(crate) const EXIT_OK: u8 = 0;
 /// The command failed and changed nothing.
-pub const EXIT_ERROR: u8 = 1;
+pub(crate) const EXIT_ERROR: u8 = 1;
 /// The command line is invalid, and no change was attempted.
-pub const EXIT_USAGE: u8 = 2;
+pub(crate) const EXIT_USAGE: u8 = 2;
 /// Some regions, names or documents succeeded and others failed.
-pub const EXIT_PARTIAL: u8 = 3;
+pub(crate) const EXIT_PARTIAL: u8 = 3;
 /// A region has an alarm that is more severe than a warning.
-pub const EXIT_ALARMED: u8 = 4;
+pub(crate) const EXIT_ALARMED: u8 = 4;
 /// A change may or may not have been applied. The error includes the command that completes it.
-pub const EXIT_UNKNOWN: u8 = 5;
+pub(crate) const EXIT_UNKNOWN: u8 = 5;
 /// Regions have alarms, but only warnings.
-pub const EXIT_WARNED: u8 = 6;
+pub(crate) const EXIT_WARNED: u8 = 6;
 /// `pi diff` found differences. kubectl uses 1 for that, which means an error here.
-pub const EXIT_DIFFERS: u8 = 7;
+pub(crate) const EXIT_DIFFERS: u8 = 7;
 
 /// The result of a command, or of a part of it.
-pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
+pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// The failure of a command, or of its work in one region.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
@@ -90,16 +90,16 @@ impl From<Unusable> for Failure {
 }
 
 impl Failure {
-    pub fn usage(text: impl Into<String>) -> Failure {
+    pub(crate) fn usage(text: impl Into<String>) -> Failure {
         Failure::Usage(text.into())
     }
 
-    pub fn local(text: impl Into<String>) -> Failure {
+    pub(crate) fn local(text: impl Into<String>) -> Failure {
         Failure::Local(text.into())
     }
 
     /// Whether the outcome is unknown, so that the change may have been applied.
-    pub fn may_have_happened(&self) -> bool {
+    pub(crate) fn may_have_happened(&self) -> bool {
         match self {
             Failure::Service { source, .. } => matches!(**source, pi_client::Error::Unknown { .. }),
             Failure::At { failure, .. } => failure.may_have_happened(),
@@ -108,12 +108,12 @@ impl Failure {
     }
 
     /// Whether a retry may succeed: the region was unavailable, or the outcome is unknown.
-    pub fn retryable(&self) -> bool {
+    pub(crate) fn retryable(&self) -> bool {
         matches!(self, Failure::Service { source, .. } if source.retryable())
     }
 
     /// Whether the service returned this [`pi_client::reason`].
-    pub fn is(&self, reason: &str) -> bool {
+    pub(crate) fn is(&self, reason: &str) -> bool {
         match self {
             Failure::Service { source, .. } => source.reason() == Some(reason),
             Failure::At { failure, .. } => failure.is(reason),
@@ -122,11 +122,11 @@ impl Failure {
     }
 
     /// Whether the region has no credential with the caller's keys.
-    pub fn is_unknown_credential(&self) -> bool {
+    pub(crate) fn is_unknown_credential(&self) -> bool {
         matches!(self, Failure::Service { source, .. } if source.is_unknown_credential())
     }
 
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_) => EXIT_USAGE,
             Failure::Counted(Tally { unknown: 1.., .. }) => EXIT_UNKNOWN,
@@ -143,7 +143,7 @@ impl Failure {
     }
 
     /// Whether to exit without a message, because it was already printed or stdout was closed.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         match self {
             Failure::Counted(_) | Failure::Alarmed | Failure::Warned | Failure::Differs => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
@@ -160,7 +160,7 @@ impl From<pi_client::Error> for Failure {
 
 /// Counts the outcomes of a command's parts: regions, names or documents.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub done: usize,
     pub failed: usize,
     /// How many of the `failed` parts have an unknown outcome.
@@ -169,19 +169,19 @@ pub struct Tally {
 
 impl Tally {
     /// Adds the failures of an earlier phase of the command, whose successes changed nothing.
-    pub fn with_failures_of(self, earlier: Tally) -> Tally {
+    pub(crate) fn with_failures_of(self, earlier: Tally) -> Tally {
         Tally { failed: self.failed + earlier.failed, unknown: self.unknown + earlier.unknown, ..self }
     }
 
     /// The overall result. Its exit code is 5 if any outcome is unknown, 1 if all parts failed, and
     /// 3 if only some failed.
-    pub fn outcome(self) -> Result {
+    pub(crate) fn outcome(self) -> Result {
         if self.failed == 0 { Ok(()) } else { Err(Failure::Counted(self)) }
     }
 }
 
 /// Formats `error: [REGION: ]MESSAGE`.
-pub fn error_line(region: Option<&str>, failure: &dyn fmt::Display) -> String {
+pub(crate) fn error_line(region: Option<&str>, failure: &dyn fmt::Display) -> String {
     match region {
         Some(region) => format!("error: {region}: {failure}"),
         None => format!("error: {failure}"),

@@ -28,7 +28,7 @@ const SHOW_AFTER: Duration = Duration::from_millis(200);
 
 /// The regions a command acts in.
 #[derive(Default)]
-pub struct Targets {
+pub(crate) struct Targets {
     /// Contains no duplicates.
     pub regions: Vec<RegionName>,
     /// Whether output lines name their region. Set for a list of regions or `--all-regions`, even
@@ -37,7 +37,7 @@ pub struct Targets {
 }
 
 /// One outcome for each object that a region was asked about. Each can fail on its own.
-pub type Outcomes<T> = Vec<Result<T>>;
+pub(crate) type Outcomes<T> = Vec<Result<T>>;
 
 /// What happens while a command waits for its regions.
 enum Event<T> {
@@ -49,7 +49,7 @@ enum Event<T> {
 
 impl Targets {
     /// Resolves the configured regions. `all` lists the cluster's regions, for `--all-regions`.
-    pub fn resolve(settings: &Settings, all: Vec<RegionName>) -> Result<Targets> {
+    pub(crate) fn resolve(settings: &Settings, all: Vec<RegionName>) -> Result<Targets> {
         match settings.regions()? {
             Regions::One(region) => Ok(Targets { regions: vec![region.clone()], named: false }),
             Regions::Several(regions) => Ok(Targets { regions: regions.clone(), named: true }),
@@ -59,23 +59,23 @@ impl Targets {
     }
 
     /// The only region. `error` is the usage error if there are several.
-    pub fn only(&self, error: &str) -> Result<&RegionName> {
+    pub(crate) fn only(&self, error: &str) -> Result<&RegionName> {
         let [region] = self.regions.as_slice() else { return Err(Failure::usage(error)) };
         Ok(region)
     }
 
     /// Joins the region names for a message.
-    pub fn join(&self, separator: &str) -> String {
+    pub(crate) fn join(&self, separator: &str) -> String {
         self.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(separator)
     }
 
     /// The prefix for this region's output lines, if any.
-    pub fn label<'a>(&self, region: &'a RegionName) -> Option<&'a str> {
+    pub(crate) fn label<'a>(&self, region: &'a RegionName) -> Option<&'a str> {
         self.named.then(|| region.as_str())
     }
 
     /// Runs `work` in each region and passes each outcome to `done` as it arrives.
-    pub async fn for_each_region<T>(
+    pub(crate) async fn for_each_region<T>(
         &self,
         host: &mut Host,
         work: impl AsyncFn(&RegionName) -> T,
@@ -90,7 +90,7 @@ impl Targets {
 
     /// Runs `work` in each region and counts its outcomes as they arrive. Prints the failures, and
     /// passes each success to `print` with the label of its region.
-    pub async fn change_all<T>(
+    pub(crate) async fn change_all<T>(
         &self,
         host: &mut Host,
         work: impl AsyncFn(&RegionName) -> Outcomes<T>,
@@ -111,7 +111,7 @@ impl Targets {
 
     /// Like [`Self::change_all`], for work that yields its outcomes one by one. All of the work is
     /// done even if printing fails, so that `| head` does not cut a series of changes short.
-    pub async fn change_all_streamed<'a, T, S: Stream<Item = Result<T>>>(
+    pub(crate) async fn change_all_streamed<'a, T, S: Stream<Item = Result<T>>>(
         &'a self,
         host: &mut Host,
         work: impl Fn(&'a RegionName) -> S,
@@ -147,7 +147,7 @@ impl Targets {
     }
 
     /// Reads from each region and prints failures. Returns the responses in region order.
-    pub async fn read_all<T>(
+    pub(crate) async fn read_all<T>(
         &self,
         host: &mut Host,
         read: impl AsyncFn(&RegionName) -> Result<T>,
@@ -158,7 +158,7 @@ impl Targets {
 
     /// Looks for objects in each region. Returns them in the order of the regions, and prints
     /// failures. While a region is slow, `early` takes the objects of those that have answered.
-    pub async fn find_objects<T>(
+    pub(crate) async fn find_objects<T>(
         &self,
         host: &mut Host,
         search: impl AsyncFn(&RegionName) -> Result<Outcomes<T>>,
@@ -251,11 +251,16 @@ fn note_waiting(host: &mut Host, waiting: &[&str]) {
 }
 
 /// Prints some of the objects that [`Targets::find_objects`] has found.
-pub type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &mut Host) -> Result;
+pub(crate) type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &mut Host) -> Result;
 
 impl Tally {
     /// Counts an outcome. Returns a success, and prints a failure.
-    pub fn record<T>(&mut self, host: &mut Host, label: Option<&str>, outcome: Result<T>) -> Option<T> {
+    pub(crate) fn record<T>(
+        &mut self,
+        host: &mut Host,
+        label: Option<&str>,
+        outcome: Result<T>,
+    ) -> Option<T> {
         match &outcome {
             Ok(_) => self.done += 1,
             Err(failure) => {
@@ -269,7 +274,7 @@ impl Tally {
 }
 
 /// Awaits the answer of `server`, with a note if that takes long.
-pub async fn wait_for<T>(host: &mut Host, server: &str, answer: impl Future<Output = T>) -> T {
+pub(crate) async fn wait_for<T>(host: &mut Host, server: &str, answer: impl Future<Output = T>) -> T {
     let mut answer = std::pin::pin!(answer);
     if let Ok(answer) = tokio::time::timeout(NOTE_AFTER, &mut answer).await {
         return answer;
@@ -279,6 +284,6 @@ pub async fn wait_for<T>(host: &mut Host, server: &str, answer: impl Future<Outp
 }
 
 /// `REGION: TEXT`, or the text alone.
-pub fn labelled(label: Option<&str>, text: &str) -> String {
+pub(crate) fn labelled(label: Option<&str>, text: &str) -> String {
     label.map_or_else(|| text.to_owned(), |region| format!("{region}: {text}"))
 }

@@ -13,10 +13,10 @@ use crate::typed;
 
 /// Maximum size of a password or credential read from stdin or a file. It is far above the payload
 /// limit, but keeps a wrong file from exhausting memory.
-pub const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
+pub(crate) const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
 
 /// Environment variables, standard streams and the time.
-pub struct Host {
+pub(crate) struct Host {
     vars: BTreeMap<String, String>,
     stdin: Box<dyn Read + Send>,
     stdin_is_terminal: bool,
@@ -30,7 +30,7 @@ pub struct Host {
 
 impl Host {
     /// Uses the real process. Skips non-UTF-8 variables, which cannot be valid settings.
-    pub fn process() -> Host {
+    pub(crate) fn process() -> Host {
         Host {
             vars: std::env::vars_os()
                 .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -46,17 +46,17 @@ impl Host {
     }
 
     /// Discards notes and warnings, which would garble the command line during shell completion.
-    pub fn without_notes(self) -> Host {
+    pub(crate) fn without_notes(self) -> Host {
         Host { err: Box::new(std::io::sink()), is_completing: true, ..self }
     }
 
     /// Whether the shell has started this process to complete a word.
-    pub const fn is_completing(&self) -> bool {
+    pub(crate) const fn is_completing(&self) -> bool {
         self.is_completing
     }
 
     /// A host without variables and without a terminal.
-    pub fn with(stdin: Box<dyn Read + Send>, err: Box<dyn Write + Send>) -> Host {
+    pub(crate) fn with(stdin: Box<dyn Read + Send>, err: Box<dyn Write + Send>) -> Host {
         Host {
             vars: BTreeMap::new(),
             stdin,
@@ -70,21 +70,21 @@ impl Host {
     }
 
     /// Returns an environment variable. An empty value counts as unset.
-    pub fn var(&self, name: &str) -> Option<&str> {
+    pub(crate) fn var(&self, name: &str) -> Option<&str> {
         self.vars.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    pub fn home(&self) -> Option<PathBuf> {
+    pub(crate) fn home(&self) -> Option<PathBuf> {
         self.var("HOME").map(PathBuf::from)
     }
 
     /// Whether stdin is a terminal, so that the user can be prompted.
-    pub fn interactive(&self) -> bool {
+    pub(crate) fn interactive(&self) -> bool {
         self.stdin_is_terminal
     }
 
     /// Prompts on the terminal. Returns true for `y` or `yes`.
-    pub fn confirm(&mut self, question: &str) -> bool {
+    pub(crate) fn confirm(&mut self, question: &str) -> bool {
         let _ = write!(self.err, "{} [y/N] ", escaped(question));
         let _ = self.err.flush();
         let mut answer = Vec::new();
@@ -98,12 +98,12 @@ impl Host {
     }
 
     /// The time in milliseconds since the Unix epoch. Used only for display.
-    pub fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         jiff::Timestamp::now().as_millisecond()
     }
 
     /// Reads stdin to the end. Fails if it has more than `bytes_max` bytes.
-    pub fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
+    pub(crate) fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, so your input is visible. Press Ctrl-D to finish");
         }
@@ -112,7 +112,7 @@ impl Host {
 
     /// Writes data to standard output: unchanged for a program, and with control characters escaped
     /// for a terminal.
-    pub fn print(&mut self, data: impl AsRef<[u8]>) -> Result {
+    pub(crate) fn print(&mut self, data: impl AsRef<[u8]>) -> Result {
         let data = data.as_ref();
         let shown = self.out_is_terminal.then(|| {
             // A payload may have been saved on Windows.
@@ -125,38 +125,38 @@ impl Host {
 
     /// Writes text for people to standard output. Control characters are always escaped, because a
     /// pager or a CI log passes them on.
-    pub fn text(&mut self, text: &str) -> Result {
+    pub(crate) fn text(&mut self, text: &str) -> Result {
         self.print(escaped_lines(text).as_bytes())
     }
 
     /// Writes one line of text to standard output.
-    pub fn line(&mut self, line: String) -> Result {
+    pub(crate) fn line(&mut self, line: String) -> Result {
         self.text(&(line + "\n"))
     }
 
     /// Writes lines of text to standard output.
-    pub fn lines(&mut self, lines: impl Iterator<Item = String>) -> Result {
+    pub(crate) fn lines(&mut self, lines: impl Iterator<Item = String>) -> Result {
         self.print(lines.map(|line| escaped(&line).into_owned() + "\n").collect::<String>())
     }
 
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options
     /// to any `pi` command that the line suggests.
-    pub fn note(&mut self, line: &str) {
+    pub(crate) fn note(&mut self, line: &str) {
         self.show(&typed::with_connection(line));
     }
 
     /// Like [`Host::note`], but changes no command in the text.
-    pub fn show(&mut self, text: &str) {
+    pub(crate) fn show(&mut self, text: &str) {
         let _ = writeln!(self.err, "{}", escaped_lines(text));
     }
 
     /// Writes a warning to standard error.
-    pub fn warn(&mut self, text: &str) {
+    pub(crate) fn warn(&mut self, text: &str) {
         self.note(&format!("Warning: {text}"));
     }
 
     /// Writes a warning unless this run has already written it.
-    pub fn warn_once(&mut self, text: &str) {
+    pub(crate) fn warn_once(&mut self, text: &str) {
         if self.warned.insert(text.to_owned()) {
             self.warn(text);
         }
@@ -175,12 +175,12 @@ fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Zeroi
 }
 
 /// Reads a whole file of at most `bytes_max` bytes.
-pub fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
+pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
     let shown = path.display().to_string();
     read_bounded(&mut std::fs::File::open(path).map_err(unreadable(&shown))?, bytes_max, &shown)
 }
 
 /// Makes the error for a file or stream that cannot be read.
-pub fn unreadable(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Failure {
+pub(crate) fn unreadable(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Failure {
     move |cause| Failure::local(format!("error reading {name}: {}", pi_client::plain(&cause)))
 }

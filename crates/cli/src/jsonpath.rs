@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Template(Vec<Part>);
+pub(crate) struct Template(Vec<Part>);
 
 #[derive(Debug, Clone, PartialEq)]
 enum Part {
@@ -47,7 +47,7 @@ enum Comparison {
 
 impl Template {
     /// Parses a template. Text without braces is a single path, as in kubectl's `--sort-by`.
-    pub fn parse(text: &str) -> Result<Template, String> {
+    pub(crate) fn parse(text: &str) -> Result<Template, String> {
         if !text.contains('{') {
             let text = text.trim();
             // The leading dot is optional, as in kubectl's `--sort-by`.
@@ -67,7 +67,7 @@ impl Template {
     }
 
     /// Whether any path in the template refers to `field`.
-    pub fn names(&self, field: &str) -> bool {
+    pub(crate) fn names(&self, field: &str) -> bool {
         fn in_path(path: &Path, field: &str) -> bool {
             path.steps.iter().any(|step| match step {
                 Step::Field(name) => name == field,
@@ -86,14 +86,14 @@ impl Template {
         in_parts(&self.0, field)
     }
 
-    pub fn render(&self, root: &Value) -> String {
+    pub(crate) fn render(&self, root: &Value) -> String {
         let mut text = String::new();
         render(&self.0, root, root, &mut text);
         text
     }
 
     /// Returns the first matching value, which is the sort key for `--sort-by`.
-    pub fn first<'v>(&self, root: &'v Value) -> Option<&'v Value> {
+    pub(crate) fn first<'v>(&self, root: &'v Value) -> Option<&'v Value> {
         self.0.iter().find_map(|part| match part {
             Part::Path(path) => path.find(root, root).into_iter().next(),
             Part::Text(_) | Part::Range(..) => None,
@@ -206,7 +206,7 @@ impl Comparison {
 }
 
 /// Compares numbers numerically and other values as text.
-pub fn compare(a: &Value, b: &Value) -> std::cmp::Ordering {
+pub(crate) fn compare(a: &Value, b: &Value) -> std::cmp::Ordering {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a.total_cmp(&b),
         _ => to_text(a).cmp(&to_text(b)),

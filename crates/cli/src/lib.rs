@@ -10,6 +10,8 @@
 //! **Invariant:** passwords, payloads and keys have types that are wiped on drop and have no
 //! `Debug`. No message quotes one.
 
+#![warn(unreachable_pub)]
+
 mod args;
 mod commands;
 mod complete;

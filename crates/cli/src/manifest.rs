@@ -80,7 +80,7 @@ pub(crate) struct NewSecret {
 
 impl NewSecret {
     /// The object that `kubectl … --dry-run=client` prints, with the region if one is given.
-    pub fn unsent(&self, namespace: Option<&str>, region: Option<&str>) -> Object {
+    pub(crate) fn unsent(&self, namespace: Option<&str>, region: Option<&str>) -> Object {
         let metadata = serde_json::json!({
             "name": self.name,
             "namespace": namespace,

@@ -1,8 +1,8 @@
 //! Presents secrets and pods as Kubernetes objects, without I/O. This file has the shared types.
 //! [`secret`] and [`pod`] build the tables, JSON and descriptions.
 
-pub mod pod;
-pub mod secret;
+pub(crate) mod pod;
+pub(crate) mod secret;
 
 use std::fmt;
 
@@ -18,14 +18,14 @@ use crate::failure::Result;
 
 /// `v1 Secret` or `v1 Pod`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub(crate) enum Kind {
     Secret,
     Pod,
 }
 
 impl Kind {
     /// Parses a resource type from the command line.
-    pub fn from_word(word: &str) -> Option<Kind> {
+    pub(crate) fn from_word(word: &str) -> Option<Kind> {
         match word {
             "secret" | "secrets" => Some(Kind::Secret),
             "pod" | "pods" | "po" => Some(Kind::Pod),
@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    pub fn check_name(self, name: &str) -> Result<(), Invalid> {
+    pub(crate) fn check_name(self, name: &str) -> Result<(), Invalid> {
         match self {
             Kind::Secret => name.parse::<SecretName>().map(drop),
             Kind::Pod => name.parse::<PodName>().map(drop),
@@ -41,7 +41,7 @@ impl Kind {
     }
 
     /// The error reason for a missing object of this kind.
-    pub fn not_found(self) -> &'static str {
+    pub(crate) fn not_found(self) -> &'static str {
         if self == Kind::Secret { reason::SECRET_NOT_FOUND } else { reason::POD_NOT_FOUND }
     }
 }
@@ -54,7 +54,7 @@ impl fmt::Display for Kind {
 
 /// Identifies an object within a region.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Id {
+pub(crate) struct Id {
     pub kind: Kind,
     pub namespace: String,
     pub name: String,
@@ -62,14 +62,14 @@ pub struct Id {
 
 /// An object as a region returned it, for commands that handle both kinds.
 #[derive(Clone)]
-pub enum Resource {
+pub(crate) enum Resource {
     /// The metadata and, if it was fetched, the payload.
     Secret(Secret, Option<Zeroizing<Vec<u8>>>),
     Pod(Pod),
 }
 
 impl Resource {
-    pub fn id(&self) -> Id {
+    pub(crate) fn id(&self) -> Id {
         let (kind, namespace, name) = match self {
             Resource::Secret(secret, _) => (Kind::Secret, &secret.namespace, &secret.name),
             Resource::Pod(pod) => (Kind::Pod, &pod.namespace, &pod.name),
@@ -77,24 +77,24 @@ impl Resource {
         Id { kind, namespace: namespace.clone(), name: name.clone() }
     }
 
-    pub fn region(&self) -> &str {
+    pub(crate) fn region(&self) -> &str {
         let (Resource::Secret(Secret { region, .. }, _) | Resource::Pod(Pod { region, .. })) = self;
         region
     }
 
-    pub fn as_secret(&self) -> Option<&Secret> {
+    pub(crate) fn as_secret(&self) -> Option<&Secret> {
         if let Resource::Secret(secret, _) = self { Some(secret) } else { None }
     }
 
-    pub fn as_pod(&self) -> Option<&Pod> {
+    pub(crate) fn as_pod(&self) -> Option<&Pod> {
         if let Resource::Pod(pod) = self { Some(pod) } else { None }
     }
 
-    pub fn payload(&self) -> Option<&[u8]> {
+    pub(crate) fn payload(&self) -> Option<&[u8]> {
         if let Resource::Secret(_, Some(payload)) = self { Some(payload) } else { None }
     }
 
-    pub fn object(&self) -> Result<Object> {
+    pub(crate) fn object(&self) -> Result<Object> {
         match self {
             Resource::Secret(stored, _) => Ok(secret::existing(stored, self.payload())),
             Resource::Pod(stored) => pod::existing(stored),
@@ -103,7 +103,7 @@ impl Resource {
 }
 
 /// An object as `-o` prints it.
-pub struct Object {
+pub(crate) struct Object {
     /// `secret/NAME` or `pod/NAME`.
     pub reference: String,
     /// The fields are in the order of Kubernetes' own types.
@@ -111,14 +111,14 @@ pub struct Object {
 }
 
 /// Several objects as one `List`.
-pub fn list<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Value {
+pub(crate) fn list<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Value {
     let items: Vec<&Value> = objects.into_iter().map(|object| &object.value).collect();
     json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": ""}, "items": items})
 }
 
 /// The optional columns of a table of secrets or pods.
 #[derive(Clone, Copy, Default)]
-pub struct Columns {
+pub(crate) struct Columns {
     pub region: bool,
     pub namespace: bool,
     /// The additional columns of `-o wide`.

@@ -15,35 +15,35 @@ const COLUMN_GAP: usize = 3;
 const COLUMN_WIDTH_MIN: usize = 6;
 
 /// A table with one row for each item. It is built column by column.
-pub struct Table<T> {
+pub(crate) struct Table<T> {
     items: Vec<T>,
     /// Each column's title, followed by its cells.
     columns: Vec<Vec<String>>,
 }
 
 impl<T: Copy> Table<T> {
-    pub fn new(items: impl IntoIterator<Item = T>) -> Self {
+    pub(crate) fn new(items: impl IntoIterator<Item = T>) -> Self {
         Table { items: items.into_iter().collect(), columns: Vec::new() }
     }
 
-    pub fn column<C: ToString>(mut self, title: &str, cell: impl Fn(T) -> C) -> Self {
+    pub(crate) fn column<C: ToString>(mut self, title: &str, cell: impl Fn(T) -> C) -> Self {
         let cells = self.items.iter().map(|item| escaped(&cell(*item).to_string()).into_owned());
         self.columns.push(std::iter::once(title.to_owned()).chain(cells).collect());
         self
     }
 
-    pub fn column_if<C: ToString>(self, is_shown: bool, title: &str, cell: impl Fn(T) -> C) -> Self {
+    pub(crate) fn column_if<C: ToString>(self, is_shown: bool, title: &str, cell: impl Fn(T) -> C) -> Self {
         if is_shown { self.column(title, cell) } else { self }
     }
 
     /// The table with its header, in kubectl's spacing and without trailing spaces.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         self.render_part(&mut Vec::new(), false)
     }
 
     /// Renders one batch of a table that is printed incrementally. `widths` carries the column
     /// widths between calls. It is empty for the first batch, and only that batch has the header.
-    pub fn render_part(&self, widths: &mut Vec<usize>, no_headers: bool) -> String {
+    pub(crate) fn render_part(&self, widths: &mut Vec<usize>, no_headers: bool) -> String {
         let first_row = usize::from(no_headers || !widths.is_empty());
         widths.resize(self.columns.len(), COLUMN_WIDTH_MIN);
         for (width, cells) in widths.iter_mut().zip(&self.columns) {
@@ -58,17 +58,17 @@ impl<T: Copy> Table<T> {
     }
 }
 
-pub fn or_none(text: &str) -> String {
+pub(crate) fn or_none(text: &str) -> String {
     String::from(if text.is_empty() { "<none>" } else { text })
 }
 
 /// Formats the LABELS column.
-pub fn labels(labels: &BTreeMap<String, String>) -> String {
+pub(crate) fn labels(labels: &BTreeMap<String, String>) -> String {
     or_none(&labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
 }
 
 /// JSON as kubectl prints it: indented by four spaces, with a final newline.
-pub fn json(value: &impl Serialize) -> Result<String> {
+pub(crate) fn json(value: &impl Serialize) -> Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let written = value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter));
@@ -77,7 +77,7 @@ pub fn json(value: &impl Serialize) -> Result<String> {
 }
 
 /// JSON on one line, for streams.
-pub fn json_line(value: &Value) -> String {
+pub(crate) fn json_line(value: &Value) -> String {
     go_escaped(&value.to_string()) + "\n"
 }
 
@@ -97,27 +97,27 @@ fn go_escaped(json: &str) -> String {
 }
 
 /// YAML as kubectl prints it: two spaces, lists not indented, long strings on one line.
-pub fn yaml(value: &impl Serialize) -> Result<String> {
+pub(crate) fn yaml(value: &impl Serialize) -> Result<String> {
     let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options)
         .map_err(|error| Failure::local(format!("cannot write YAML: {error}")))
 }
 
 /// YAML with sorted keys, as kubectl writes objects.
-pub fn sorted_yaml(mut value: Value) -> Result<String> {
+pub(crate) fn sorted_yaml(mut value: Value) -> Result<String> {
     value.sort_all_objects();
     yaml(&value)
 }
 
 /// Formats a size in the largest unit that gives at least two digits.
-pub fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
     let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((10, "KiB"));
     format!("{}{unit}", bytes >> shift)
 }
 
 /// Formats an age like kubectl, in at most two units: `2m5s`, `47h`.
-pub fn age(milliseconds: i64) -> String {
+pub(crate) fn age(milliseconds: i64) -> String {
     let seconds = milliseconds / 1_000;
     if seconds < -1 {
         return "<invalid>".to_owned();
@@ -147,14 +147,14 @@ pub fn age(milliseconds: i64) -> String {
 
 /// Formats an expiry time relative to `now_ms` for the EXPIRES column: `in 3h`, `ended 2d ago`.
 /// Scripts match on these words.
-pub fn end(end_ms: i64, now_ms: i64) -> String {
+pub(crate) fn end(end_ms: i64, now_ms: i64) -> String {
     let left_ms = end_ms.saturating_sub(now_ms);
     let span = span(left_ms);
     if left_ms > 0 { format!("in {span}") } else { format!("ended {span} ago") }
 }
 
 /// Formats a length of time, without its sign, in the largest unit that gives at least 2.
-pub fn span(milliseconds: i64) -> String {
+pub(crate) fn span(milliseconds: i64) -> String {
     let seconds = milliseconds.unsigned_abs() / 1_000;
     let units = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
     let (unit, name) = units.into_iter().find(|(unit, _)| seconds >= 2 * unit).unwrap_or((1, "s"));
@@ -162,7 +162,7 @@ pub fn span(milliseconds: i64) -> String {
 }
 
 /// A point in time in RFC 3339 with whole seconds, as Kubernetes writes it.
-pub fn timestamp(milliseconds: i64) -> String {
+pub(crate) fn timestamp(milliseconds: i64) -> String {
     match jiff::Timestamp::from_millisecond(milliseconds) {
         Ok(at) => at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         Err(_) => "<invalid>".to_owned(),

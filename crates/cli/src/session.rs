@@ -20,18 +20,18 @@ use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
 use crate::host::Host;
 
-pub use change::{Completion, ObjectOrigin};
-pub use objects::Filter;
+pub(crate) use change::{Completion, ObjectOrigin};
+pub(crate) use objects::Filter;
 
 /// The maximum page size, which minimizes the number of list requests.
-pub const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
+pub(crate) const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
 /// Read timeout in a multi-region command for a region that the gateway reports as down.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
 /// Longer than the client lets a login command run.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// A client for one command. It connects lazily.
-pub struct Session {
+pub(crate) struct Session {
     pub client: Client,
     pub settings: Settings,
     pub targets: Targets,
@@ -47,12 +47,12 @@ pub struct Session {
 
 impl Session {
     /// Opens a tenant's session.
-    pub async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
+    pub(crate) async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
         Session::open_as(Side::Tenant, global, host).await
     }
 
     /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
-    pub async fn open_as(side: Side, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
+    pub(crate) async fn open_as(side: Side, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
         let mut session = Session::anonymous(config::complete_settings(global, side, host)?)?;
         session.typed.clone_from(&global.typed);
 
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// A session without credential and regions, for [`Session::describe_cluster`].
-    pub fn anonymous(settings: Settings) -> Result<Session> {
+    pub(crate) fn anonymous(settings: Settings) -> Result<Session> {
         Ok(Session {
             client: settings.client()?.connect_lazy()?,
             settings,
@@ -106,19 +106,19 @@ impl Session {
     }
 
     /// Adds the configured credential. `cluster` is the name that the gateway reported, or empty.
-    pub fn sign_in(&mut self, cluster: &str) -> Result {
+    pub(crate) fn sign_in(&mut self, cluster: &str) -> Result {
         self.client = self.client.with_credential(self.settings.credential(cluster)?);
         self.cluster_name = self.settings.cluster_name(cluster);
         Ok(())
     }
 
     /// The namespace to act in.
-    pub fn namespace(&self) -> String {
+    pub(crate) fn namespace(&self) -> String {
         self.settings.namespace().to_string()
     }
 
     /// Sends a request that changes nothing. `call` is a method of [`Client`].
-    pub async fn read<R, T>(
+    pub(crate) async fn read<R, T>(
         &self,
         region: &RegionName,
         call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
@@ -135,19 +135,23 @@ impl Session {
     }
 
     /// The cluster's name, its regions and the gateway's version.
-    pub async fn describe_cluster(&self) -> Result<ListRegionsResponse, Error> {
+    pub(crate) async fn describe_cluster(&self) -> Result<ListRegionsResponse, Error> {
         self.client.describe_cluster(self.read_options("")).await
     }
 
     /// A region's state, and the caller's roles and quota there. A stale read needs no leader.
-    pub async fn describe_region(&self, region: &RegionName, stale: bool) -> Result<GetRegionResponse> {
+    pub(crate) async fn describe_region(
+        &self,
+        region: &RegionName,
+        stale: bool,
+    ) -> Result<GetRegionResponse> {
         let request = GetRegionRequest { region: region.to_string(), consistency: consistency(stale) };
         self.read(region, Client::get_region, request).await
     }
 }
 
 /// Runs a command on a single-threaded runtime, which is enough for its few requests.
-pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| Failure::local(format!("cannot start: {cause}")))?;
     let outcome = runtime.block_on(command);
@@ -157,7 +161,7 @@ pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 /// Parses the region names that a gateway returned.
-pub fn region_names(cluster: &ListRegionsResponse) -> Result<Vec<RegionName>> {
+pub(crate) fn region_names(cluster: &ListRegionsResponse) -> Result<Vec<RegionName>> {
     let invalid = |name: &str, why| {
         Failure::local(format!("the gateway returned an invalid region name {name:?}: {why}"))
     };
@@ -169,7 +173,7 @@ pub fn region_names(cluster: &ListRegionsResponse) -> Result<Vec<RegionName>> {
 }
 
 /// Reads a whole list. `page` takes a page token, and returns that page and the next token.
-pub async fn all_pages<T>(page: impl AsyncFn(String) -> Result<(Vec<T>, String)>) -> Result<Vec<T>> {
+pub(crate) async fn all_pages<T>(page: impl AsyncFn(String) -> Result<(Vec<T>, String)>) -> Result<Vec<T>> {
     let (mut all, mut token) = page(String::new()).await?;
     while !token.is_empty() {
         let (items, next) = page(token).await?;
@@ -180,7 +184,7 @@ pub async fn all_pages<T>(page: impl AsyncFn(String) -> Result<(Vec<T>, String)>
 }
 
 /// Unwraps a required field of a response.
-pub fn required<T>(field: Option<T>, name: &str) -> Result<T> {
+pub(crate) fn required<T>(field: Option<T>, name: &str) -> Result<T> {
     let missing =
         || format!("the region's response has no {name} field. The region's version may be incompatible");
     field.ok_or_else(|| Failure::local(missing()))

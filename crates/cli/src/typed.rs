@@ -74,7 +74,7 @@ fn typed_connection() -> MutexGuard<'static, Connection> {
 
 /// Stores the connection options for [`with_connection`]. Returns the command line without secrets,
 /// or `None` if it is not safe to show.
-pub fn remember(args: &[OsString]) -> Option<String> {
+pub(crate) fn remember(args: &[OsString]) -> Option<String> {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let parts = parts(&words);
     *typed_connection() = connection(&parts);
@@ -82,18 +82,18 @@ pub fn remember(args: &[OsString]) -> Option<String> {
 }
 
 /// Stores the addresses of the cluster that the command line has selected.
-pub fn remember_servers(servers: &[String]) {
+pub(crate) fn remember_servers(servers: &[String]) {
     typed_connection().server = Some(format!("--server {}", shell_word(&servers.join(","))));
 }
 
 /// Omits `--config` from suggested `pi config` commands, because they cannot use that file.
-pub fn forget_config() {
+pub(crate) fn forget_config() {
     typed_connection().config.clear();
 }
 
 /// Adds the connection options to each `pi` command in `text` that is quoted or starts an indented
 /// line.
-pub fn with_connection(text: &str) -> String {
+pub(crate) fn with_connection(text: &str) -> String {
     add(&typed_connection(), text)
 }
 

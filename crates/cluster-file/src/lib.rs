@@ -11,6 +11,8 @@
 //! members. This file has the validated [`Cluster`], with all defaults filled in. `written.rs` has
 //! the syntax and its validation. With `nodes = [1, 2, 3]`, the region runs in [`Kubernetes`].
 
+#![warn(unreachable_pub)]
+
 mod host;
 mod kubernetes;
 pub mod plan;

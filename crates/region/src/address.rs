@@ -8,7 +8,7 @@ const BYTES_MAX: usize = 261;
 
 /// Whether `address` is `host:port`, with a DNS name or a non-wildcard IP address (IPv6 in
 /// brackets) and a port from 1 to 65535. Checks only the syntax.
-pub fn is_reachable(address: &str) -> bool {
+pub(crate) fn is_reachable(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let host_fits = match bare.parse::<IpAddr>() {

@@ -17,7 +17,7 @@
 //!
 //! `pi-audit` writes and verifies the trail. `operations::anchor` commits its head to the Raft log.
 
-pub mod config;
+pub(crate) mod config;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,7 +39,7 @@ use crate::{Failure, Result};
 
 /// Writes audit records. Cheap to clone.
 #[derive(Clone)]
-pub struct Recorder(Arc<Inner>);
+pub(crate) struct Recorder(Arc<Inner>);
 
 struct Inner {
     trail: Audit,
@@ -50,7 +50,7 @@ struct Inner {
 
 /// What is known about a request when it is audited.
 #[derive(Clone, Copy)]
-pub struct AuditContext<'a> {
+pub(crate) struct AuditContext<'a> {
     pub action: Action,
     /// `None` without a valid credential.
     pub caller: Option<&'a Caller>,
@@ -60,7 +60,7 @@ pub struct AuditContext<'a> {
 
 /// Facts about a request that only its audit record needs.
 #[derive(Clone, Default)]
-pub struct Notes {
+pub(crate) struct Notes {
     /// The tenant that the request is about. The default is the caller's.
     pub tenant: Option<TenantId>,
     /// The credential that the request is about.
@@ -77,7 +77,7 @@ pub struct Notes {
 
 /// Which secret a request fetches, and with which credential.
 #[derive(Clone, Copy)]
-pub struct Fetch {
+pub(crate) struct Fetch {
     pub uid: Uid,
     /// `None` for an unsigned token.
     pub access_key: Option<AccessKeyId>,
@@ -142,7 +142,7 @@ impl Policy {
 }
 
 /// Whether the action changes a secret or the region.
-pub fn is_change(action: Action) -> bool {
+pub(crate) fn is_change(action: Action) -> bool {
     Policy::of(action) == Policy::Changing
 }
 
@@ -210,20 +210,20 @@ impl Trace {
 }
 
 impl Recorder {
-    pub fn new(trail: Audit, names: Names, region: &str, node: u64) -> Self {
+    pub(crate) fn new(trail: Audit, names: Names, region: &str, node: u64) -> Self {
         Self(Arc::new(Inner { trail, names, region: region.to_owned(), node }))
     }
 
-    pub fn trail(&self) -> &Audit {
+    pub(crate) fn trail(&self) -> &Audit {
         &self.0.trail
     }
 
-    pub fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         matches!(self.0.trail.status().state, pi_audit::State::Failing { .. })
     }
 
     /// Audits a success. Fails only for an access whose record is not synced by the deadline.
-    pub async fn done(
+    pub(crate) async fn done(
         &self,
         context: AuditContext<'_>,
         revision: Option<u64>,
@@ -248,12 +248,12 @@ impl Recorder {
     }
 
     /// Audits an outcome that is neither a success nor a failure.
-    pub fn record(&self, context: AuditContext<'_>, outcome: &str) {
+    pub(crate) fn record(&self, context: AuditContext<'_>, outcome: &str) {
         self.0.trail.record(self.body(context, outcome, None));
     }
 
     /// Audits a failure, as the table at the top of this file requires.
-    pub fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
+    pub(crate) fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
         let Some(trace) = Trace::of(context, failure, answer.code()) else { return };
         let outcome = pi_proto::status::reason_of(answer).unwrap_or_else(|| "UNKNOWN".to_owned());
         let refusal = || Refusal {
@@ -276,13 +276,13 @@ impl Recorder {
     }
 
     /// Records that this trail differs from the head that the Raft log has for it.
-    pub fn record_anchor_mismatch(&self, anchored: &Head) {
+    pub(crate) fn record_anchor_mismatch(&self, anchored: &Head) {
         let detail = serde_json::json!({ "sequence": anchored.sequence, "hash": anchored.hash.to_string() });
         self.by_system("audit_differs_from_anchor", Resource::default(), &detail);
     }
 
     /// Records that the node stored the operator credential from its configuration.
-    pub fn record_configured_operator(&self, credential: &AccessKeyId) {
+    pub(crate) fn record_configured_operator(&self, credential: &AccessKeyId) {
         let resource = Resource { credential: Some(credential.as_str()), ..Resource::default() };
         let detail = serde_json::json!({ "from": "the node's configuration" });
         self.by_system(Action::CreateCredential.record_name(), resource, &detail);

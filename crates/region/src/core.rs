@@ -6,14 +6,14 @@
 
 mod admit;
 mod call;
-pub mod clock;
+pub(crate) mod clock;
 mod identity;
-pub mod issuers;
-pub mod operator;
+pub(crate) mod issuers;
+pub(crate) mod operator;
 mod propose;
 mod queue;
 mod read;
-pub mod readers;
+pub(crate) mod readers;
 mod refused;
 mod scope;
 mod turns;
@@ -26,18 +26,18 @@ use pi_runtime::rate::RateLimit;
 use pi_types::RegionName;
 use pi_types::limits::CREDENTIALS_MAX;
 
-pub use self::admit::Named;
-pub use self::call::Call;
+pub(crate) use self::admit::Named;
+pub(crate) use self::call::Call;
 use self::clock::Clock;
 use self::identity::Identities;
 use self::issuers::Issuers;
 use self::operator::Operator;
-pub use self::propose::check_retry;
+pub(crate) use self::propose::check_retry;
 use self::read::Confirmed;
-pub use self::read::View;
+pub(crate) use self::read::View;
 use self::readers::Readers;
 use self::refused::Refused;
-pub use self::scope::check_scope;
+pub(crate) use self::scope::check_scope;
 use self::turns::Turns;
 use crate::audit::Recorder;
 use crate::config::{Checked, Identity, Limits};
@@ -45,7 +45,7 @@ use crate::disk::Disk;
 use crate::{Failure, Result};
 
 /// The result of a gRPC method.
-pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
+pub(crate) type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The body of a gRPC method: admits the request, calls `self.$handler(call, message)` and replies.
 /// `$named` extracts the request's subject, for the audit record of a denial.
@@ -64,7 +64,7 @@ macro_rules! serve {
 pub(crate) use serve;
 
 /// A node's replica, and the checks between a request and that replica.
-pub struct Core {
+pub(crate) struct Core {
     identity: Identity,
     replica: Replica,
     clock: Clock,
@@ -82,7 +82,7 @@ pub struct Core {
 }
 
 impl Core {
-    pub fn new(config: &Checked, replica: Replica, audit: Recorder, disk: Arc<Disk>) -> Self {
+    pub(crate) fn new(config: &Checked, replica: Replica, audit: Recorder, disk: Arc<Disk>) -> Self {
         let identity = config.identity.clone();
         let limits = config.plain.limits.clone();
         let per_s = limits.requests_per_credential_per_s;
@@ -123,63 +123,63 @@ impl Core {
         }
     }
 
-    pub fn identity(&self) -> &Identity {
+    pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    pub fn region(&self) -> &RegionName {
+    pub(crate) fn region(&self) -> &RegionName {
         &self.identity.region
     }
 
-    pub fn node_id(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         self.identity.node_id
     }
 
     /// For members, notifications and background work. A request reads through [`Self::view`] and
     /// writes through [`Self::propose`], which check its credential.
-    pub fn replica(&self) -> &Replica {
+    pub(crate) fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    pub fn clock(&self) -> &Clock {
+    pub(crate) fn clock(&self) -> &Clock {
         &self.clock
     }
 
-    pub fn issuers(&self) -> &Issuers {
+    pub(crate) fn issuers(&self) -> &Issuers {
         &self.issuers
     }
 
-    pub fn refused(&self) -> &Refused {
+    pub(crate) fn refused(&self) -> &Refused {
         &self.refused
     }
 
-    pub fn readers(&self) -> &Readers {
+    pub(crate) fn readers(&self) -> &Readers {
         &self.readers
     }
 
-    pub fn fatal(&self) -> &FatalSignal {
+    pub(crate) fn fatal(&self) -> &FatalSignal {
         &self.fatal
     }
 
     /// Whether this node believes that it leads. See [`Self::confirmed_within`] for a proof.
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.replica.leader() == Some(self.identity.node_id)
     }
 
     /// The id of the region's Raft group. A restore or a recovery changes it.
-    pub fn group(&self) -> GroupId {
+    pub(crate) fn group(&self) -> GroupId {
         self.replica.store().group().get()
     }
 
     /// True while this node belongs to no group.
-    pub fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         self.replica.members().nodes.is_empty()
     }
 
     /// Stops the node if the result shows an unreadable state. [`Self::refuse`] does this for
     /// errors that a handler or a watch returns. Background tasks, and handlers that discard a
     /// query's error, must call this function.
-    pub fn stop_if_fatal<T>(&self, result: Result<T, impl Into<Failure>>) -> Result<T> {
+    pub(crate) fn stop_if_fatal<T>(&self, result: Result<T, impl Into<Failure>>) -> Result<T> {
         result.map_err(Into::into).inspect_err(|failure| self.trip_if_fatal(failure))
     }
 

@@ -64,7 +64,7 @@ impl Config {
 
 /// Thresholds of free space, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Levels {
+pub(crate) struct Levels {
     /// `disk.floor_bytes`.
     configured: u64,
     /// Below this, a disk counts as full.
@@ -73,22 +73,22 @@ pub struct Levels {
 
 impl Levels {
     /// `files` is the number of bytes that the store's largest compaction would write.
-    pub fn new(configured: u64, files: u64) -> Self {
+    pub(crate) fn new(configured: u64, files: u64) -> Self {
         Self { configured, floor: configured.max(files) }
     }
 
     /// A full disk recovers at this level. It is above the floor, to prevent flapping.
-    pub const fn recovered(self) -> u64 {
+    pub(crate) const fn recovered(self) -> u64 {
         self.floor.saturating_add(self.floor / 8)
     }
 
     /// Below this, the alarm `DISK_LOW` is raised.
-    pub const fn low(self) -> u64 {
+    pub(crate) const fn low(self) -> u64 {
         self.floor.saturating_mul(2)
     }
 
     /// Below this, the node accepts no writes. The rest is for the store's background work.
-    pub const fn critical(self) -> u64 {
+    pub(crate) const fn critical(self) -> u64 {
         self.configured / 16
     }
 
@@ -101,7 +101,7 @@ impl Levels {
 
     /// The reserve to hold for a store of `stored` bytes. `held` is the current reserve, which
     /// `free` does not include.
-    pub fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
+    pub(crate) fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
         let for_deletions = self.for_deletions(stored);
         let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
         let whole = for_deletions + for_start;
@@ -139,7 +139,7 @@ pub struct Full {
 
 /// Returns the full disks if the voters with enough space are not a majority. `free` has the nodes'
 /// recent reports, and `before` is the previous result.
-pub fn full_disks(
+pub(crate) fn full_disks(
     sets: &[BTreeSet<NodeId>],
     free: &BTreeMap<NodeId, u64>,
     levels: Levels,
@@ -163,7 +163,7 @@ pub fn full_disks(
 
 /// The latest measurements of disk space.
 #[derive(Debug)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub configured: u64,
     floor: AtomicU64,
     /// Free bytes on this node's disk.
@@ -174,33 +174,33 @@ pub struct Disk {
 
 impl Disk {
     /// Assumes unlimited space until the first measurement.
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let configured = config.floor_bytes;
         let full = signal::Sender::new(None);
         Self { configured, floor: AtomicU64::new(configured), free: AtomicU64::new(u64::MAX), full }
     }
 
-    pub fn levels(&self) -> Levels {
+    pub(crate) fn levels(&self) -> Levels {
         Levels { configured: self.configured, floor: self.floor.load(Ordering::Relaxed) }
     }
 
     /// Whether this node's own disk counts as full.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.free.load(Ordering::Relaxed) < self.levels().floor
     }
 
     /// The region's full disks, while this node leads and refuses commands that add data.
-    pub fn full(&self) -> Option<Arc<Full>> {
+    pub(crate) fn full(&self) -> Option<Arc<Full>> {
         self.full.borrow().clone()
     }
 
     /// Returns the full disks if they rule out this command.
-    pub fn refuses(&self, kind: &CommandKind) -> Option<Arc<Full>> {
+    pub(crate) fn refuses(&self, kind: &CommandKind) -> Option<Arc<Full>> {
         self.full().filter(|full| full.wholly || kind.properties().on_full_disk == OnFullDisk::Refused)
     }
 
     /// Checks that this node has space for entries or a snapshot from the leader.
-    pub fn has_room(&self, sent: IncomingData) -> Result<(), String> {
+    pub(crate) fn has_room(&self, sent: IncomingData) -> Result<(), String> {
         let free = self.free.load(Ordering::Relaxed);
         let levels = self.levels();
         let needed = match sent {
@@ -216,12 +216,12 @@ impl Disk {
         Err(format!("the node's data disk has {free} MiB free, but needs {needed} MiB"))
     }
 
-    pub fn set_free(&self, free: u64, levels: Levels) {
+    pub(crate) fn set_free(&self, free: u64, levels: Levels) {
         self.free.store(free, Ordering::Relaxed);
         self.floor.store(levels.floor, Ordering::Relaxed);
     }
 
-    pub fn set_full(&self, found: Option<Full>) {
+    pub(crate) fn set_full(&self, found: Option<Full>) {
         let was_full = self.full.borrow().is_some();
         match &found {
             Some(full) if !was_full => {

@@ -11,6 +11,8 @@
 //! - **Invariant:** no payload leaves before its audit record is synced (`audit`).
 //! - **Invariant:** every error that a caller sees is built in [`status`].
 
+#![warn(unreachable_pub)]
+
 mod address;
 mod audit;
 pub mod cli;

@@ -13,15 +13,15 @@ use pi_state::query::{ChangeKind, TooOld};
 use pi_types::credential::Namespaces;
 use pi_types::{Labels, Namespace, RegionName, Selector, TenantId, Uid};
 
-pub use self::outlet::{End, Messages, Outlet};
+pub(crate) use self::outlet::{End, Messages, Outlet};
 pub use self::page::List;
 pub(crate) use self::page::Listed;
 pub use self::watch::Watch;
-pub use self::watches::Watches;
+pub(crate) use self::watches::Watches;
 use crate::Result;
 
 /// The metadata of a secret or a pod.
-pub trait Object: Sized + Send + Sync + 'static {
+pub(crate) trait Object: Sized + Send + Sync + 'static {
     type Name: AsRef<str> + FromStr + Clone + Send + Sync;
     type Wire: prost::Message;
     /// A message of a watch.
@@ -45,7 +45,7 @@ pub trait Object: Sized + Send + Sync + 'static {
 }
 
 /// The fields that secrets and pods have in common.
-pub struct Head<'a, N> {
+pub(crate) struct Head<'a, N> {
     pub namespace: &'a Namespace,
     pub name: &'a N,
     pub uid: Uid,
@@ -53,7 +53,7 @@ pub struct Head<'a, N> {
 }
 
 #[derive(Clone, Copy)]
-pub struct Filter<'a> {
+pub(crate) struct Filter<'a> {
     pub tenant: &'a TenantId,
     /// `None` means all namespaces.
     pub namespace: Option<&'a Namespace>,
@@ -85,14 +85,14 @@ fn list_within<T: Object>(
     Ok((objects, false))
 }
 
-pub type Place<T> = (Namespace, <T as Object>::Name);
+pub(crate) type Place<T> = (Namespace, <T as Object>::Name);
 /// Some objects, and whether more follow.
-pub type Page<T> = (Vec<T>, bool);
+pub(crate) type Page<T> = (Vec<T>, bool);
 /// The changes after a revision, unless the feed has already dropped some of them.
-pub type Changes<T> = Result<Vec<Change<T>>, TooOld>;
+pub(crate) type Changes<T> = Result<Vec<Change<T>>, TooOld>;
 
 /// One entry of a tenant's change feed.
-pub struct Change<T> {
+pub(crate) struct Change<T> {
     pub revision: u64,
     pub kind: ChangeKind,
     /// The object after the change, or before it for a deletion.

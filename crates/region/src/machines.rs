@@ -7,7 +7,7 @@ mod plan;
 mod pod;
 mod pods;
 pub mod requests;
-pub mod scheduler;
+pub(crate) mod scheduler;
 mod watch;
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::listing::Watches;
 
 /// The context of the handlers in this directory and of the scheduler.
 #[derive(Clone)]
-pub struct Machines {
+pub(crate) struct Machines {
     core: Arc<Core>,
     watches: Arc<Watches>,
     heartbeats: Arc<Heartbeats>,
@@ -28,7 +28,7 @@ pub struct Machines {
 }
 
 impl Machines {
-    pub fn new(core: Arc<Core>, watches: Arc<Watches>, grace: Duration) -> Self {
+    pub(crate) fn new(core: Arc<Core>, watches: Arc<Watches>, grace: Duration) -> Self {
         Self { core, watches, heartbeats: Arc::default(), grace }
     }
 

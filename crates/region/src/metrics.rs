@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use crate::config::Identity;
 use crate::sealing::counted::{Counted, OPERATIONS};
 
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub registry: Registry,
     requests: Arc<Requests>,
     refusals: Family<Labels<1>, Counter>,
@@ -27,7 +27,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn new(identity: &Identity, replica: &ReplicaMetrics) -> Self {
+    pub(crate) fn new(identity: &Identity, replica: &ReplicaMetrics) -> Self {
         let mut registry = registry(identity);
         let requests = Requests::new(&mut registry, "method", methods());
         let refusals = Family::<Labels<1>, Counter>::default();
@@ -45,16 +45,16 @@ impl Metrics {
     }
 
     /// Wraps a KMS so that its calls are counted and timed.
-    pub fn counted(&self, kms: Arc<dyn Kms>) -> Arc<dyn Kms> {
+    pub(crate) fn counted(&self, kms: Arc<dyn Kms>) -> Arc<dyn Kms> {
         Arc::new(Counted { kms, requests: Arc::clone(&self.kms) })
     }
 
-    pub fn begin(&self, path: &str) -> Running {
+    pub(crate) fn begin(&self, path: &str) -> Running {
         self.requests.begin(path.strip_prefix('/').unwrap_or(path))
     }
 
     /// Counts a finished request. `refused` is its error status, if it failed.
-    pub fn end(&self, running: Running, refused: Option<&Status>) -> Code {
+    pub(crate) fn end(&self, running: Running, refused: Option<&Status>) -> Code {
         if let Some(reason) = refused.and_then(reason_of) {
             self.refusals.get_or_create(&[("reason", reason)]).inc();
         }
@@ -76,7 +76,7 @@ fn count_replica(registry: &mut Registry, replica: &ReplicaMetrics) {
 }
 
 /// An empty registry that labels every sample with the region and the node.
-pub fn registry(identity: &Identity) -> Registry {
+pub(crate) fn registry(identity: &Identity) -> Registry {
     let labels = [("region", identity.region.to_string()), ("node", identity.node_id.to_string())];
     let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
     Registry::with_prefix_and_labels("pi_region", labels)

@@ -4,17 +4,17 @@
 //! need less and have their own. `monitoring` reports on all of them.
 
 mod admin;
-pub mod anchor;
-pub mod backup;
-pub mod bootstrap;
-pub mod credentials;
-pub mod disk;
-pub mod history;
-pub mod keys;
-pub mod members;
-pub mod monitoring;
-pub mod readers;
-pub mod speed;
+pub(crate) mod anchor;
+pub(crate) mod backup;
+pub(crate) mod bootstrap;
+pub(crate) mod credentials;
+pub(crate) mod disk;
+pub(crate) mod history;
+pub(crate) mod keys;
+pub(crate) mod members;
+pub(crate) mod monitoring;
+pub(crate) mod readers;
+pub(crate) mod speed;
 mod status;
 
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ use crate::core::Core;
 use crate::disk::Disk;
 use crate::sealing::Sealing;
 
-pub struct Operations {
+pub(crate) struct Operations {
     core: Arc<Core>,
     network: Network,
     local: Local,
@@ -59,7 +59,7 @@ pub struct Operations {
 
 /// The resources of this node that can fail while the node keeps running.
 #[derive(Clone)]
-pub struct Local {
+pub(crate) struct Local {
     pub sealing: Arc<Sealing>,
     pub audit: Recorder,
     pub disk: Arc<Disk>,
@@ -67,7 +67,13 @@ pub struct Local {
 }
 
 impl Operations {
-    pub fn new(core: Arc<Core>, network: Network, local: Local, config: &Checked, stop: &Shutdown) -> Self {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        network: Network,
+        local: Local,
+        config: &Checked,
+        stop: &Shutdown,
+    ) -> Self {
         let backups = Arc::new(Backups::new(core.clone(), config.plain.backup.clone(), stop.clone()));
         let configured = config.member.clone();
         let drained = watch::Sender::new(false);
@@ -88,7 +94,7 @@ impl Operations {
     }
 
     /// Notes the poll of the gateway that is connected from `gateway`.
-    pub fn note_gateway_report(
+    pub(crate) fn note_gateway_report(
         &self,
         gateway: Option<SocketAddr>,
         poll: &GetMembersRequest,
@@ -99,7 +105,7 @@ impl Operations {
     }
 
     /// Records that a certificate of the gateway `name` expires soon, at `end_ms`.
-    pub fn note_expiring_gateway(&self, name: String, end_ms: i64) {
+    pub(crate) fn note_expiring_gateway(&self, name: String, end_ms: i64) {
         self.expiring_gateways.note(&[(name, end_ms)]);
     }
 

@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** no unsealed payload is proposed, and no payload stored unsealed is returned.
 
-pub mod counted;
+pub(crate) mod counted;
 pub mod wrapped;
 
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl From<Unavailable> for Error {
 }
 
 /// Seals and opens the payloads that this node serves.
-pub struct Sealing {
+pub(crate) struct Sealing {
     monitor: Monitor,
     keyring: watch::Sender<Arc<Keyring>>,
     /// Why the last attempt to unwrap the region's seeds failed.
@@ -52,18 +52,18 @@ pub struct Sealing {
 
 impl Sealing {
     /// Starts without seeds.
-    pub fn new(monitor: Monitor) -> Self {
+    pub(crate) fn new(monitor: Monitor) -> Self {
         let keyring = watch::Sender::new(Arc::new(Keyring::system()));
         Self { monitor, keyring, open_error: Mutex::new(None), leader_error: Mutex::new(None) }
     }
 
     /// The KMS and its health.
-    pub fn monitor(&self) -> &Monitor {
+    pub(crate) fn monitor(&self) -> &Monitor {
         &self.monitor
     }
 
     /// The currently open seeds.
-    pub fn keyring(&self) -> Arc<Keyring> {
+    pub(crate) fn keyring(&self) -> Arc<Keyring> {
         self.keyring.borrow().clone()
     }
 
@@ -79,7 +79,7 @@ impl Sealing {
 
     /// Seals with the active seed, and returns that seed's id too. After a start or a bootstrap it
     /// waits until the deadline for the seed, unless unwrapping has already failed.
-    pub async fn seal(
+    pub(crate) async fn seal(
         &self,
         context: &SealContext<'_>,
         plaintext: &[u8],
@@ -96,7 +96,7 @@ impl Sealing {
     }
 
     /// Opens a stored payload. Waits until the deadline if its seed is still being unwrapped.
-    pub async fn open(
+    pub(crate) async fn open(
         &self,
         context: &SealContext<'_>,
         payload: &SealedPayload,
@@ -118,25 +118,25 @@ impl Sealing {
     }
 
     /// Waits until a seed other than `retired` is active, or is known not to open.
-    pub async fn await_other_seed(&self, retired: SeedId, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn await_other_seed(&self, retired: SeedId, deadline: Instant) -> Result<(), Error> {
         self.keyring_where(|keyring| keyring.active().is_some_and(|active| active != retired), deadline)
             .await;
         let cause = "the region's encryption seed was rotated, and this node has not loaded the new seed yet";
         if Instant::now() < deadline { Ok(()) } else { Err(Error::Unavailable(cause.to_owned())) }
     }
 
-    pub fn can_seal(&self) -> bool {
+    pub(crate) fn can_seal(&self) -> bool {
         self.monitor.may_write().is_ok() && self.keyring.borrow().active().is_some()
     }
 
-    pub fn can_open(&self) -> bool {
+    pub(crate) fn can_open(&self) -> bool {
         self.monitor.may_read().is_ok()
             && !self.has_unopened_seeds()
             && self.keyring.borrow().active().is_some()
     }
 
     /// The KMS's health and any errors about seeds, for operators.
-    pub fn status(&self) -> SealStatus {
+    pub(crate) fn status(&self) -> SealStatus {
         let (state, line) = self.monitor.describe();
         let more = [self.open_error.lock().clone(), self.leader_error.lock().clone()];
         let detail = more.into_iter().flatten().fold(line, |line, more| format!("{line}; {more}"));
@@ -151,7 +151,7 @@ impl Sealing {
     }
 
     /// Waits until a seed is active, unwrapping has failed, or the deadline passes.
-    pub async fn await_seed(&self, deadline: Instant) -> Arc<Keyring> {
+    pub(crate) async fn await_seed(&self, deadline: Instant) -> Arc<Keyring> {
         self.keyring_where(|keyring| keyring.active().is_some(), deadline).await
     }
 

@@ -34,7 +34,7 @@ use crate::sealing::{self, Sealing};
 use crate::validate::Target;
 
 /// The context of the handlers in this directory.
-pub struct Tenants {
+pub(crate) struct Tenants {
     core: Arc<Core>,
     sealing: Arc<Sealing>,
     watches: Arc<Watches>,
@@ -42,7 +42,7 @@ pub struct Tenants {
 }
 
 impl Tenants {
-    pub fn new(core: Arc<Core>, sealing: Arc<Sealing>, watches: Arc<Watches>) -> Self {
+    pub(crate) fn new(core: Arc<Core>, sealing: Arc<Sealing>, watches: Arc<Watches>) -> Self {
         Self { core, sealing, watches, catalogs: Catalogs::default() }
     }
 

@@ -14,20 +14,20 @@ use crate::{Failure, Result};
 /// Collects violations. For an invalid field, a method notes the violation and returns `None` or a
 /// placeholder, which is never used because [`Fields::finish`] then fails.
 #[derive(Default)]
-pub struct Fields(pub Vec<Violation>);
+pub(crate) struct Fields(pub Vec<Violation>);
 
 impl Fields {
     /// Returns the parsed value, or notes the error as a violation.
-    pub fn take<T>(&mut self, result: Result<T, Invalid>) -> Option<T> {
+    pub(crate) fn take<T>(&mut self, result: Result<T, Invalid>) -> Option<T> {
         result.map_err(|invalid| self.0.push(invalid.into())).ok()
     }
 
-    pub fn refuse(&mut self, field: impl Into<String>, description: impl Into<String>) {
+    pub(crate) fn refuse(&mut self, field: impl Into<String>, description: impl Into<String>) {
         self.0.push(Violation::new(field, description));
     }
 
     /// Fails with all violations, or builds the result from the parsed fields.
-    pub fn finish<T>(self, build: impl FnOnce() -> Option<T>) -> Result<T> {
+    pub(crate) fn finish<T>(self, build: impl FnOnce() -> Option<T>) -> Result<T> {
         if !self.0.is_empty() {
             return Err(Failure::Invalid(self.0));
         }
@@ -35,31 +35,35 @@ impl Fields {
     }
 
     /// Parses a field, and reports errors under `field` instead of the type's default field name.
-    pub fn named<T: FromStr<Err = Invalid>>(&mut self, field: &str, text: &str) -> Option<T> {
+    pub(crate) fn named<T: FromStr<Err = Invalid>>(&mut self, field: &str, text: &str) -> Option<T> {
         text.parse().map_err(|invalid: Invalid| self.refuse(field, invalid.reason)).ok()
     }
 
     /// Parses a field whose type's errors name no field.
-    pub fn parse<T: FromStr<Err: ToString>>(&mut self, field: &str, text: &str) -> Option<T> {
+    pub(crate) fn parse<T: FromStr<Err: ToString>>(&mut self, field: &str, text: &str) -> Option<T> {
         text.parse().map_err(|error: T::Err| self.refuse(field, error.to_string())).ok()
     }
 
     /// Parses a field unless it is empty.
-    pub fn optional<T: FromStr<Err = Invalid>>(&mut self, text: &str) -> Option<T> {
+    pub(crate) fn optional<T: FromStr<Err = Invalid>>(&mut self, text: &str) -> Option<T> {
         if text.is_empty() { None } else { self.take(text.parse()) }
     }
 
     /// Parses a namespace and a name. An empty namespace means the default one.
-    pub fn target<N: FromStr<Err = Invalid>>(&mut self, namespace: &str, name: &str) -> Option<Target<N>> {
+    pub(crate) fn target<N: FromStr<Err = Invalid>>(
+        &mut self,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Target<N>> {
         let namespace = self.optional(namespace).unwrap_or_default();
         Some(Target { namespace, name: self.take(name.parse())? })
     }
 
-    pub fn expect_uid(&mut self, text: &str) -> Option<Uid> {
+    pub(crate) fn expect_uid(&mut self, text: &str) -> Option<Uid> {
         if text.is_empty() { None } else { self.named("expect_uid", text) }
     }
 
-    pub fn freshness(&mut self, value: i32) -> Option<Freshness> {
+    pub(crate) fn freshness(&mut self, value: i32) -> Option<Freshness> {
         match Consistency::try_from(value) {
             Ok(Consistency::Unspecified | Consistency::Linearizable) => Some(Freshness::Linearizable),
             Ok(Consistency::Stale) => Some(Freshness::Stale),
@@ -72,7 +76,7 @@ impl Fields {
     }
 
     /// Applies the default and the maximum. `if_negative` describes the violation.
-    pub fn page_size(&mut self, size: i32, if_negative: impl ToString) -> Option<usize> {
+    pub(crate) fn page_size(&mut self, size: i32, if_negative: impl ToString) -> Option<usize> {
         let size =
             usize::try_from(size).map_err(|_| self.refuse("page_size", if_negative.to_string())).ok()?;
         Some(if size == 0 { LIST_PAGE_DEFAULT } else { size.min(LIST_PAGE_MAX) })
@@ -80,7 +84,7 @@ impl Fields {
 }
 
 /// Runs `parse` with a new [`Fields`], and fails if it notes any violation.
-pub fn validated<T>(parse: impl FnOnce(&mut Fields) -> Option<T>) -> Result<T> {
+pub(crate) fn validated<T>(parse: impl FnOnce(&mut Fields) -> Option<T>) -> Result<T> {
     let mut fields = Fields::default();
     let parsed = parse(&mut fields);
     fields.finish(|| parsed)

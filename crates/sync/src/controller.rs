@@ -20,7 +20,7 @@ use crate::kubernetes::Cluster;
 use crate::region::{ALL_NAMESPACES, Changes, PiNamespace, Region};
 use crate::report::Report;
 
-pub struct Controller<'a> {
+pub(crate) struct Controller<'a> {
     options: &'a Options,
     /// The label selector for namespaces, in its canonical form.
     selector: Option<String>,
@@ -34,7 +34,7 @@ pub struct Controller<'a> {
 
 impl<'a> Controller<'a> {
     /// Never returns.
-    pub async fn run(
+    pub(crate) async fn run(
         options: &'a Options,
         region: &'a Region<'a>,
         cluster: &'a Cluster,

@@ -19,7 +19,7 @@ const LASTING_CONFLICT: u32 = 4;
 
 /// A failure of one object or one watch.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// A request got no answer.
     #[error("cannot reach Kubernetes at {server}: {cause}")]
     Unreachable { server: String, cause: String },
@@ -36,7 +36,7 @@ pub enum Fault {
 
 impl Fault {
     /// The HTTP status, if Kubernetes answered.
-    pub fn code(&self) -> Option<u16> {
+    pub(crate) fn code(&self) -> Option<u16> {
         match self {
             Fault::Answered { code, .. } => Some(*code),
             Fault::Unreachable { .. } | Fault::Payload { .. } | Fault::Blocked(_) => None,
@@ -44,12 +44,12 @@ impl Fault {
     }
 
     /// Whether the object changed after the sync saw it.
-    pub fn is_conflict(&self) -> bool {
+    pub(crate) fn is_conflict(&self) -> bool {
         self.code() == Some(409)
     }
 
     /// Whether to report this failure of an object, which follows `earlier` ones.
-    pub fn is_reported_after(&self, earlier: u32) -> bool {
+    pub(crate) fn is_reported_after(&self, earlier: u32) -> bool {
         !self.is_conflict() || earlier >= LASTING_CONFLICT
     }
 
@@ -59,7 +59,7 @@ impl Fault {
     }
 
     /// What all objects with this failure have in common. Omits causes that vary between attempts.
-    pub fn topic(&self) -> String {
+    pub(crate) fn topic(&self) -> String {
         match self {
             Fault::Unreachable { server, .. } => format!("cannot reach Kubernetes at {server}"),
             Fault::Payload { name, .. } => format!("cannot read the payload of secret {name} from Pi"),
@@ -70,25 +70,25 @@ impl Fault {
 }
 
 /// The growing delays between the retries of one object or watch.
-pub type Delays = pi_runtime::backoff::Delays<SmallRng>;
+pub(crate) type Delays = pi_runtime::backoff::Delays<SmallRng>;
 
-pub fn delays() -> Delays {
+pub(crate) fn delays() -> Delays {
     let backoff = Backoff::new(DELAY_MIN, DELAY_MAX, 2.0, 0.25).expect("the parameters are valid");
     backoff.iter(SmallRng::from_os_rng())
 }
 
 /// Limits the rate of all retries after refusals, so that it does not grow with their number.
-pub struct Throttle {
+pub(crate) struct Throttle {
     next_turn: Cell<Instant>,
 }
 
 impl Throttle {
-    pub fn new() -> Throttle {
+    pub(crate) fn new() -> Throttle {
         Throttle { next_turn: Cell::new(Instant::now()) }
     }
 
     /// When to retry after `fault`.
-    pub fn retry_at(&self, fault: &Fault, delays: &mut Delays) -> Instant {
+    pub(crate) fn retry_at(&self, fault: &Fault, delays: &mut Delays) -> Instant {
         let now = Instant::now();
         let own = now + delays.next_delay();
         if !fault.is_refusal() {

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use self::connect::{Connection, Origin};
-pub use self::feed::{Feed, Item, Update};
+pub(crate) use self::feed::{Feed, Item, Update};
 use self::pause::Pause;
 use crate::Error;
 use crate::fault::{Fault, Throttle};

@@ -11,6 +11,8 @@
 //! - **Invariant:** a copy is deleted only if the region that answers has or had its secret.
 //! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 
+#![warn(unreachable_pub)]
+
 mod controller;
 mod fault;
 mod kubernetes;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-pub struct Metrics {
+pub(crate) struct Metrics {
     registry: Registry,
     pub region_connected: Gauge,
     pub kubernetes_connected: Gauge,
@@ -19,7 +19,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let [region_connected, kubernetes_connected, namespaces, out_of_date]: [Gauge; 4] =
             Default::default();
         let [writes, errors]: [Counter; 2] = Default::default();

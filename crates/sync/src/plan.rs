@@ -18,12 +18,12 @@ use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-pub use self::account::Account;
-pub use self::observed::{Observed, handover_patch};
-pub use self::step::{Step, Write};
+pub(crate) use self::account::Account;
+pub(crate) use self::observed::{Observed, handover_patch};
+pub(crate) use self::step::{Step, Write};
 
 /// The sync's field manager.
-pub const MANAGER: &str = "pi-sync";
+pub(crate) const MANAGER: &str = "pi-sync";
 
 // Labels. Release 0.2.0 set only the region and the namespace.
 const CLUSTER: &str = "secrets.pi/cluster";
@@ -80,7 +80,7 @@ pub fn is_ownership_key(key: &str) -> bool {
 
 /// Whose secrets a sync copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owner {
+pub(crate) struct Owner {
     pub cluster: String,
     pub region: String,
     pub tenant: String,
@@ -94,7 +94,7 @@ impl fmt::Display for Owner {
 
 impl Owner {
     /// The warning for a tenant that has no secret in any namespace.
-    pub fn nothing_to_copy(&self) -> String {
+    pub(crate) fn nothing_to_copy(&self) -> String {
         format!(
             "Warning: {self} has no secrets to copy. Check the region and the credential. To list the \
              tenant's secrets: `pi secret list -A -r {}`",
@@ -104,19 +104,19 @@ impl Owner {
 }
 
 /// A secret in Pi.
-pub struct Original {
+pub(crate) struct Original {
     pub metadata: PiSecret,
     payload: Zeroizing<Vec<u8>>,
     digest: blake3::Hash,
 }
 
 impl Original {
-    pub fn new(metadata: PiSecret, payload: Zeroizing<Vec<u8>>) -> Original {
+    pub(crate) fn new(metadata: PiSecret, payload: Zeroizing<Vec<u8>>) -> Original {
         Original { metadata, digest: blake3::hash(&payload), payload }
     }
 
     /// Whether `text` contains a password of this secret, or any payload.
-    pub fn is_revealed_by(&self, text: &str) -> bool {
+    pub(crate) fn is_revealed_by(&self, text: &str) -> bool {
         let mut texts = Map::from([(String::new(), text.to_owned())]);
         !pi_types::docker_config::drop_revealing(&mut texts, &self.payload).is_empty()
     }
@@ -124,7 +124,7 @@ impl Original {
 
 /// What one read of a namespace in Pi has shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Listing {
+pub(crate) struct Listing {
     /// The id of the Raft group that answered. A region that is formed again, restored or recovered
     /// has a new one. A secret that is missing from the group that had it was therefore deleted.
     pub group: String,
@@ -136,7 +136,7 @@ pub struct Listing {
 
 /// What the sync has learned about one Kubernetes namespace, and its objects do not show.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// For each kind of copy that records no group: a group that had the secret of such a copy.
     witnessed: BTreeSet<(Ownership, String)>,
     /// The copies that this sync deleted, while an account may still name them.
@@ -158,7 +158,7 @@ enum Ownership {
 
 /// How one Kubernetes namespace gets its secrets.
 #[derive(Clone, Copy)]
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     pub owner: &'a Owner,
     /// The namespace in Pi.
     pub source: &'a str,
@@ -176,12 +176,12 @@ pub struct Plan<'a> {
 
 impl Plan<'_> {
     /// Whether the namespace should have a copy with this name.
-    pub fn wants(&self, name: &str) -> bool {
+    pub(crate) fn wants(&self, name: &str) -> bool {
         self.is_selected && self.listing.uids.contains_key(name)
     }
 
     /// Whether a Secret is this sync's copy of a secret that exists in Pi.
-    pub fn is_live_copy(&self, observed: &Observed) -> bool {
+    pub(crate) fn is_live_copy(&self, observed: &Observed) -> bool {
         self.ownership(observed) == Ownership::Own && self.is_listed(observed)
     }
 
@@ -247,7 +247,7 @@ impl Plan<'_> {
     }
 
     /// The object for a server-side apply. It fails unless the Secret is still as `observed`.
-    pub fn copy(&self, original: &Original, observed: Option<&Observed>) -> Value {
+    pub(crate) fn copy(&self, original: &Original, observed: Option<&Observed>) -> Value {
         let mut metadata = json!({
             "name": original.metadata.name,
             "resourceVersion": observed.map_or(NO_VERSION, |copy| &copy.version),
@@ -264,7 +264,7 @@ impl Plan<'_> {
 
     /// A merge patch that removes what a server-side apply would leave: passwords in annotations,
     /// and the former owner of an adopted Secret, which could otherwise delete it.
-    pub fn cleanup_patch(&self, original: &Original, observed: &Observed) -> Option<Value> {
+    pub(crate) fn cleanup_patch(&self, original: &Original, observed: &Observed) -> Option<Value> {
         let is_adopted = self.ownership(observed) == Ownership::User;
         let claims = is_adopted.then_some(CLAIMS).into_iter().flatten();
         let revealing = observed.revealing.iter().map(String::as_str);
@@ -321,7 +321,7 @@ impl Plan<'_> {
     }
 
     /// The line for a namespace that needs no further write, and has this many live copies.
-    pub fn summary(&self, copies: usize) -> String {
+    pub(crate) fn summary(&self, copies: usize) -> String {
         let Plan { namespace, source, owner: Owner { region, tenant, .. }, .. } = self;
         let noun = if copies == 1 { "secret" } else { "secrets" };
         let state = format!("{namespace}: in sync with {region} ({copies} {noun})");

@@ -20,16 +20,16 @@ use pi_types::RegionName;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-pub use self::reader::Changes;
+pub(crate) use self::reader::Changes;
 use self::reader::Reader;
-pub use self::source::{PiNamespace, View};
+pub(crate) use self::source::{PiNamespace, View};
 use crate::Error;
 use crate::fault::delays;
 use crate::plan::Owner;
 use crate::report::Report;
 
 /// Stands for every namespace that the credential can use, as in the API.
-pub const ALL_NAMESPACES: &str = "";
+pub(crate) const ALL_NAMESPACES: &str = "";
 
 /// A watch that is silent for this long is broken: a region reports progress every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ const RELOAD_EVERY: Duration = Duration::from_secs(5);
 /// How long a sync whose credential is refused looks for a new one before it gives up.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
 
-pub struct Region<'a> {
+pub(crate) struct Region<'a> {
     /// The cluster, region and tenant of the credential at the start.
     pub owner: Owner,
     /// By scope.
@@ -55,7 +55,7 @@ pub struct Region<'a> {
 
 impl<'a> Region<'a> {
     /// Waits until the region answers. Fails if it refuses the credential.
-    pub async fn connect(
+    pub(crate) async fn connect(
         name: &RegionName,
         namespaces: BTreeSet<&str>,
         report: &'a Report<'a>,
@@ -90,13 +90,13 @@ impl<'a> Region<'a> {
     }
 
     /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::connect`].
-    pub fn source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
+    pub(crate) fn source<'s>(&'s self, namespace: &'s str) -> Option<PiNamespace<'s>> {
         let reader = self.readers.get(namespace).or_else(|| self.readers.get(ALL_NAMESPACES))?;
         Some(PiNamespace { namespace, reader })
     }
 
     /// Keeps the sources current, and calls `changed` when they change. Never returns.
-    pub async fn follow(&self, changed: &dyn Fn(&Changes<'_>)) {
+    pub(crate) async fn follow(&self, changed: &dyn Fn(&Changes<'_>)) {
         let readers = join_all(self.readers.values().map(|reader| reader.follow(self, changed)));
         tokio::join!(readers, self.follow_watch());
     }
@@ -163,7 +163,7 @@ impl<'a> Region<'a> {
 
     /// Reads the configuration again after a failure, which a replaced credential may solve.
     /// Returns only if `may_give_up`, when Pi keeps refusing the configured credential.
-    pub async fn follow_configuration(&self, may_give_up: bool) -> pi_client::Error {
+    pub(crate) async fn follow_configuration(&self, may_give_up: bool) -> pi_client::Error {
         let namespaces = self.readers.keys().map(String::as_str).collect();
         let mut reported = None;
         let mut refused_since: Option<Instant> = None;

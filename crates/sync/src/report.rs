@@ -11,14 +11,14 @@ use crate::metrics::Metrics;
 
 /// An object or a watch that can have a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subject {
+pub(crate) struct Subject {
     /// Empty for a watch of the whole cluster.
     pub namespace: String,
     /// Such as `secret/regcred`.
     pub what: String,
 }
 
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     pub frontend: &'a dyn Frontend,
     pub metrics: &'a Metrics,
     /// The topic of each subject's problem.
@@ -30,7 +30,7 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub fn new(frontend: &'a dyn Frontend, metrics: &'a Metrics) -> Self {
+    pub(crate) fn new(frontend: &'a dyn Frontend, metrics: &'a Metrics) -> Self {
         Self {
             frontend,
             metrics,
@@ -41,16 +41,16 @@ impl<'a> Report<'a> {
     }
 
     /// Reports a write, such as "created".
-    pub fn wrote(&self, subject: &Subject, verb: &str) {
+    pub(crate) fn wrote(&self, subject: &Subject, verb: &str) {
         self.metrics.writes.inc();
         self.frontend.change(&format!("{}: {} {verb}", subject.namespace, subject.what));
     }
 
-    pub fn note(&self, place: &str, text: &str) {
+    pub(crate) fn note(&self, place: &str, text: &str) {
         self.frontend.note(&format!("note: {place}: {text}"));
     }
 
-    pub fn failed(&self, subject: &Subject, fault: &Fault) {
+    pub(crate) fn failed(&self, subject: &Subject, fault: &Fault) {
         self.metrics.errors.inc();
         if self.record(subject, fault.topic()) {
             self.frontend.note(&format!("error: {}: {}: {fault}; retrying", subject.place(), subject.what));
@@ -58,7 +58,7 @@ impl<'a> Report<'a> {
     }
 
     /// Reports that an object stays as it is until a person acts. Logs each new reason.
-    pub fn warn(&self, subject: &Subject, text: &str) {
+    pub(crate) fn warn(&self, subject: &Subject, text: &str) {
         let topic = format!("conflict with {} in {}", subject.what, subject.place());
         let is_new = self.warnings.borrow().get(subject).is_none_or(|logged| logged != text);
         self.record(subject, topic);
@@ -68,14 +68,14 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub fn recovered(&self, subject: &Subject) {
+    pub(crate) fn recovered(&self, subject: &Subject) {
         if let Some(topic) = self.remove(subject) {
             self.note(subject.place(), &format!("resolved: {topic}"));
         }
     }
 
     /// Drops the problems of a namespace that the sync no longer follows.
-    pub fn forget(&self, namespace: &str) {
+    pub(crate) fn forget(&self, namespace: &str) {
         let subjects: Vec<Subject> =
             self.problems.borrow().keys().filter(|subject| subject.namespace == namespace).cloned().collect();
         for subject in &subjects {
@@ -108,7 +108,7 @@ impl<'a> Report<'a> {
 }
 
 impl Subject {
-    pub fn place(&self) -> &str {
+    pub(crate) fn place(&self) -> &str {
         if self.namespace.is_empty() { "all namespaces" } else { &self.namespace }
     }
 }

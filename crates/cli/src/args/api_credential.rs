@@ -13,7 +13,7 @@ use super::{Format, formats, output_file};
 
 /// `pi credential …`.
 #[derive(Debug, Subcommand)]
-pub enum ApiCredentialCommand {
+pub(crate) enum ApiCredentialCommand {
     /// Create an API credential and register it in every region
     ///
     /// The secret key is generated locally and never sent to a server. pi prints it once, unless
@@ -56,7 +56,7 @@ pub enum ApiCredentialCommand {
 
 /// `pi credential create`.
 #[derive(Debug, Default, Args)]
-pub struct ApiCredentialCreateArgs {
+pub(crate) struct ApiCredentialCreateArgs {
     /// Name of the user or program that will use the credential, such as "alice" or "ci"
     #[arg(value_name = "NAME", required_unless_present = "resume")]
     pub name: Option<PrincipalName>,
@@ -94,7 +94,7 @@ pub struct ApiCredentialCreateArgs {
 
 /// The options that restrict a tenant's credential.
 #[derive(Debug, Default, Args)]
-pub struct RestrictionArgs {
+pub(crate) struct RestrictionArgs {
     /// Restrict the credential to these namespaces, separated by commas
     #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "tenant")]
     pub namespaces: Vec<Namespace>,
@@ -117,7 +117,7 @@ pub struct RestrictionArgs {
 
 /// `pi auth …`.
 #[derive(Debug, Subcommand)]
-pub enum AuthCommand {
+pub(crate) enum AuthCommand {
     /// Show your name, tenant, roles, namespaces and credential expiry
     Whoami {
         /// Output format: json or yaml
@@ -133,7 +133,7 @@ pub enum AuthCommand {
 
 /// `pi credential list`.
 #[derive(Debug, Args)]
-pub struct ApiCredentialListArgs {
+pub(crate) struct ApiCredentialListArgs {
     /// List only the credentials of this tenant
     #[arg(long, value_name = "TENANT")]
     pub tenant: Option<TenantId>,
@@ -148,7 +148,7 @@ pub struct ApiCredentialListArgs {
 
 /// The API credentials that a command changes.
 #[derive(Debug, Args)]
-pub struct CredentialNames {
+pub(crate) struct CredentialNames {
     /// One or more credentials: NAME, TENANT:NAME or an access key. A name must be unique
     #[arg(value_name = "CREDENTIAL", required = true)]
     pub names: Vec<CredentialName>,
@@ -156,7 +156,7 @@ pub struct CredentialNames {
 
 /// How a command line names an API credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CredentialName {
+pub(crate) enum CredentialName {
     AccessKey(AccessKeyId),
     /// `TENANT:NAME`. The credential need not be a declared one.
     InTenant(DeclaredName),
@@ -193,7 +193,7 @@ impl fmt::Display for CredentialName {
 
 /// `pi credential disable` and `pi credential delete`.
 #[derive(Debug, Args)]
-pub struct RevokeArgs {
+pub(crate) struct RevokeArgs {
     #[command(flatten)]
     pub names: CredentialNames,
     /// Allow revoking the last enabled operator credential. Replacing it then requires restarting

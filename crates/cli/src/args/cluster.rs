@@ -11,7 +11,7 @@ use super::{Format, formats};
 
 /// `pi cluster …`.
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Show a region's nodes, fault tolerance and alarms
     ///
     /// Works even if most nodes are down. Exits with 4 if an alarm reports a failure, or with 6 if
@@ -214,7 +214,7 @@ pub enum ClusterCommand {
 
 /// `pi cluster upgrade …`.
 #[derive(Debug, Subcommand)]
-pub enum UpgradeCommand {
+pub(crate) enum UpgradeCommand {
     /// Enable the new Raft log format after all nodes are upgraded
     ///
     /// Every node must be reachable and run the new release. Afterwards you cannot downgrade,
@@ -228,7 +228,7 @@ pub enum UpgradeCommand {
 
 /// `pi cluster set-quota`.
 #[derive(Debug, Args)]
-pub struct SetQuotaArgs {
+pub(crate) struct SetQuotaArgs {
     /// Tenant whose quota to set
     #[arg(value_name = "TENANT")]
     pub tenant: TenantId,

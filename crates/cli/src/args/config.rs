@@ -10,7 +10,7 @@ use super::{Format, formats};
 
 /// `pi config …`.
 #[derive(Debug, Subcommand)]
-pub enum ConfigCommand {
+pub(crate) enum ConfigCommand {
     /// Add or change a user entry in the configuration file
     ///
     /// Pass one of --access-key, --from-file, --token, --insecure-tenant or --insecure-operator. It
@@ -102,7 +102,7 @@ pub enum ConfigCommand {
 
 /// `pi config set-credentials`.
 #[derive(Debug, Args)]
-pub struct SetCredentialsArgs {
+pub(crate) struct SetCredentialsArgs {
     /// Name of the user entry in the configuration file
     pub name: String,
     /// Read the secret key from standard input, ignoring a trailing newline
@@ -126,7 +126,7 @@ pub struct SetCredentialsArgs {
 
 /// The options of `pi config set-credentials` for a user without a secret key.
 #[derive(Debug, Args)]
-pub struct KeylessArgs {
+pub(crate) struct KeylessArgs {
     /// Audience to request OIDC tokens for, if it does not name the access key. Pass "" to remove
     /// this setting
     #[arg(long, value_name = "AUDIENCE")]

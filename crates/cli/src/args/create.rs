@@ -12,7 +12,7 @@ use super::verify::VerifyArgs;
 
 /// `pi create …`.
 #[derive(Debug, Args)]
-pub struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Type of object to create, if -f is not used
     #[command(subcommand)]
     pub kind: Option<CreateKind>,
@@ -31,7 +31,7 @@ pub struct CreateArgs {
 /// `pi create KIND …`.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process parses one command line")]
-pub enum CreateKind {
+pub(crate) enum CreateKind {
     /// Create a secret, using the same syntax as `kubectl create secret`
     #[command(visible_alias = "secrets", subcommand)]
     Secret(CreateSecretKind),
@@ -42,7 +42,7 @@ pub enum CreateKind {
 
 /// `pi create secret …`.
 #[derive(Debug, Subcommand)]
-pub enum CreateSecretKind {
+pub(crate) enum CreateSecretKind {
     /// Create a Docker registry secret
     DockerRegistry(Box<SecretCreateArgs>),
     /// Create a Docker registry secret from a config.json file
@@ -58,7 +58,7 @@ pub enum CreateSecretKind {
 
 /// `pi create secret generic NAME`: one type and one key are accepted.
 #[derive(Debug, Args)]
-pub struct GenericArgs {
+pub(crate) struct GenericArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,

@@ -2,13 +2,13 @@
 //! `--help` shows only the command lines.
 
 /// The terminal session for the command at `path`, which is its full name without `pi`.
-pub fn session(path: &str) -> Option<&'static str> {
+pub(crate) fn session(path: &str) -> Option<&'static str> {
     let (_, session) = SESSIONS.iter().find(|(command, _)| *command == path)?;
     Some(session.trim_start())
 }
 
 /// The command lines of [`session`], without their prompt. One may span several lines.
-pub fn commands(path: &str) -> Vec<String> {
+pub(crate) fn commands(path: &str) -> Vec<String> {
     let mut commands: Vec<String> = Vec::new();
     for line in session(path).unwrap_or_default().lines() {
         let unfinished = commands.last_mut().filter(|command| command.ends_with('\\'));

@@ -11,7 +11,7 @@ use crate::jsonpath::Template;
 
 /// An output format.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Format {
+pub(crate) enum Format {
     Json,
     Yaml,
     /// One `secret/NAME` per line.
@@ -25,7 +25,7 @@ pub enum Format {
 }
 
 /// Parses an `--output` that names a file. Refuses what that option means in other commands.
-pub fn output_file() -> impl TypedValueParser<Value = PathBuf> {
+pub(super) fn output_file() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match path.to_str().unwrap_or_default() {
         "-" => Err("expected the name of a file; \"-\" does not mean standard output here".to_owned()),
         word if ["json", "yaml", "name", "wide"].contains(&word) || word.starts_with("jsonpath=") => {
@@ -37,7 +37,7 @@ pub fn output_file() -> impl TypedValueParser<Value = PathBuf> {
 
 impl Format {
     /// The name of the format on the command line.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Format::Json => "json",
             Format::Yaml => "yaml",

@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 const SEE_OPTIONS: &str = "Use `pi options` for the global options, such as -r REGION and -n NAMESPACE.";
 
 /// The definition of the command line, with the layout of all help pages.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     let root = Cli::command();
     let overview = overview(&root);
 
@@ -33,7 +33,7 @@ pub fn command() -> Command {
 }
 
 /// The text of `pi options`.
-pub fn global_options() -> String {
+pub(crate) fn global_options() -> String {
     let layout = "These options can be passed to any command, in any position:\n\n{options}{after-help}";
     Cli::command().help_template(layout).render_help().to_string()
 }

@@ -6,7 +6,7 @@ use super::format::{Format, formats};
 
 /// `pi secret history`.
 #[derive(Debug, Args)]
-pub struct SecretHistoryArgs {
+pub(crate) struct SecretHistoryArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -17,7 +17,7 @@ pub struct SecretHistoryArgs {
 
 /// `pi secret rollback`.
 #[derive(Debug, Args)]
-pub struct SecretRollbackArgs {
+pub(crate) struct SecretRollbackArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -35,7 +35,7 @@ pub struct SecretRollbackArgs {
 
 /// `pi cluster history`.
 #[derive(Debug, Args)]
-pub struct ClusterHistoryArgs {
+pub(crate) struct ClusterHistoryArgs {
     /// Whether to keep secret history: "on" or "off". Omit to show the current setting
     #[arg(value_name = "SETTING")]
     pub setting: Option<HistorySetting>,
@@ -49,7 +49,7 @@ pub struct ClusterHistoryArgs {
 
 /// The argument of `pi cluster history`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum HistorySetting {
+pub(crate) enum HistorySetting {
     /// Keep the earlier payloads of updated and deleted secrets
     On,
     /// Stop keeping secret history, and erase the existing history

@@ -5,7 +5,7 @@ use clap::Args;
 
 /// Ignored options of `get`.
 #[derive(Debug, Default, Clone, Args)]
-pub struct IgnoredInReads {
+pub(crate) struct IgnoredInReads {
     /// Ignored; accepted for kubectl compatibility. `pi` chooses the page size and always reads all
     /// pages
     #[arg(long, hide = true, value_name = "NUMBER")]
@@ -14,7 +14,7 @@ pub struct IgnoredInReads {
 
 /// Ignored options of `create` and `apply`.
 #[derive(Debug, Default, Clone, Args)]
-pub struct IgnoredInChanges {
+pub(crate) struct IgnoredInChanges {
     /// Ignored; accepted for kubectl compatibility. Changes are always applied on the server
     #[arg(long, hide = true)]
     pub server_side: bool,
@@ -34,7 +34,7 @@ pub struct IgnoredInChanges {
 
 /// Ignored options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
-pub struct IgnoredInDeletions {
+pub(crate) struct IgnoredInDeletions {
     /// Ignored; accepted for kubectl compatibility. Deletion is immediate
     #[arg(long, hide = true)]
     pub wait: bool,

@@ -8,7 +8,7 @@ use super::{Format, formats};
 
 /// A program that pulls images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Puller {
+pub(crate) enum Puller {
     /// Docker, and tools that read its configuration: BuildKit, crane, oras
     Docker,
     /// Podman, Buildah and Skopeo
@@ -23,7 +23,7 @@ pub enum Puller {
 
 /// `pi integrate`.
 #[derive(Debug, Clone, Args)]
-pub struct IntegrateArgs {
+pub(crate) struct IntegrateArgs {
     /// Program to configure: docker (also BuildKit, crane, oras), podman (also Buildah, Skopeo),
     /// kubelet, containerd (nerdctl) or kubernetes (service accounts)
     #[arg(value_name = "PROGRAM")]
@@ -62,6 +62,6 @@ pub struct IntegrateArgs {
 }
 
 /// Default path of the kubelet's `CredentialProviderConfig`.
-pub const KUBELET_FILE: &str = "/etc/kubernetes/credential-provider.yaml";
+pub(crate) const KUBELET_FILE: &str = "/etc/kubernetes/credential-provider.yaml";
 /// Default directory of the kubelet's credential providers.
-pub const KUBELET_PLUGINS: &str = "/usr/bin";
+pub(crate) const KUBELET_PLUGINS: &str = "/usr/bin";

@@ -7,7 +7,7 @@ use super::{Format, formats};
 
 /// `pi machine …`.
 #[derive(Debug, Subcommand)]
-pub enum MachineCommand {
+pub(crate) enum MachineCommand {
     /// List machines with their status and number of pods
     #[command(visible_alias = "ls")]
     List {

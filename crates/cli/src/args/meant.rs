@@ -20,7 +20,7 @@ const SYNONYMS: [(&[&str], &[&str]); 6] = [
 
 /// The error for an unknown command, if the command line shows which one was meant. It quotes only
 /// words that are names of commands or synonyms, because any other may be a password.
-pub fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
+pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(unknown))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
     else {
@@ -60,7 +60,7 @@ pub fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
 
 /// The error for an argument that the command does not take, if its purpose is clear. It does not
 /// quote the argument.
-pub fn meant_argument(error: &clap::Error, args: &[OsString]) -> Option<String> {
+pub(crate) fn meant_argument(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::UnknownArgument, Some(ContextValue::String(unknown))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
     else {

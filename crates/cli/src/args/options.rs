@@ -8,7 +8,7 @@ use crate::jsonpath::Template;
 
 /// Options that select objects by label or across namespaces.
 #[derive(Debug, Default, Clone, Args)]
-pub struct SelectArgs {
+pub(crate) struct SelectArgs {
     /// Label selector, such as app=web,tier!=test or 'app in (a, b)'
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
@@ -19,7 +19,7 @@ pub struct SelectArgs {
 
 /// Options of `get` and `list`.
 #[derive(Debug, Default, Clone, Args)]
-pub struct ReadOptions {
+pub(crate) struct ReadOptions {
     #[command(flatten)]
     pub select: SelectArgs,
     /// Output format: json, yaml, name, wide or jsonpath=TEMPLATE. With --reveal, "kubernetes"
@@ -44,7 +44,7 @@ pub struct ReadOptions {
 
 /// Options for table output.
 #[derive(Debug, Default, Clone, Args)]
-pub struct TableOptions {
+pub(crate) struct TableOptions {
     /// Do not print column headers
     #[arg(long)]
     pub no_headers: bool,
@@ -60,7 +60,7 @@ pub struct TableOptions {
 
 /// Options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
-pub struct DeleteOptions {
+pub(crate) struct DeleteOptions {
     #[command(flatten)]
     pub select: SelectArgs,
     /// Delete all objects of this type in the namespace
@@ -89,7 +89,7 @@ pub struct DeleteOptions {
 
 /// `pi secret watch`, `pi pod watch`.
 #[derive(Debug, Args)]
-pub struct WatchArgs {
+pub(crate) struct WatchArgs {
     /// Watch only the object with this name
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
@@ -105,7 +105,7 @@ pub struct WatchArgs {
 
 /// `--dry-run` and `-o` of `create` and `apply`.
 #[derive(Debug, Args)]
-pub struct ChangeOptions {
+pub(crate) struct ChangeOptions {
     /// Preview the change: "client" prints it, "server" also validates it. "none" is a real run
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
@@ -117,7 +117,7 @@ pub struct ChangeOptions {
 
 /// The value of `--dry-run`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum DryRun {
+pub(crate) enum DryRun {
     #[default]
     None,
     /// Only print what would be sent.
@@ -129,11 +129,11 @@ pub enum DryRun {
 /// kubectl's error for an unknown value of `--dry-run`.
 #[derive(Debug, thiserror::Error)]
 #[error("Invalid dry-run value ({0}). Must be \"none\", \"server\", or \"client\".")]
-pub struct InvalidDryRun(String);
+pub(crate) struct InvalidDryRun(String);
 
 impl DryRun {
     /// The suffix for a result line such as `secret/x created`.
-    pub fn suffix(self) -> &'static str {
+    pub(crate) fn suffix(self) -> &'static str {
         match self {
             DryRun::None => "",
             DryRun::Client => " (dry run)",

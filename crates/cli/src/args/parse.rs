@@ -12,7 +12,7 @@ use super::{Cli, InvalidDryRun, help};
 const EDIT_DISTANCE_MAX: usize = 2;
 
 /// Parses a command line. As in kubectl, a flag may have a value: `--ignore-not-found=true`.
-pub fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
+pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let is_help = |error: &clap::Error| {
         matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand)
     };
@@ -76,7 +76,7 @@ struct InvalidBool;
 
 /// Returns a replacement for clap's message if that would quote a possible password
 /// (`--docker-password-stdin=…`) or suggest an unrelated option.
-pub fn better_message(error: &clap::Error) -> Option<String> {
+pub(crate) fn better_message(error: &clap::Error) -> Option<String> {
     let source = std::error::Error::source(error);
     let arg = match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(arg)) => arg.split(['[', ' ', '=']).next().unwrap_or_default(),
@@ -149,7 +149,7 @@ fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
 ///
 /// `--server` normally names the gateway. After `create` or `update` it names the registry, if
 /// `--from-docker-config` is given and `--docker-server` is not.
-pub fn rewrite_legacy_server(args: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn rewrite_legacy_server(args: Vec<OsString>) -> Vec<OsString> {
     let has = |option: &str| {
         args.iter().filter_map(|arg| arg.to_str()).any(|arg| arg.split('=').next() == Some(option))
     };

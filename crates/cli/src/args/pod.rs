@@ -7,7 +7,7 @@ use super::options::{DeleteOptions, DryRun, ReadOptions, SelectArgs, TableOption
 
 /// `pi pod …`.
 #[derive(Debug, Subcommand)]
-pub enum PodCommand {
+pub(crate) enum PodCommand {
     /// Create a pod with one container
     ///
     /// For a pod with several containers, use `pi create -f FILE`.
@@ -40,7 +40,7 @@ pub enum PodCommand {
 
 /// `pi pod create NAME`, `pi create pod NAME`.
 #[derive(Debug, Args)]
-pub struct PodCreateArgs {
+pub(crate) struct PodCreateArgs {
     /// Name of the pod
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -73,7 +73,7 @@ pub struct PodCreateArgs {
 
 /// The subset of [`ReadOptions`] that applies to pods.
 #[derive(Debug, Default, Clone, Args)]
-pub struct PodReadOptions {
+pub(crate) struct PodReadOptions {
     #[command(flatten)]
     pub select: SelectArgs,
     /// Output format: json, yaml, name, wide, or jsonpath=TEMPLATE
@@ -101,7 +101,7 @@ impl From<PodReadOptions> for ReadOptions {
 
 /// `pi pod get`, `pi pod list`.
 #[derive(Debug, Args)]
-pub struct PodGetArgs {
+pub(crate) struct PodGetArgs {
     /// Names of pods. Default: all pods in the namespace
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,

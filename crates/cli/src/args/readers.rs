@@ -6,7 +6,7 @@ use super::format::{Format, formats};
 
 /// `pi secret readers`.
 #[derive(Debug, Args)]
-pub struct SecretReadersArgs {
+pub(crate) struct SecretReadersArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub name: String,

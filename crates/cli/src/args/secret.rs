@@ -14,7 +14,7 @@ use super::verify::{SecretVerifyArgs, VerifyArgs};
 
 /// `pi secret …`.
 #[derive(Debug, Subcommand)]
-pub enum SecretCommand {
+pub(crate) enum SecretCommand {
     /// Create a Docker registry secret
     Create(SecretCreateArgs),
     /// Store the pull secrets of a Kubernetes cluster, as kubectl prints them
@@ -78,7 +78,7 @@ pub enum SecretCommand {
 
 /// `pi secret create NAME`, `pi create secret docker-registry NAME`.
 #[derive(Debug, Default, Args)]
-pub struct SecretCreateArgs {
+pub(crate) struct SecretCreateArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -101,7 +101,7 @@ pub struct SecretCreateArgs {
 
 /// `pi secret import`.
 #[derive(Debug, Args)]
-pub struct SecretImportArgs {
+pub(crate) struct SecretImportArgs {
     /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or use
     /// commas
     #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
@@ -115,7 +115,7 @@ pub struct SecretImportArgs {
 /// Where a payload comes from: options, a file, or Docker's own configuration.
 #[derive(Debug, Default, Clone, Args)]
 #[command(next_help_heading = "Credential")]
-pub struct CredentialArgs {
+pub(crate) struct CredentialArgs {
     /// Registry address. Default: https://index.docker.io/v1/ (an update uses the secret's
     /// registry)
     #[arg(long, value_name = "SERVER")]
@@ -149,7 +149,7 @@ pub struct CredentialArgs {
 /// Labels and annotations of a secret.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = None)]
-pub struct MetadataArgs {
+pub(crate) struct MetadataArgs {
     /// Labels, separated by commas; can be repeated. Replaces any existing labels
     #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
     pub labels: Vec<String>,
@@ -160,7 +160,7 @@ pub struct MetadataArgs {
 
 /// `pi secret get`, `pi secret list`.
 #[derive(Debug, Args)]
-pub struct SecretGetArgs {
+pub(crate) struct SecretGetArgs {
     /// Names of secrets. Default: all secrets in the namespace
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -170,7 +170,7 @@ pub struct SecretGetArgs {
 
 /// `pi secret update`.
 #[derive(Debug, Args)]
-pub struct SecretUpdateArgs {
+pub(crate) struct SecretUpdateArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
@@ -217,7 +217,7 @@ fn server_dry_run(text: &str) -> Result<DryRun, InvalidDryRun> {
 
 /// `pi label`.
 #[derive(Debug, Args)]
-pub struct LabelArgs {
+pub(crate) struct LabelArgs {
     /// "secrets", the secret names, then the labels. KEY=VALUE sets a label; "KEY-" removes it
     #[arg(value_name = "TYPE NAME... KEY=VALUE", required = true, allow_hyphen_values = false)]
     pub words: Vec<String>,

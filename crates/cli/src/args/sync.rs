@@ -9,7 +9,7 @@ use pi_types::{SecretName, Selector};
 
 /// `pi sync`.
 #[derive(Debug, Args)]
-pub struct SyncArgs {
+pub(crate) struct SyncArgs {
     /// Kubeconfig file; pi uses its current context. Default: the in-cluster service account
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,

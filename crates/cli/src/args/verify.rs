@@ -6,7 +6,7 @@ use clap::Args;
 
 /// `pi secret verify`.
 #[derive(Debug, Args)]
-pub struct SecretVerifyArgs {
+pub(crate) struct SecretVerifyArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -21,7 +21,7 @@ pub struct SecretVerifyArgs {
 /// `--verify` of `create`, `update` and `apply`.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Verification")]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// Test the new logins against their registries first; store nothing if any test fails
     #[arg(long)]
     pub verify: bool,
@@ -34,14 +34,14 @@ pub struct VerifyArgs {
 
 impl VerifyArgs {
     /// Whether the registries are to be asked.
-    pub fn is_wanted(&self) -> bool {
+    pub(crate) fn is_wanted(&self) -> bool {
         self.verify || self.verify_image.is_some()
     }
 }
 
 /// How to reach registries.
 #[derive(Debug, Default, PartialEq, Args)]
-pub struct RegistryArgs {
+pub(crate) struct RegistryArgs {
     /// Additional CA or self-signed certificates (PEM) to trust when contacting registries
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Option<PathBuf>,

@@ -11,10 +11,10 @@ mod plan;
 
 use pi_client::settings::Side;
 
-pub use self::apply::run as apply;
-pub use self::delete::run as delete;
-pub use self::diff::run as diff;
-pub use self::get::Listing;
+pub(super) use self::apply::run as apply;
+pub(super) use self::delete::run as delete;
+pub(super) use self::diff::run as diff;
+pub(super) use self::get::Listing;
 use super::slips;
 use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};

@@ -2,13 +2,13 @@
 //! so each command sends its request to all regions and prints a line for each. A command can be
 //! repeated until the regions agree.
 
-pub mod create;
+pub(super) mod create;
 mod export;
-pub mod fetch;
-pub mod list;
-pub mod names;
-pub mod restrictions;
-pub mod tenants;
+pub(super) mod fetch;
+pub(super) mod list;
+pub(super) mod names;
+pub(super) mod restrictions;
+pub(super) mod tenants;
 mod token;
 mod whoami;
 
@@ -22,8 +22,8 @@ use pi_client::{Client, reason};
 use pi_types::RegionName;
 
 use self::names::{Resolved, Unanswered};
-pub use self::token::run as token;
-pub use self::whoami::run as whoami;
+pub(super) use self::token::run as token;
+pub(super) use self::whoami::run as whoami;
 use crate::args::{ApiCredentialCommand, GlobalArgs};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
@@ -40,7 +40,7 @@ enum Change {
 }
 
 /// Runs `pi credential …`.
-pub async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let (named, change) = match command {
         ApiCredentialCommand::Create(args) => return create::run(&args, global, host).await,
         ApiCredentialCommand::List(args) => return list::run(&args, global, host).await,
@@ -238,7 +238,7 @@ fn grant_of(credential: &Credential) -> Option<Grant> {
 }
 
 /// The manifest of a stored credential, if it is a declared one.
-pub fn declared(credential: &Credential) -> Option<access::Credential> {
+pub(super) fn declared(credential: &Credential) -> Option<access::Credential> {
     let grant = grant_of(credential)?;
     let name = DeclaredName::of(&credential.access_key_id.parse().ok()?, &credential.principal, &grant)?;
     Some(access::Credential { name, grant })
@@ -249,7 +249,7 @@ fn roles_of(credential: &Credential) -> Roles {
     Role::ALL.into_iter().filter(has).collect()
 }
 
-pub fn wire_roles(roles: Roles) -> Vec<i32> {
+pub(super) fn wire_roles(roles: Roles) -> Vec<i32> {
     Role::ALL.into_iter().filter(|role| roles.contains(*role)).map(wire_role).collect()
 }
 

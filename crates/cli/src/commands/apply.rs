@@ -29,7 +29,7 @@ use crate::session::{ObjectOrigin, Session};
 const ATTEMPTS: usize = 3;
 
 /// Creates or applies every object of the files in each region.
-pub async fn run(
+pub(super) async fn run(
     verb: Verb,
     files: &[PathBuf],
     options: ChangeOptions,
@@ -173,7 +173,7 @@ fn warn_of_copies(documents: &[Document], session: &Session, global: &GlobalArgs
 
 /// Returns the region that a manifest was exported from, if the command acts in another one that
 /// the user did not choose with `-r`, `--all-regions` or `PI_REGION`.
-pub fn other_region<'a>(
+pub(super) fn other_region<'a>(
     header: &'a Header,
     session: &Session,
     global: &GlobalArgs,
@@ -186,7 +186,7 @@ pub fn other_region<'a>(
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.
-pub fn locate(header: &Header, session: &Session, global: &GlobalArgs) -> Result<Id> {
+pub(super) fn locate(header: &Header, session: &Session, global: &GlobalArgs) -> Result<Id> {
     let namespace = namespace(header, global)?.map_or_else(|| session.namespace(), str::to_owned);
     Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
 }

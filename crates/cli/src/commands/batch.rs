@@ -12,7 +12,7 @@ use crate::object::{Id, Kind};
 use crate::session::Session;
 
 /// The objects of one command.
-pub struct Batch {
+pub(super) struct Batch {
     pub dry_run: DryRun,
     new: RefCell<BTreeMap<(RegionName, Kind), BTreeSet<Id>>>,
     /// Each region reports the tenant's name at most once.
@@ -21,23 +21,29 @@ pub struct Batch {
 
 /// A tenant's objects of one kind in a region, without those of the dry run.
 #[derive(Clone, Copy)]
-pub struct Usage {
+pub(super) struct Usage {
     pub used: u32,
     pub quota: u32,
 }
 
 impl Batch {
-    pub fn new(dry_run: DryRun) -> Self {
+    pub(super) fn new(dry_run: DryRun) -> Self {
         Self { dry_run, new: RefCell::default(), tenants: RefCell::default() }
     }
 
     /// Whether the dry run has already created this object.
-    pub fn has(&self, region: &RegionName, id: &Id) -> bool {
+    pub(super) fn has(&self, region: &RegionName, id: &Id) -> bool {
         self.new.borrow().get(&(region.clone(), id.kind)).is_some_and(|new| new.contains(id))
     }
 
     /// Counts an object that the region would create. Fails if the quota has no room left for it.
-    pub async fn count(&self, session: &Session, region: &RegionName, id: &Id, usage: Usage) -> Result {
+    pub(super) async fn count(
+        &self,
+        session: &Session,
+        region: &RegionName,
+        id: &Id,
+        usage: Usage,
+    ) -> Result {
         if self.dry_run != DryRun::Server {
             return Ok(());
         }

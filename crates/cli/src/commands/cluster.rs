@@ -32,7 +32,7 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs `pi cluster …`.
-pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     match command {
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };

@@ -23,7 +23,7 @@ use crate::output::{self, Table};
 use crate::typed;
 
 /// Runs `pi config …`.
-pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let (mut loaded, path) = load_current(global, host)?;
     let is_switch = matches!(command, ConfigCommand::UseContext { operator: false, .. });
     let before = if is_switch { Config::default() } else { loaded.config.clone() };

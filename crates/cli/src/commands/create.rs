@@ -22,7 +22,12 @@ const ONLY_TYPE: &str = "only secrets of type kubernetes.io/dockerconfigjson are
      --docker-server and --docker-username, or with --from-file";
 
 /// Creates one secret in each region. `command` is the command's name in error messages.
-pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(
+    args: &SecretCreateArgs,
+    command: &str,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     let name = input::only_secret(&args.names, command)?;
     let labels = input::metadata(&args.metadata.labels, "label")?;
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?;
@@ -70,7 +75,7 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
 
 /// Replaces the region's advice for an existing secret, because the region does not know the user's
 /// options. Returns other failures unchanged.
-pub fn if_exists(failure: Failure, region: &RegionName, id: &Id, advice: &str) -> Failure {
+pub(super) fn if_exists(failure: Failure, region: &RegionName, id: &Id, advice: &str) -> Failure {
     let Id { namespace, name, .. } = id;
     if !failure.is(reason::SECRET_EXISTS) {
         return failure;
@@ -136,7 +141,7 @@ async fn create(session: &Session, region: &RegionName, secret: &NewSecret, dry_
 }
 
 /// Sends the request that creates a secret.
-pub async fn send(
+pub(super) async fn send(
     session: &Session,
     region: &RegionName,
     id: &Id,
@@ -162,7 +167,7 @@ pub async fn send(
 }
 
 /// Runs `pi create secret TYPE …`.
-pub async fn run_kubectl(kind: CreateSecretKind, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run_kubectl(kind: CreateSecretKind, global: &GlobalArgs, host: &mut Host) -> Result {
     let (args, command) = match kind {
         CreateSecretKind::DockerRegistry(args) => (*args, "pi create secret docker-registry"),
         CreateSecretKind::Generic(args) => (from_generic(args)?, "pi create secret generic"),

@@ -18,7 +18,12 @@ use crate::session::{Completion, Session, required};
 
 /// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
 /// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.
-pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(
+    kinds: &[Names],
+    options: &DeleteOptions,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     // Reject an empty selector. It matches everything, and usually comes from an unset variable.
     let selects =
         options.all || options.select.selector.as_ref().is_some_and(|selector| !selector.trim().is_empty());
@@ -52,7 +57,7 @@ pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, 
 /// Deletes the secrets and pods that manifests name. Refuses an export of another region unless the
 /// user names the region: the object of that name here is a different one, and the manifest cannot
 /// restore it.
-pub async fn files(
+pub(super) async fn files(
     files: &[PathBuf],
     options: &DeleteOptions,
     global: &GlobalArgs,

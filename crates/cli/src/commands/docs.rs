@@ -135,7 +135,7 @@ documents before they send any.
 ";
 
 /// Renders the reference as Markdown.
-pub fn reference() -> String {
+pub(super) fn reference() -> String {
     let root = Cli::command();
     let mut page = String::from(INTRODUCTION);
     page.push_str("\n## Global options\n\n");

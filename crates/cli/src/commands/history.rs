@@ -27,7 +27,7 @@ const PURGED: &str = "the secret's history was erased, but backups still contain
 const UNKNOWN: &str = "<unknown>";
 
 /// Says what an update with `--purge` has erased, and what it has left.
-pub fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool) -> String {
+pub(super) fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool) -> String {
     let mut note = PURGED.to_owned();
     if !has_new_payload {
         note += ". The current password was kept, and standard input was not read. To replace the password, \
@@ -40,12 +40,12 @@ pub fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool)
 }
 
 /// The note after a change of the payload that the user may not have meant.
-pub fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) -> String {
+pub(super) fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) -> String {
     format!("to restore the previous payload: `pi secret rollback {name} -n {namespace} -r {region}`")
 }
 
 /// Prints the versions of a secret in each region, oldest first.
-pub async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::only_secret(&args.names, "pi secret history")?;
     let session = &Session::open(global, host).await?;
     let id = &session.id(Kind::Secret, name.as_str());
@@ -86,7 +86,11 @@ pub async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host
 }
 
 /// Lists the versions of a secret, oldest first.
-pub async fn versions(session: &Session, region: &RegionName, id: &Id) -> Result<ListVersionsResponse> {
+pub(super) async fn versions(
+    session: &Session,
+    region: &RegionName,
+    id: &Id,
+) -> Result<ListVersionsResponse> {
     let Id { namespace, name, .. } = id.clone();
     let request = ListVersionsRequest { region: region.to_string(), namespace, name };
     session.read(region, Client::list_versions, request).await
@@ -102,7 +106,7 @@ fn state(version: &Version) -> &'static str {
 }
 
 /// The registries of a version, as its payload spells them.
-pub fn registries(version: &Version) -> &[String] {
+pub(super) fn registries(version: &Version) -> &[String] {
     version.secret.as_ref().map_or(&[], |secret| &secret.registries)
 }
 
@@ -124,7 +128,7 @@ fn value(region: &RegionName, version: &Version) -> Value {
 }
 
 /// Rolls a secret back in one region.
-pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::only_secret(&args.names, "pi secret rollback")?;
     let session = &Session::open(global, host).await?;
 
@@ -181,7 +185,7 @@ pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mu
 }
 
 /// Sends the update of `pi secret update --purge`.
-pub async fn update_and_purge(
+pub(super) async fn update_and_purge(
     session: &Session,
     region: &RegionName,
     id: &Id,
@@ -195,7 +199,7 @@ pub async fn update_and_purge(
 }
 
 /// Deletes a secret with all its payloads. A dry run only checks that there are any.
-pub async fn delete_and_purge(
+pub(super) async fn delete_and_purge(
     session: &Session,
     region: &RegionName,
     id: &Id,
@@ -218,7 +222,7 @@ pub async fn delete_and_purge(
 const WITHOUT_PURGE: &str = ". Run the command without --purge";
 
 /// Explains the refusal by a region of an earlier release.
-pub fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
+pub(super) fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
     if !failure.is(reason::UNKNOWN_METHOD) || failure.may_have_happened() {
         return failure;
     }

@@ -29,7 +29,7 @@ enum Stored {
 }
 
 /// Imports the Secrets of the files into each region.
-pub async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if global.request_id.is_some() {
         return Err(Failure::usage("an import needs no --request-id, because it is safe to rerun"));
     }

@@ -11,23 +11,23 @@ use crate::host::Host;
 use crate::object::Kind;
 
 /// kubectl's error for names together with a selector.
-pub const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
+pub(super) const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
 
 /// Validated object names of one kind. An empty list means all objects of that kind.
-pub struct Names {
+pub(super) struct Names {
     pub kind: Kind,
     pub names: Vec<String>,
 }
 
 impl Names {
-    pub fn new(kind: Kind, names: Vec<String>) -> Result<Names> {
+    pub(super) fn new(kind: Kind, names: Vec<String>) -> Result<Names> {
         names.iter().try_for_each(|name| kind.check_name(name).map_err(|why| invalid_name(name, &why)))?;
         Ok(Names { kind, names })
     }
 }
 
 /// Parses `secrets`, `secrets a b` or `secrets/a pods/b`. Returns secrets before pods.
-pub fn resources(words: &[String]) -> Result<Vec<Names>> {
+pub(super) fn resources(words: &[String]) -> Result<Vec<Names>> {
     let Some((first, rest)) = words.split_first() else {
         return Err(Failure::usage(
             "you must specify the resource type (secrets or pods). Examples: `secrets`, `secrets NAME`, \
@@ -62,7 +62,7 @@ pub fn resources(words: &[String]) -> Result<Vec<Names>> {
 }
 
 /// Parses [`resources`] and rejects a mix of secrets and pods.
-pub fn one_kind(words: &[String]) -> Result<Names> {
+pub(super) fn one_kind(words: &[String]) -> Result<Names> {
     let both = |_| Failure::usage("secrets and pods cannot be shown together. Specify one type");
     let [names] = resources(words)?.try_into().map_err(both)?;
     Ok(names)
@@ -88,7 +88,7 @@ fn kind(word: &str) -> Result<Kind> {
 }
 
 /// Requires exactly one name, with kubectl's error message.
-pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
+pub(super) fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
     let [name] = names else {
         let hint = match names {
             [] => "",
@@ -107,13 +107,13 @@ pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
 }
 
 /// Requires exactly one valid secret name. As in kubectl, `docker-registry` may precede it.
-pub fn only_secret(names: &[String], command: &str) -> Result<String> {
+pub(super) fn only_secret(names: &[String], command: &str) -> Result<String> {
     let has_type = names.len() == 2 && names[0] == "docker-registry";
     secret_name(only_name(if has_type { &names[1..] } else { names }, command)?)
 }
 
 /// Checks the name of a secret.
-pub fn secret_name(text: &str) -> Result<String> {
+pub(super) fn secret_name(text: &str) -> Result<String> {
     text.parse::<SecretName>().map(String::from).map_err(|why| invalid_name(text, &why))
 }
 
@@ -130,7 +130,7 @@ fn invalid_name(text: &str, invalid: &Invalid) -> Failure {
 }
 
 /// Parses `KEY=VALUE` arguments into labels or annotations. `None` if `texts` is empty.
-pub fn metadata<T>(texts: &[String], what: &str) -> Result<Option<T>>
+pub(super) fn metadata<T>(texts: &[String], what: &str) -> Result<Option<T>>
 where
     T: TryFrom<BTreeMap<String, String>, Error = Invalid>,
 {
@@ -139,14 +139,18 @@ where
 
 /// Drops the annotations that reveal a credential of `payload`, with a warning for each. Regions do
 /// the same, except those of earlier releases.
-pub fn without_credentials(annotations: Annotations, payload: &Payload, host: &mut Host) -> Annotations {
+pub(super) fn without_credentials(
+    annotations: Annotations,
+    payload: &Payload,
+    host: &mut Host,
+) -> Annotations {
     let mut map = annotations.into();
     drop_revealing(&mut map, payload.expose()).iter().for_each(|warning| host.warn(warning));
     Annotations::from_map(map).expect("a subset of valid annotations is valid")
 }
 
 /// Parses `KEY=VALUE` arguments into a map. `None` if `texts` is empty.
-pub fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, String>>> {
+pub(super) fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, String>>> {
     let mut map = BTreeMap::new();
     for text in texts.iter().filter(|text| !text.is_empty()) {
         let no_pair = || Failure::usage(format!("invalid {what} {text:?}: expected KEY=VALUE"));
@@ -159,29 +163,29 @@ pub fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, Str
 }
 
 /// Validates the syntax of `--selector`.
-pub fn check_selector(select: &SelectArgs) -> Result {
+pub(super) fn check_selector(select: &SelectArgs) -> Result {
     select.selector.as_deref().unwrap_or_default().parse::<Selector>().map(drop).map_err(usage)
 }
 
 /// The namespace of `-n`. Ignores the configured namespace, as kubectl does in a client dry run.
-pub fn explicit_namespace(global: &GlobalArgs) -> Result<Option<&str>> {
+pub(super) fn explicit_namespace(global: &GlobalArgs) -> Result<Option<&str>> {
     let given = global.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     given.map(str::parse::<Namespace>).transpose().map_err(usage)?;
     Ok(given)
 }
 
 /// The region of `-r`, if it names exactly one.
-pub fn explicit_region(global: &GlobalArgs) -> Option<&str> {
+pub(super) fn explicit_region(global: &GlobalArgs) -> Option<&str> {
     if let [only] = global.region.as_slice() { Some(only) } else { None }
 }
 
 /// Checks a value of `-r`.
-pub fn region(text: &str) -> Result<RegionName> {
+pub(super) fn region(text: &str) -> Result<RegionName> {
     text.parse().map_err(|invalid| Failure::usage(format!("invalid region {text:?}: {invalid}")))
 }
 
 /// The error for an invalid value on the command line.
-pub fn usage(invalid: Invalid) -> Failure {
+pub(super) fn usage(invalid: Invalid) -> Failure {
     Failure::usage(invalid.to_string())
 }
 

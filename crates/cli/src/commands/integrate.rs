@@ -36,7 +36,7 @@ struct Configuration {
 }
 
 /// Prints a configuration, or verifies one.
-pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if args.check {
         let GlobalArgs { namespace, region, config, context, .. } = global;
         if namespace.is_some() || !region.is_empty() || config.is_some() || context.is_some() {

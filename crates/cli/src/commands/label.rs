@@ -22,7 +22,7 @@ struct Edit {
 }
 
 /// Labels secrets by name.
-pub async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let mut edit = Edit { set: BTreeMap::new(), remove: Vec::new(), overwrite: args.overwrite };
     let mut resources = Vec::new();
     for word in &args.words {

@@ -20,7 +20,7 @@ use crate::session::{Completion, PAGE_SIZE, Session, all_pages};
 type Row<'a> = (&'a str, &'a Node);
 
 /// Runs `pi machine …`.
-pub async fn run(command: MachineCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: MachineCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let session = Session::open_as(Side::Operator, global, host).await?;
     match command {
         MachineCommand::List { output, no_headers } => list(output, no_headers, &session, host).await,

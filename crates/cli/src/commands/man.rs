@@ -11,7 +11,7 @@ use crate::args::{Cli, examples};
 use crate::failure::{Failure, Result};
 
 /// Writes one page per command into `dir`: `pi.1`, `pi-secret.1`, `pi-secret-create.1`, ….
-pub fn write(dir: &Path) -> Result {
+pub(super) fn write(dir: &Path) -> Result {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
     pages(&root, "", dir)

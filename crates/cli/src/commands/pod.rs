@@ -18,7 +18,12 @@ use crate::object::{Id, Kind, pod};
 use crate::session::{Session, required};
 
 /// Creates a pod with one container. `command` is the command's name in error messages.
-pub async fn create(args: &PodCreateArgs, command: &str, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn create(
+    args: &PodCreateArgs,
+    command: &str,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     let name = input::only_name(&args.names, command)?;
     let manifest = manifest_of(name, args)?;
     let namespace = input::explicit_namespace(global)?;
@@ -34,7 +39,7 @@ pub async fn create(args: &PodCreateArgs, command: &str, global: &GlobalArgs, ho
 }
 
 /// Creates one pod in one region.
-pub async fn send(
+pub(super) async fn send(
     session: &Session,
     region: &RegionName,
     id: &Id,
@@ -71,7 +76,7 @@ fn invalid_images(manifest: &Manifest) -> Vec<String> {
 }
 
 /// Creates a pod unless it exists. Fails if its manifest differs, because pods are immutable.
-pub async fn apply(
+pub(super) async fn apply(
     session: &Session,
     region: &RegionName,
     id: &Id,

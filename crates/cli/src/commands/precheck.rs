@@ -18,12 +18,12 @@ use crate::output;
 const CONCURRENT_MAX: usize = 8;
 
 /// The checks that a command line asks for.
-pub struct Precheck {
+pub(super) struct Precheck {
     verifier: Option<Verifier>,
 }
 
 /// A payload that a command is about to store.
-pub struct NewPayload<'a> {
+pub(super) struct NewPayload<'a> {
     /// The prefix of its messages, if the command has several payloads.
     pub label: Option<&'a str>,
     pub payload: &'a Payload,
@@ -39,7 +39,7 @@ struct Trial<'a> {
 
 impl Precheck {
     /// Validates the options. Call it before prompting for a password.
-    pub fn new(args: &VerifyArgs, global: &GlobalArgs) -> Result<Precheck> {
+    pub(super) fn new(args: &VerifyArgs, global: &GlobalArgs) -> Result<Precheck> {
         if !args.is_wanted() {
             if args.registries != RegistryArgs::default() {
                 return Err(Failure::usage(
@@ -54,12 +54,12 @@ impl Precheck {
     }
 
     /// Checks the only payload of a command.
-    pub async fn one(&self, payload: &Payload, host: &mut Host) -> Result {
+    pub(super) async fn one(&self, payload: &Payload, host: &mut Host) -> Result {
         self.all(&[NewPayload { label: None, payload }], host).await
     }
 
     /// Whether the registries accept every login of a stored payload. True without `--verify`.
-    pub async fn accepts(&self, payload: &[u8], now_ms: i64) -> bool {
+    pub(super) async fn accepts(&self, payload: &[u8], now_ms: i64) -> bool {
         let Some(verifier) = &self.verifier else { return true };
         let Ok(keyring) = Keyring::parse([payload]) else { return false };
         let tried = keyring.entries().map(|login| verifier.verify_one(login, None, Subject::New, now_ms));
@@ -67,7 +67,7 @@ impl Precheck {
     }
 
     /// Fails unless the registries accept every login of every payload.
-    pub async fn all(&self, payloads: &[NewPayload<'_>], host: &mut Host) -> Result {
+    pub(super) async fn all(&self, payloads: &[NewPayload<'_>], host: &mut Host) -> Result {
         // The warning about expired tokens needs no network, so it does not depend on `--verify`.
         let mut keyrings = Vec::new();
         for new in payloads {

@@ -13,11 +13,11 @@ use crate::output;
 use crate::session::{Session, required};
 
 /// Printed for every read with `--stale`.
-pub const STALE_NOTE: &str =
+pub(super) const STALE_NOTE: &str =
     "note: --stale reads from a single node in each region, so the data may be out of date";
 
 /// A successful change of one object in one region.
-pub struct Done {
+pub(super) struct Done {
     /// The default output, such as `secret/x created`.
     pub line: String,
     pub warnings: Vec<String>,
@@ -27,13 +27,13 @@ pub struct Done {
 
 impl Done {
     /// `verb` is what happened to the object, such as `created`.
-    pub fn new(object: Object, verb: &str, dry_run: DryRun) -> Done {
+    pub(super) fn new(object: Object, verb: &str, dry_run: DryRun) -> Done {
         let line = format!("{} {verb}{}", object.reference, dry_run.suffix());
         Done { line, warnings: Vec::new(), note: None, object }
     }
 
     /// Builds the result from the `secret` field of a response.
-    pub fn from_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
+    pub(super) fn from_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
         Ok(Done::new(object::secret::existing(&required(secret, "secret")?, None), verb, dry_run))
     }
 
@@ -55,7 +55,7 @@ impl Done {
 }
 
 /// Runs `work` in each region. Prints result lines as regions finish, or JSON or YAML at the end.
-pub async fn changes(
+pub(super) async fn changes(
     session: &Session,
     format: Option<Format>,
     host: &mut Host,
@@ -71,7 +71,7 @@ pub async fn changes(
 }
 
 /// Makes one change for each item in each region, and prints each result line immediately.
-pub async fn series<I>(
+pub(super) async fn series<I>(
     session: &Session,
     items: &[I],
     format: Option<Format>,
@@ -82,7 +82,7 @@ pub async fn series<I>(
 }
 
 /// Like [`series`], for a command that has other outcomes to count.
-pub async fn counted_series<I>(
+pub(super) async fn counted_series<I>(
     session: &Session,
     items: &[I],
     format: Option<Format>,
@@ -101,7 +101,7 @@ pub async fn counted_series<I>(
 }
 
 /// Prints the objects of `--dry-run=client`.
-pub fn unsent(
+pub(super) fn unsent(
     unsent: impl IntoIterator<Item = Result<Object>>,
     verb: &str,
     format: Option<Format>,
@@ -124,7 +124,7 @@ fn objects(objects: &[Object], format: Option<Format>, host: &mut Host) -> Resul
 }
 
 /// Prints a value as JSON, as YAML or through a JSONPath template.
-pub fn value(value: Value, format: Format, host: &mut Host) -> Result {
+pub(super) fn value(value: Value, format: Format, host: &mut Host) -> Result {
     host.print(match format {
         Format::Yaml => output::sorted_yaml(value)?,
         Format::JsonPath(template) => template.render(&value),

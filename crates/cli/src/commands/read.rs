@@ -15,7 +15,7 @@ use crate::{jsonpath, output};
 
 /// `pi secret get` (`Pi`) or `pi get secrets` (`Kubectl`), which prints only kubectl's columns.
 #[derive(PartialEq)]
-pub enum Style {
+pub(super) enum Style {
     Pi,
     Kubectl,
 }
@@ -32,7 +32,7 @@ struct Query {
 }
 
 /// Prints objects as a table or in the format of `-o`.
-pub async fn get(
+pub(super) async fn get(
     names: Names,
     read: ReadOptions,
     style: Style,
@@ -69,7 +69,12 @@ pub async fn get(
 }
 
 /// Prints objects in detail.
-pub async fn describe(names: Names, select: &SelectArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn describe(
+    names: Names,
+    select: &SelectArgs,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     check_selection(&names.names, select)?;
     let read = ReadOptions { select: select.clone(), ..ReadOptions::default() };
     let mut query = Query::new(Session::open(global, host).await?, names, read);

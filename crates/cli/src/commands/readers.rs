@@ -27,7 +27,7 @@ struct Row<'a> {
 }
 
 /// Prints the readers of one secret in each region.
-pub async fn run(args: &SecretReadersArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretReadersArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::secret_name(&args.name)?;
     let session = Session::open(global, host).await?;
     let list = async |region: &RegionName| {

@@ -13,7 +13,7 @@ use crate::output::Table;
 use crate::session::{Session, region_names};
 
 /// Prints the regions of the cluster. Needs no credential, because new users start here.
-pub async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
     let cluster =
         Session::anonymous(config::settings(global, Side::Tenant, host)?)?.describe_cluster().await?;
     let names = region_names(&cluster)?;
@@ -34,7 +34,12 @@ pub async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) 
 }
 
 /// Prints region, tenant and quota.
-pub async fn info(format: Option<Format>, stale: bool, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn info(
+    format: Option<Format>,
+    stale: bool,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     let session = Session::open(global, host).await?;
     let (infos, tally) =
         session.targets.read_all(host, async |region| session.describe_region(region, stale).await).await?;

@@ -10,7 +10,12 @@ use crate::session::Session;
 
 /// An empty option selects the default, as in kubectl, but usually comes from an unset variable.
 /// Refuses it if the command `purges`, and warns otherwise. An empty `-r` never selects a default.
-pub fn check_empty_options(global: &GlobalArgs, session: &Session, purges: bool, host: &mut Host) -> Result {
+pub(super) fn check_empty_options(
+    global: &GlobalArgs,
+    session: &Session,
+    purges: bool,
+    host: &mut Host,
+) -> Result {
     let options = [
         ("--namespace", &global.namespace),
         ("--context", &global.context),
@@ -33,7 +38,7 @@ pub fn check_empty_options(global: &GlobalArgs, session: &Session, purges: bool,
 }
 
 /// Refuses `NAME -r A B`, in which region B became a name. An existing object may have that name.
-pub async fn check_no_region_is_a_name(ids: &[Id], global: &GlobalArgs, session: &Session) -> Result {
+pub(super) async fn check_no_region_is_a_name(ids: &[Id], global: &GlobalArgs, session: &Session) -> Result {
     if ids.len() < 2 || global.region.is_empty() {
         return Ok(());
     }

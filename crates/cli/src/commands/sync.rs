@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::session::Session;
 
 /// Runs until SIGTERM or SIGINT, unless it cannot start or its output is closed.
-pub async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;

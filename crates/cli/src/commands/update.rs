@@ -58,7 +58,7 @@ struct Stored {
 }
 
 /// Changes one secret in each region.
-pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::only_secret(&args.names, "pi secret update")?;
     let labels = input::metadata(&args.metadata.labels, "label")?.or(args.clear_labels.then(Labels::default));
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?
@@ -439,7 +439,7 @@ fn has_user(logins: &Logins, login: &Login<'_>) -> bool {
 }
 
 /// Retries a read-modify-write that failed its precondition.
-pub async fn retry_on_conflict(attempt: impl AsyncFn() -> Result<Done>) -> Result<Done> {
+pub(super) async fn retry_on_conflict(attempt: impl AsyncFn() -> Result<Done>) -> Result<Done> {
     for _ in 1..ATTEMPTS {
         match attempt().await {
             Err(failure) if failure.is(reason::PRECONDITION_FAILED) => {}
@@ -450,12 +450,12 @@ pub async fn retry_on_conflict(attempt: impl AsyncFn() -> Result<Done>) -> Resul
 }
 
 /// The field of an update that replaces all labels or all annotations.
-pub fn replacement(entries: &Map) -> StringMap {
+pub(super) fn replacement(entries: &Map) -> StringMap {
     StringMap { entries: entries.clone() }
 }
 
 /// The keys that are removed if `new` replaces `old`. Empty if `new` is `None`.
-pub fn removed_keys<'a>(old: &'a Map, new: Option<&Map>) -> impl Iterator<Item = &'a String> {
+pub(super) fn removed_keys<'a>(old: &'a Map, new: Option<&Map>) -> impl Iterator<Item = &'a String> {
     old.keys().filter(move |key| new.is_some_and(|new| !new.contains_key(*key)))
 }
 

@@ -1,7 +1,7 @@
 //! The commands that send manifests, and what each does with an object that exists.
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Verb {
+pub(super) enum Verb {
     /// Fails if the object exists.
     Create,
     /// Updates an existing secret. Pods are immutable.

@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CA_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The parsed value of `--image`.
-pub struct Image {
+pub(super) struct Image {
     registry: String,
     repository: String,
     /// The tag or digest, if one was given.
@@ -37,7 +37,7 @@ pub struct Image {
 }
 
 /// Tries credentials at their registries.
-pub struct Verifier {
+pub(super) struct Verifier {
     connections: Connections,
     image: Option<Image>,
     /// The option that names an image, for messages.
@@ -47,21 +47,21 @@ pub struct Verifier {
 
 /// Where a credential comes from, which decides the remedy for a refusal.
 #[derive(Clone, Copy)]
-pub enum Subject<'a> {
+pub(super) enum Subject<'a> {
     Stored(&'a Id, &'a RegionName),
     /// The command is about to store it.
     New,
 }
 
 /// A credential that its registry did not refuse.
-pub struct Verified {
+pub(super) struct Verified {
     pub line: String,
     /// False if the registry asked for no credential.
     pub was_tried: bool,
 }
 
 /// Checks every credential of a secret, in each region.
-pub async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::secret_name(&args.name)?;
     let verifier = Verifier::new(&args.registries, args.image.as_deref(), "--image", global)?;
     let session = Session::open(global, host).await?;
@@ -141,7 +141,7 @@ impl Image {
 
 impl Verifier {
     /// `image` is the value of `image_option`.
-    pub fn new(
+    pub(super) fn new(
         args: &RegistryArgs,
         image: Option<&str>,
         image_option: &'static str,
@@ -152,12 +152,12 @@ impl Verifier {
         Ok(Verifier { connections: connections(args, timeout)?, image, image_option, timeout })
     }
 
-    pub fn image(&self) -> Option<&Image> {
+    pub(super) fn image(&self) -> Option<&Image> {
         self.image.as_ref()
     }
 
     /// The image's `REGISTRY/REPOSITORY`.
-    pub fn repository(&self) -> Option<String> {
+    pub(super) fn repository(&self) -> Option<String> {
         self.image().map(Image::qualified_repository)
     }
 
@@ -210,7 +210,7 @@ impl Verifier {
     }
 
     /// Checks one credential, and that it may pull `image`.
-    pub async fn verify_one(
+    pub(super) async fn verify_one(
         &self,
         login: &Entry,
         image: Option<&Image>,

@@ -34,7 +34,12 @@ struct Servers {
 }
 
 /// Prints the versions. With `client_only`, contacts no server.
-pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(
+    client_only: bool,
+    format: Option<Format>,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
     if format.is_none() {
         host.print(format!("pi {CLIENT_VERSION}\n"))?;
     }

@@ -38,7 +38,7 @@ struct Watcher<'a> {
 
 /// Prints events until every region's watch has ended. Without `--once`, only a non-retryable error
 /// ends a watch.
-pub async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     input::check_selector(&args.select)?;
     args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
     let session = Session::open(global, host).await?;

@@ -12,7 +12,7 @@ use crate::docker_login::LeftOut;
 const FIELD: &str = "payload";
 
 /// A payload that passed the same validation as in a region.
-pub struct Accepted {
+pub(crate) struct Accepted {
     pub payload: Payload,
     /// Likely mistakes, each prefixed with its field path.
     pub warnings: Vec<String>,
@@ -25,7 +25,7 @@ pub struct Accepted {
 /// Validates a payload. An oversized one is rewritten in an equivalent shorter form, if possible.
 ///
 /// `field` is its path in a manifest, such as `data[.dockerconfigjson]`, and otherwise empty.
-pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
+pub(crate) fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     let with_field = |invalid: Invalid| Invalid::new(prefix_field(field, &invalid.field), invalid.reason);
     let text = text::read(bytes).map_err(|why| Invalid::new(field, why.to_string()))?;
     if text.trim().is_empty() {
@@ -69,7 +69,7 @@ pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
 }
 
 /// Formats `PLACE: FIELD: REASON`, omitting an empty field.
-pub fn refusal(place: &str, invalid: &Invalid) -> String {
+pub(crate) fn refusal(place: &str, invalid: &Invalid) -> String {
     match invalid.field.as_str() {
         "" => format!("{place}: {}", invalid.reason),
         field => format!("{place}: {field}: {}", invalid.reason),

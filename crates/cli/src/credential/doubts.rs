@@ -17,7 +17,7 @@ const STAND_INS: [&str; 9] =
 const TOKEN_PREFIXES: [&str; 6] = ["ghp_", "gho_", "ghs_", "github_pat_", "glpat-", "dckr_pat_"];
 
 /// A warning for each username and password of the payload that is unlikely to be meant.
-pub fn doubts(payload: &Payload) -> Vec<String> {
+pub(crate) fn doubts(payload: &Payload) -> Vec<String> {
     let Ok(keyring) = Keyring::parse([payload.expose()]) else { return Vec::new() };
     let mut doubts = Vec::new();
     for entry in keyring.entries() {
@@ -47,7 +47,7 @@ pub fn doubts(payload: &Payload) -> Vec<String> {
 }
 
 /// Whether there are [`doubts`], or a password has white space around it, of which regions warn.
-pub fn looks_wrong(payload: &Payload) -> bool {
+pub(crate) fn looks_wrong(payload: &Payload) -> bool {
     let is_padded = |text: &str| text.trim() != text && !text.trim().contains('\n');
     let has_padding = |keyring: Keyring| keyring.entries().any(|entry| is_padded(entry.password()));
     !doubts(payload).is_empty() || Keyring::parse([payload.expose()]).is_ok_and(has_padding)

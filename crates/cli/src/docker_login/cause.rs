@@ -10,9 +10,9 @@ use zeroize::Zeroizing;
 use crate::host::Host;
 
 /// Reports every error as "not found", and writes the cause to [`EcrLog`].
-pub const ECR_HELPER: &str = "ecr-login";
+pub(super) const ECR_HELPER: &str = "ecr-login";
 /// The helpers whose errors may be quoted: their only secrets are tokens, which [`quote`] removes.
-pub const CLOUD_HELPERS: [&str; 4] = [ECR_HELPER, "gcr", "gcloud", "acr-env"];
+pub(super) const CLOUD_HELPERS: [&str; 4] = [ECR_HELPER, "gcr", "gcloud", "acr-env"];
 
 const QUOTE_CHARS_MAX: usize = 1_000;
 /// How much of the end of a log is searched.
@@ -21,13 +21,13 @@ const LOG_BYTES_MAX: u64 = 64 * 1024;
 const TOKEN_CHARS_MIN: usize = 32;
 
 /// The log of `ecr-login`, from the start of one call on.
-pub struct EcrLog {
+pub(super) struct EcrLog {
     path: PathBuf,
     start: u64,
 }
 
 impl EcrLog {
-    pub fn path(host: &Host) -> Option<PathBuf> {
+    pub(super) fn path(host: &Host) -> Option<PathBuf> {
         let directory = host.var("AWS_ECR_CACHE_DIR").unwrap_or("~/.ecr");
         let directory = match directory.strip_prefix("~/") {
             Some(below) => host.home()?.join(below),
@@ -37,12 +37,12 @@ impl EcrLog {
     }
 
     /// Call it before the helper starts, so that no earlier error is quoted.
-    pub fn mark_end(path: PathBuf) -> Self {
+    pub(super) fn mark_end(path: PathBuf) -> Self {
         Self { start: path.metadata().map_or(0, |metadata| metadata.len()), path }
     }
 
     /// A sentence with the log's path, and the error that the helper has added to it.
-    pub fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let path = self.path.display();
         let added = self.added().unwrap_or_default();
         let added = Zeroizing::new(String::from_utf8_lossy(&added).into_owned());
@@ -68,7 +68,7 @@ impl EcrLog {
 }
 
 /// A helper's error on one line, without anything that looks like a token.
-pub fn quote(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     // A helper may fail after it has printed its answer.
     let text = text.to_ascii_lowercase().find("\"secret\"").map_or(text, |answer| &text[..answer]);
 

@@ -16,7 +16,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// The credential settings in `config.json`. Has no `Debug`, because it holds passwords.
 #[derive(Default)]
-pub struct DockerConfig {
+pub(crate) struct DockerConfig {
     /// The entries of `auths`, by registry.
     pub(super) auths: Vec<(String, Auth)>,
     /// `credsStore`: the default helper, or empty.
@@ -46,12 +46,12 @@ impl Auth {
 
 impl DockerConfig {
     /// The keys of `auths` that have a login.
-    pub fn keys_with_login(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn keys_with_login(&self) -> impl Iterator<Item = &str> {
         self.auths.iter().filter(|(_, auth)| !auth.is_empty()).map(|(key, _)| key.as_str())
     }
 
     /// Parses `config.json`. Errors name the field but never quote its value.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }

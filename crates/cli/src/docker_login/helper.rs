@@ -21,12 +21,12 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A helper's response to `get`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct HelperAnswer {
+pub(super) struct HelperAnswer {
     pub username: String,
     pub secret: Hidden,
 }
 
-pub enum HelperFailure {
+pub(super) enum HelperFailure {
     /// The helper has no credential for the server.
     NotFound(String),
     /// The helper could not be started, or failed for another reason.
@@ -35,7 +35,7 @@ pub enum HelperFailure {
 
 /// The credential helpers of this machine.
 #[derive(Default)]
-pub struct Helpers {
+pub(super) struct Helpers {
     /// The `PATH` to search for helpers.
     path: Option<String>,
     /// The log file of the helper `ecr-login`.
@@ -45,7 +45,7 @@ pub struct Helpers {
 }
 
 impl Helpers {
-    pub fn new(host: &Host) -> Self {
+    pub(super) fn new(host: &Host) -> Self {
         Self {
             path: host.var("PATH").map(str::to_owned),
             ecr_log: EcrLog::path(host),
@@ -54,14 +54,14 @@ impl Helpers {
     }
 
     /// Fetches the credential for `server` from the helper `name`.
-    pub async fn get(&mut self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
+    pub(super) async fn get(&mut self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
         let answer = self.run(name, "get", server).await?;
         serde_json::from_slice(&answer)
             .map_err(|_| Broken(format!("`docker-credential-{name} get` returned an invalid login")))
     }
 
     /// Lists the servers for which the helper `name` has credentials.
-    pub async fn list(&mut self, name: &str) -> Result<BTreeSet<String>, String> {
+    pub(super) async fn list(&mut self, name: &str) -> Result<BTreeSet<String>, String> {
         let answer =
             self.run(name, "list", "unused").await.map_err(|(NotFound(text) | Broken(text))| text)?;
         let servers: BTreeMap<String, String> = serde_json::from_slice(&answer)

@@ -31,7 +31,7 @@ impl ManifestFile {
 
 /// Reads the arguments of `-f`. `-` is stdin. A directory yields its .yaml, .yml and .json files,
 /// sorted by name.
-pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<ManifestFile>> {
+pub(super) fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<ManifestFile>> {
     let mut sources = Vec::new();
 
     // As in kubectl, `-f a.yaml,b.yaml` names two files, unless a file has that exact name.

@@ -10,7 +10,7 @@ use crate::failure::{Failure, Result};
 use crate::output::{self, Table, age, or_none, timestamp};
 
 /// Builds the object for a dry run, with the namespace and region if given.
-pub fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>) -> Result<Object> {
+pub(crate) fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>) -> Result<Object> {
     let mut value = parse(manifest.json())?;
     for (key, text) in [("namespace", namespace), ("region", region)] {
         if let Some(text) = text {
@@ -21,7 +21,7 @@ pub fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>
 }
 
 /// Builds the object for a stored pod from its manifest, if fetched, and the server-set fields.
-pub fn existing(pod: &Pod) -> Result<Object> {
+pub(crate) fn existing(pod: &Pod) -> Result<Object> {
     let mut value = match pod.manifest.as_str() {
         "" => json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod.name}}),
         manifest => parse(manifest)?,
@@ -90,25 +90,29 @@ fn status_value(status: &Status) -> Value {
 }
 
 /// The READY column.
-pub fn ready(pod: &Pod) -> String {
+pub(crate) fn ready(pod: &Pod) -> String {
     let ready = if status(pod).phase == Phase::Running { pod.containers } else { 0 };
     format!("{ready}/{}", pod.containers)
 }
 
 /// The STATUS column: a container's waiting reason, else the pod's reason, else its phase.
-pub fn status_word(pod: &Pod) -> String {
+pub(crate) fn status_word(pod: &Pod) -> String {
     let Status { phase, reason, containers, .. } = status(pod);
     let mut reasons = containers.into_iter().map(|container| container.reason).chain([reason]);
     reasons.find(|reason| !reason.is_empty()).unwrap_or_else(|| phase.as_str().to_owned())
 }
 
 /// The NODE column.
-pub fn node(pod: &Pod) -> String {
+pub(crate) fn node(pod: &Pod) -> String {
     or_none(pod.status.as_ref().map_or("", |status| &status.node_name))
 }
 
 /// The table of `pi get pods`.
-pub fn table<'a>(rows: impl IntoIterator<Item = &'a Pod>, show: Columns, now_ms: i64) -> Table<&'a Pod> {
+pub(crate) fn table<'a>(
+    rows: impl IntoIterator<Item = &'a Pod>,
+    show: Columns,
+    now_ms: i64,
+) -> Table<&'a Pod> {
     Table::new(rows)
         .column_if(show.region, "REGION", |pod| &pod.region)
         .column_if(show.namespace, "NAMESPACE", |pod| &pod.namespace)
@@ -124,7 +128,7 @@ pub fn table<'a>(rows: impl IntoIterator<Item = &'a Pod>, show: Columns, now_ms:
 }
 
 /// The text of `pi describe pods`, in kubectl's layout.
-pub fn describe(pod: &Pod, show_region: bool, now_ms: i64) -> Result<String> {
+pub(crate) fn describe(pod: &Pod, show_region: bool, now_ms: i64) -> Result<String> {
     let manifest = parse(&pod.manifest)?;
     let status = status(pod);
     let mut fields = Fields { text: String::new(), width: 20 };

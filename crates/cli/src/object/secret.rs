@@ -12,7 +12,7 @@ use crate::output::{self, Table, age, timestamp};
 const UNKNOWN: &str = "<unknown>";
 
 /// Builds the object for a stored secret. It has `data` only if `payload` is given.
-pub fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
+pub(crate) fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
     let metadata = json!({
         "name": secret.name,
         "namespace": secret.namespace,
@@ -32,7 +32,7 @@ pub fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
 
 /// Builds a manifest for `kubectl apply`. Omits the server-set fields, which Kubernetes does not
 /// know or rejects. Without a namespace, kubectl uses its own default.
-pub fn for_kubernetes(secret: &Secret, namespace: Option<&str>, payload: Option<&[u8]>) -> Object {
+pub(crate) fn for_kubernetes(secret: &Secret, namespace: Option<&str>, payload: Option<&[u8]>) -> Object {
     let metadata = json!({
         "name": secret.name,
         "namespace": namespace,
@@ -45,7 +45,7 @@ pub fn for_kubernetes(secret: &Secret, namespace: Option<&str>, payload: Option<
 
 /// Builds a `v1 Secret`. Leaves out empty fields of `metadata`, except `creationTimestamp: null`,
 /// which kubectl 1.32 writes for an object that does not exist yet.
-pub fn object(name: &str, mut metadata: Value, payload: Option<&[u8]>) -> Object {
+pub(crate) fn object(name: &str, mut metadata: Value, payload: Option<&[u8]>) -> Object {
     let empty = [json!(null), json!([]), json!({})];
     if let Some(fields) = metadata.as_object_mut() {
         fields.retain(|key, value| key == "creationTimestamp" || !empty.contains(value));
@@ -64,7 +64,7 @@ fn expiry_ms(secret: &Secret) -> Option<i64> {
 }
 
 /// The table of secrets. Scripts rely on column positions, so add new columns at the end.
-pub fn table<'a>(
+pub(crate) fn table<'a>(
     rows: impl IntoIterator<Item = &'a Secret>,
     show: Columns,
     now_ms: i64,
@@ -100,7 +100,7 @@ fn registries_cell(registries: &[String]) -> String {
 }
 
 /// The text of `pi describe secrets`, in kubectl's layout.
-pub fn describe(secret: &Secret, show_region: bool, now_ms: i64) -> String {
+pub(crate) fn describe(secret: &Secret, show_region: bool, now_ms: i64) -> String {
     let mut fields = Fields { text: String::new(), width: 14 };
     fields.add("Name", [&secret.name]);
     fields.add("Namespace", [&secret.namespace]);

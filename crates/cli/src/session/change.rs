@@ -21,7 +21,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 const OVER_QUOTA_MAX: usize = 100;
 
 /// How the user completes a change whose outcome is unknown.
-pub enum Completion {
+pub(crate) enum Completion {
     /// Rerun the original command with the request id.
     Typed,
     /// Run this command with the request id, because the original one makes several changes.
@@ -35,7 +35,7 @@ pub enum Completion {
 }
 
 /// Where a command's objects come from, which decides their [`Completion`].
-pub enum ObjectOrigin {
+pub(crate) enum ObjectOrigin {
     /// A single object, from options or from a manifest.
     CommandLine,
     /// `pi apply` or `pi label`, which are idempotent.
@@ -85,7 +85,7 @@ impl Pending {
 
 impl Session {
     /// Sends a change and waits for its answer. `call` is a method of [`Client`].
-    pub async fn change<R: Clone, T>(
+    pub(crate) async fn change<R: Clone, T>(
         &self,
         region: &RegionName,
         completion: Completion,
@@ -145,12 +145,16 @@ impl Session {
     }
 
     /// Makes one change for each item, in order, until the user interrupts.
-    pub async fn series<I, T>(&self, items: &[I], change: impl AsyncFn(&I) -> Result<T>) -> Vec<Result<T>> {
+    pub(crate) async fn series<I, T>(
+        &self,
+        items: &[I],
+        change: impl AsyncFn(&I) -> Result<T>,
+    ) -> Vec<Result<T>> {
         self.outcomes(items, |item| change(item)).collect().await
     }
 
     /// Like [`Self::series`], but yields each outcome as soon as it is known.
-    pub fn outcomes<'a, I, T, F: Future<Output = Result<T>>>(
+    pub(crate) fn outcomes<'a, I, T, F: Future<Output = Result<T>>>(
         &'a self,
         items: &'a [I],
         change: impl Fn(&'a I) -> F + Copy,
@@ -180,7 +184,7 @@ impl Session {
     }
 
     /// Chooses the [`Completion`] for creating or updating an object.
-    pub fn completion(&self, Id { kind, namespace, name }: &Id, validate_only: bool) -> Completion {
+    pub(crate) fn completion(&self, Id { kind, namespace, name }: &Id, validate_only: bool) -> Completion {
         match (&self.source, &self.typed) {
             _ if validate_only => Completion::DryRun,
             (ObjectOrigin::CommandLine, _) => Completion::Typed,

@@ -12,7 +12,7 @@ use crate::object::{Id, Kind, Resource};
 
 /// The parameters of a list request.
 #[derive(Default)]
-pub struct Filter {
+pub(crate) struct Filter {
     /// Empty for all namespaces.
     pub namespace: String,
     pub selector: String,
@@ -23,18 +23,18 @@ pub struct Filter {
 
 impl Session {
     /// Builds the filter for `--selector` and `--all-namespaces`.
-    pub fn filter(&self, select: &SelectArgs) -> Filter {
+    pub(crate) fn filter(&self, select: &SelectArgs) -> Filter {
         let namespace = if select.all_namespaces { String::new() } else { self.namespace() };
         Filter { namespace, selector: select.selector.clone().unwrap_or_default(), ..Filter::default() }
     }
 
     /// The object with this name in the session's namespace.
-    pub fn id(&self, kind: Kind, name: &str) -> Id {
+    pub(crate) fn id(&self, kind: Kind, name: &str) -> Id {
         Id { kind, namespace: self.namespace(), name: name.to_owned() }
     }
 
     /// Reads a secret's metadata or a pod.
-    pub async fn get(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Resource> {
+    pub(crate) async fn get(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Resource> {
         Ok(match id.kind {
             Kind::Secret => Resource::Secret(self.get_secret(region, id, stale).await?, None),
             Kind::Pod => Resource::Pod(self.get_pod(region, id, stale).await?),
@@ -42,7 +42,7 @@ impl Session {
     }
 
     /// Reads a secret's metadata.
-    pub async fn get_secret(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Secret> {
+    pub(crate) async fn get_secret(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Secret> {
         let Id { namespace, name, .. } = id.clone();
         let consistency = consistency(stale);
         let request = secrets::GetRequest { region: region.to_string(), namespace, name, consistency };
@@ -50,7 +50,7 @@ impl Session {
     }
 
     /// Reads a pod with its manifest and events.
-    pub async fn get_pod(&self, region: &RegionName, id: &Id, stale: bool) -> Result<pods::Pod> {
+    pub(crate) async fn get_pod(&self, region: &RegionName, id: &Id, stale: bool) -> Result<pods::Pod> {
         let Id { namespace, name, .. } = id.clone();
         let consistency = consistency(stale);
         let request = pods::GetRequest { region: region.to_string(), namespace, name, consistency };
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Reads a secret with its payload.
-    pub async fn access(&self, region: &RegionName, id: &Id) -> Result<(Secret, Zeroizing<Vec<u8>>)> {
+    pub(crate) async fn access(&self, region: &RegionName, id: &Id) -> Result<(Secret, Zeroizing<Vec<u8>>)> {
         let Id { namespace, name, .. } = id.clone();
         let request =
             secrets::AccessRequest { region: region.to_string(), namespace, name, ..Default::default() };
@@ -68,7 +68,12 @@ impl Session {
     }
 
     /// Lists secrets or pods, ordered by namespace and name.
-    pub async fn list(&self, kind: Kind, region: &RegionName, filter: &Filter) -> Result<Vec<Resource>> {
+    pub(crate) async fn list(
+        &self,
+        kind: Kind,
+        region: &RegionName,
+        filter: &Filter,
+    ) -> Result<Vec<Resource>> {
         all_pages(async |page_token| match kind {
             Kind::Secret => {
                 let request = secrets::ListRequest {
@@ -101,7 +106,7 @@ impl Session {
     }
 
     /// Changes a secret. Fills in the request's region, namespace and name.
-    pub async fn update(
+    pub(crate) async fn update(
         &self,
         region: &RegionName,
         id: &Id,

@@ -162,7 +162,7 @@ impl Config {
 }
 
 /// Starts the audit trail. If it cannot be written, the node still starts but refuses accesses.
-pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
+pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
     let section = &config.plain.audit;
     let region = config.identity.region.as_str();
     let node = config.identity.node_id;
@@ -195,7 +195,7 @@ pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
 }
 
 /// Writes a random key for hashing names to a new file with mode 0600.
-pub fn make_key(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn make_key(path: &Path) -> anyhow::Result<()> {
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
     rand::rngs::OsRng
         .try_fill_bytes(&mut *key)

@@ -14,7 +14,7 @@ use crate::operations::anchor::anchors;
 
 /// What can be done with a trail.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(super) enum Command {
     /// Checks that no audit record was changed, removed or inserted.
     ///
     /// If the check fails, prints the location of the first bad record and exits with 1.
@@ -66,7 +66,7 @@ pub enum Command {
 
 impl Command {
     /// Returns the command's output.
-    pub fn run(&self) -> anyhow::Result<String> {
+    pub(super) fn run(&self) -> anyhow::Result<String> {
         match self {
             Self::Verify { config, dir, heads } => verify(config.as_deref(), dir.clone(), heads.as_deref()),
             Self::Heads { config } => {

@@ -15,7 +15,7 @@ use crate::operations::backup::{key, recover, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(super) enum Command {
     /// Checks that a backup is complete and undamaged, and exits with 1 if it is not.
     ///
     /// With --key-file or --config, it also checks that the key opens the backup. This does not
@@ -35,7 +35,7 @@ pub enum Command {
 
 impl Command {
     /// Returns the command's output.
-    pub fn run(&self) -> anyhow::Result<String> {
+    pub(super) fn run(&self) -> anyhow::Result<String> {
         let Self::Verify { key_file, config, path } = self;
         let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
         let Contents { about, inventory } = Contents::read(path)?;
@@ -54,7 +54,7 @@ impl Command {
 
 /// `pi-region restore`.
 #[derive(Debug, Args)]
-pub struct Restore {
+pub(super) struct Restore {
     /// This node's configuration file. The node's data directory must be empty.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -79,7 +79,7 @@ pub struct Restore {
 impl Restore {
     /// Returns the command's output. After a failure, the data directory is unchanged or must be
     /// emptied.
-    pub fn run(&self) -> anyhow::Result<String> {
+    pub(super) fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
         let config = Checked::load(&self.config)?;
@@ -101,7 +101,7 @@ fn copy_of_stdin() -> std::io::Result<NamedTempFile> {
 
 /// `pi-region recover`.
 #[derive(Debug, Args)]
-pub struct Recover {
+pub(super) struct Recover {
     /// This node's configuration file. The node must be stopped.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -117,7 +117,7 @@ pub struct Recover {
 
 impl Recover {
     /// Returns the command's output.
-    pub fn run(&self) -> anyhow::Result<String> {
+    pub(super) fn run(&self) -> anyhow::Result<String> {
         let mode = if self.accept_loss { Mode::AcceptLoss } else { Mode::DryRun };
         recover::recover(&Checked::load(&self.config)?, &self.survivors, mode)
     }

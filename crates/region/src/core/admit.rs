@@ -28,7 +28,7 @@ use crate::{Failure, Result};
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 
 /// The subject of a request, for the audit record if admission fails.
-pub enum Named {
+pub(crate) enum Named {
     Secret(Target),
     Image(ImageName),
 }
@@ -48,7 +48,7 @@ impl<T: Into<Failure>> From<T> for NotAdmitted {
 
 impl Core {
     /// Admits a request and returns its message, or audits its refusal.
-    pub async fn admit<T: Namespaced>(
+    pub(crate) async fn admit<T: Namespaced>(
         &self,
         mut request: Request<T>,
         region_of: fn(&T) -> &str,
@@ -184,7 +184,7 @@ impl Core {
     }
 
     /// Refuses a request for another region, which a misconfigured gateway may send.
-    pub fn check_region(&self, region: &str) -> Result<()> {
+    pub(crate) fn check_region(&self, region: &str) -> Result<()> {
         if region == self.region().as_str() {
             return Ok(());
         }
@@ -199,7 +199,7 @@ impl Core {
     }
 
     /// Audits a handler's result and builds the reply. A payload waits for its audit record.
-    pub async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
+    pub(crate) async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
         let message = result.map_err(|failure| self.refuse(call, &failure))?;
         if !call.skip_audit {
             call.record(call.revision).await.map_err(|failure| self.refuse(call, &failure))?;
@@ -209,7 +209,7 @@ impl Core {
     }
 
     /// Audits and logs a failure, and builds its status. An unreadable state stops the node.
-    pub fn refuse(&self, call: &Call, failure: &Failure) -> Status {
+    pub(crate) fn refuse(&self, call: &Call, failure: &Failure) -> Status {
         self.trip_if_fatal(failure);
         call.refuse(failure)
     }

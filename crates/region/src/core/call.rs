@@ -17,7 +17,7 @@ use crate::{Failure, Result};
 
 /// A request whose caller is authenticated and may perform its action.
 #[derive(Clone)]
-pub struct Call {
+pub(crate) struct Call {
     pub deadline: Instant,
     /// When a watch ends: the caller's own deadline, which `limits.deadline_max_ms` does not cap.
     pub watch_until: Option<Instant>,
@@ -36,52 +36,52 @@ pub struct Call {
 
 impl Call {
     /// The caller's tenant. Admission already denies a tenant's actions to all other callers.
-    pub fn tenant(&self) -> Result<&TenantId> {
+    pub(crate) fn tenant(&self) -> Result<&TenantId> {
         self.identified.tenant().ok_or_else(|| self.denied())
     }
 
     /// Whether an answer may name other secrets than the request's own.
-    pub fn may_list_secrets(&self) -> bool {
+    pub(crate) fn may_list_secrets(&self) -> bool {
         matches!(&self.identified.caller, Caller::Tenant { roles, .. } if roles.allow(Role::MetadataReader))
     }
 
-    pub fn denied(&self) -> Failure {
+    pub(crate) fn denied(&self) -> Failure {
         Failure::Denied { caller: Box::new(self.identified.caller.clone()), action: self.action }
     }
 
-    pub fn about_secret(&mut self, namespace: &Namespace, name: &SecretName) {
+    pub(crate) fn about_secret(&mut self, namespace: &Namespace, name: &SecretName) {
         self.info.secret = Some((namespace.clone(), name.clone()));
     }
 
     /// Notes that the answer contains this payload or one of its logins.
-    pub fn fetches(&mut self, uid: Uid, generation: u64) {
+    pub(crate) fn fetches(&mut self, uid: Uid, generation: u64) {
         let access_key = self.identified.credential.as_ref().map(|it| it.access_key_id);
         self.notes.fetch = Some(Fetch { uid, access_key });
         self.notes.generation = Some(generation);
     }
 
-    pub fn about_pod(&mut self, namespace: &Namespace, name: &PodName) {
+    pub(crate) fn about_pod(&mut self, namespace: &Namespace, name: &PodName) {
         self.info.pod = Some((namespace.clone(), name.clone()));
     }
 
-    pub fn about_machine(&mut self, name: &NodeName) {
+    pub(crate) fn about_machine(&mut self, name: &NodeName) {
         self.info.machine = Some(name.clone());
         self.detail(json!({ "machine": name.as_str() }));
     }
 
     /// Adds the values that the request sets to its audit record.
-    pub fn detail(&mut self, detail: serde_json::Value) {
+    pub(crate) fn detail(&mut self, detail: serde_json::Value) {
         self.notes.detail = Some(detail);
     }
 
     /// Audits a dry run whose answer reveals whether a payload equals the stored one.
-    pub fn record_comparison(&self) {
+    pub(crate) fn record_comparison(&self) {
         self.audit.record(self.audit_context(), "VALIDATED");
     }
 
     /// Runs a change. If the caller disconnects, its handler is dropped but the change may still
     /// happen, so the outcome is then audited as unknown.
-    pub async fn carry_out<T>(&self, change: impl Future<Output = T>) -> T {
+    pub(crate) async fn carry_out<T>(&self, change: impl Future<Output = T>) -> T {
         let guard = OnDrop(Some(|| {
             let unknown =
                 ProposeError::Unknown("the client disconnected before the reply was sent".to_owned());

@@ -34,11 +34,11 @@ const COMPARE_DIFFERENT_EVERY: Duration = Duration::from_secs(1);
 const FIRST_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// The largest tolerated clock skew. It is more than a poll takes, and less than the leeway of
 /// tokens (30 s) and request ids (60 s).
-pub const TOLERATED_MS: i64 = 5_000;
+pub(crate) const TOLERATED_MS: i64 = 5_000;
 
 /// The system clock and its measured error. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     system: fn() -> i64,
     started: Instant,
     /// [`Self::now_ms`] at `started`.
@@ -56,7 +56,7 @@ pub struct Clock {
 
 impl Clock {
     /// Trusts `system` until the first comparison.
-    pub fn new(system: fn() -> i64) -> Self {
+    pub(crate) fn new(system: fn() -> i64) -> Self {
         let now_ms = system();
         Self {
             system,
@@ -71,17 +71,17 @@ impl Clock {
     }
 
     /// The uncorrected system time.
-    pub fn system_ms(&self) -> i64 {
+    pub(crate) fn system_ms(&self) -> i64 {
         (self.system)()
     }
 
     /// How far each other voter's clock was ahead of the system clock at the last comparison.
-    pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
+    pub(crate) fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         self.ahead_ms.lock().clone()
     }
 
     /// The spread of the region's clocks, if it exceeds [`TOLERATED_MS`].
-    pub fn differ_by(&self) -> Option<Duration> {
+    pub(crate) fn differ_by(&self) -> Option<Duration> {
         let widen = |(first, last): (i64, i64), ms: &i64| (first.min(*ms), last.max(*ms));
         let (first, last) = self.ahead_ms.lock().values().fold((0, 0), widen);
         let differ_ms = last.abs_diff(first);
@@ -89,13 +89,13 @@ impl Clock {
     }
 
     /// The corrected time.
-    pub fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         self.started_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
     /// The time for the node's own proposals: the corrected time, or that of the earliest clock if
     /// no majority agrees.
-    pub fn cautious_ms(&self) -> i64 {
+    pub(crate) fn cautious_ms(&self) -> i64 {
         self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
@@ -106,12 +106,12 @@ impl Clock {
     /// Whether a comparison has included a majority of the voters. Until then the node must not
     /// propose commands of its own: their time and request id both come from this clock, so the
     /// state machine could not detect an error.
-    pub fn is_compared(&self) -> bool {
+    pub(crate) fn is_compared(&self) -> bool {
         self.compared.load(Ordering::Acquire)
     }
 
     /// A request id for a caller that sent none.
-    pub fn new_request_id(&self) -> RequestId {
+    pub(crate) fn new_request_id(&self) -> RequestId {
         request_id_at(self.cautious_ms())
     }
 
@@ -162,7 +162,7 @@ impl Clock {
 }
 
 /// A new request id with the given timestamp, in milliseconds since the Unix epoch.
-pub fn request_id_at(time_ms: i64) -> RequestId {
+pub(crate) fn request_id_at(time_ms: i64) -> RequestId {
     let since = Duration::from_millis(u64::try_from(time_ms).unwrap_or_default());
     let time = Timestamp::from_unix(NoContext, since.as_secs(), since.subsec_nanos());
     RequestId::from_bytes(Uuid::new_v7(time).as_bytes()).expect("a UUIDv7 is a valid request id")
@@ -182,7 +182,7 @@ fn median(all: &[i64]) -> i64 {
 ///
 /// A voter that is down still counts: its last reading advances by the monotonic clock. Otherwise a
 /// wrong local clock would be trusted again whenever another node restarts.
-pub async fn run(core: Arc<Core>, network: Network) -> anyhow::Result<()> {
+pub(crate) async fn run(core: Arc<Core>, network: Network) -> anyhow::Result<()> {
     let network = &network;
     let uptime_ms = || core.clock.uptime_ms();
     // Each peer's clock, extrapolated back to this node's start.

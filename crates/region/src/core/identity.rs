@@ -27,7 +27,7 @@ use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 use super::operator::Operator;
 use crate::{Failure, Result};
 
-pub struct Identities {
+pub(super) struct Identities {
     region: RegionName,
     verifier: Verifier<Replicated>,
     oidc: oidc::Verifier,
@@ -53,7 +53,7 @@ type Proof = (Arc<CredentialRecord>, Option<Arc<oidc::Login>>);
 
 /// An authenticated caller.
 #[derive(Clone)]
-pub struct Identified {
+pub(crate) struct Identified {
     pub caller: Caller,
     /// The credential at the time of verification. `None` for an unsigned token.
     pub credential: Option<Arc<CredentialRecord>>,
@@ -64,7 +64,7 @@ pub struct Identified {
 }
 
 impl Identities {
-    pub fn new(
+    pub(super) fn new(
         audience: Audience,
         credentials: Arc<pi_raft::Credentials>,
         operator: Operator,
@@ -79,12 +79,17 @@ impl Identities {
         Self { region, verifier, oidc, policy, rate }
     }
 
-    pub fn operator(&self) -> &Operator {
+    pub(super) fn operator(&self) -> &Operator {
         &self.verifier.credentials().operator
     }
 
     /// Authenticates a caller by its `authorization` header and source address.
-    pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
+    pub(super) fn identify(
+        &self,
+        header: Option<&str>,
+        peer: Option<IpAddr>,
+        now_ms: i64,
+    ) -> Result<Identified> {
         if header.is_some_and(pi_auth::is_insecure_token) {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
             return Ok(Identified { caller, credential: None, login: None, since: None });
@@ -100,7 +105,7 @@ impl Identities {
 
     /// Authenticates a caller whose token was verified before and is still valid, which is cheap.
     /// After `None`, [`Self::identify`] decides.
-    pub fn identify_cached(&self, header: &str, now_ms: i64) -> Option<Identified> {
+    pub(super) fn identify_cached(&self, header: &str, now_ms: i64) -> Option<Identified> {
         let settled = self.credentials_version();
         let proof = match self.oidc.cached(header, self.verifier.credentials(), now_ms) {
             Some((record, login)) => (record, Some(login)),
@@ -116,7 +121,7 @@ impl Identities {
 
     /// The caller that a token names, not verified. All tokens that name no known credential count
     /// as one caller. `None` if the token has no signature to check.
-    pub fn named_by(&self, header: &str) -> Option<Holder> {
+    pub(super) fn named_by(&self, header: &str) -> Option<Holder> {
         if pi_auth::is_insecure_token(header) {
             return None;
         }
@@ -126,7 +131,7 @@ impl Identities {
     }
 
     /// Counts a request against its credential's rate limit.
-    pub fn limit_rate(&self, identified: &Identified) -> Result<()> {
+    pub(super) fn limit_rate(&self, identified: &Identified) -> Result<()> {
         Ok(identified.credential.iter().try_for_each(|record| self.rate.take(&record.access_key_id))?)
     }
 
@@ -141,19 +146,19 @@ impl Identities {
     }
 
     /// The credential that the token in a header claims, not verified. It proves nothing.
-    pub fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
+    pub(super) fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
         pi_auth::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
 
     /// Whether every view taken since authentication certainly has the credential as it was
     /// verified. If not, the credential must be read from the view.
-    pub fn is_unchanged(&self, identified: &Identified) -> bool {
+    pub(super) fn is_unchanged(&self, identified: &Identified) -> bool {
         identified.since.is_some_and(|since| self.verifier.credentials().credentials.unchanged_since(since))
     }
 
     /// Checks that the caller may perform this action at all. The table gives a tenant the same
     /// answer for each of its secrets, and an operator the same for each tenant.
-    pub fn permit(&self, caller: &Caller, action: Action) -> Result<()> {
+    pub(super) fn permit(&self, caller: &Caller, action: Action) -> Result<()> {
         let decision = match (caller, action) {
             // These depend on pods. `Core::permit_by_pods` decides them from the answer's view.
             (Caller::Kubelet { region, .. }, Action::AccessSecret | Action::SetPodStatus) => {
@@ -169,7 +174,7 @@ impl Identities {
     }
 
     /// Rechecks a long-running request against the credential that this node has in memory.
-    pub fn permit_still(&self, identified: &Identified, action: Action, now_ms: i64) -> Result<()> {
+    pub(super) fn permit_still(&self, identified: &Identified, action: Action, now_ms: i64) -> Result<()> {
         identified.check_times(now_ms)?;
         let Some(verified) = &identified.credential else { return Ok(()) };
         let now = self.verifier.credentials().lookup(&verified.access_key_id);
@@ -177,7 +182,7 @@ impl Identities {
     }
 
     /// Rechecks a request against `now`, a later version of its credential. `None` means deleted.
-    pub fn permit_by(
+    pub(super) fn permit_by(
         &self,
         identified: &Identified,
         now: Option<&CredentialRecord>,
@@ -228,13 +233,13 @@ impl Identified {
         self.login.iter().try_for_each(|login| login.check(now_ms))
     }
 
-    pub fn tenant(&self) -> Option<&TenantId> {
+    pub(crate) fn tenant(&self) -> Option<&TenantId> {
         tenant_of(&self.caller)
     }
 
     /// The name under which the state deduplicates the caller's requests. `None` for callers that
     /// cannot propose through the API.
-    pub fn name(&self) -> Option<&PrincipalName> {
+    pub(crate) fn name(&self) -> Option<&PrincipalName> {
         match &self.caller {
             Caller::Tenant { name, .. }
             | Caller::Kubelet { name, .. }
@@ -245,7 +250,7 @@ impl Identified {
     }
 
     /// The authority that the state machine checks for the caller's commands.
-    pub fn authority(&self) -> pi_state::Caller {
+    pub(crate) fn authority(&self) -> pi_state::Caller {
         match &self.credential {
             Some(record) => pi_state::Caller::Credential(record.access_key_id),
             None => pi_state::Caller::Insecure,

@@ -7,7 +7,7 @@
 //! - **Invariant:** no request waits for an issuer.
 //! - **Invariant:** callers cause at most one fetch from an issuer in [`FETCH_INTERVAL_MIN`].
 
-pub mod config;
+pub(crate) mod config;
 mod fetch;
 
 use std::io::Write as _;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-pub use self::fetch::check_changed_files;
+pub(crate) use self::fetch::check_changed_files;
 use super::Core;
 use crate::config::Checked;
 use crate::failure::Violation;
@@ -46,7 +46,7 @@ const STORE_EVERY: Duration = Duration::from_secs(10 * 60);
 const KEYS_KEPT_MS: i64 = 25 * 3_600_000;
 
 /// The issuers in this node's configuration.
-pub struct Issuers {
+pub(crate) struct Issuers {
     followed: Mutex<Vec<Arc<Followed>>>,
     /// The same issuers, for the verifier.
     trusted: Arc<oidc::Trusted>,
@@ -75,7 +75,7 @@ struct Stored {
 }
 
 impl Issuers {
-    pub fn new(config: &Checked) -> Self {
+    pub(crate) fn new(config: &Checked) -> Self {
         let issuers = Self {
             followed: Mutex::default(),
             trusted: Arc::default(),
@@ -92,7 +92,7 @@ impl Issuers {
 
     /// Refuses a new credential whose issuer is unknown, or whose claims are unsafe or impossible.
     /// The refusal has its own reason, because an earlier attempt may have met other issuers.
-    pub fn check(&self, restrictions: &Restrictions) -> Result<()> {
+    pub(crate) fn check(&self, restrictions: &Restrictions) -> Result<()> {
         self.check_binding(restrictions).map_err(|invalid| {
             Failure::Invalid(vec![Violation { reason: reason::ISSUER_MISMATCH, ..invalid.into() }])
         })
@@ -114,7 +114,7 @@ impl Issuers {
         Err(Invalid::new("issuer", reason))
     }
 
-    pub fn status(&self) -> Vec<IssuerStatus> {
+    pub(crate) fn status(&self) -> Vec<IssuerStatus> {
         let status = |followed: &Arc<Followed>| IssuerStatus {
             name: followed.config.name.to_string(),
             settings: followed.config.summary(),
@@ -145,7 +145,7 @@ impl Issuers {
 }
 
 /// Follows the configuration, and the keys of all its issuers. One that hangs delays no other.
-pub async fn run(core: Arc<Core>) -> anyhow::Result<()> {
+pub(crate) async fn run(core: Arc<Core>) -> anyhow::Result<()> {
     let mut configured = core.issuers.configured.subscribe();
     loop {
         // The stored keys are loaded first, so that a changed issuer is never without keys.

@@ -25,7 +25,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configured operator, if there is one.
 #[derive(Debug)]
-pub struct Operator {
+pub(crate) struct Operator {
     record: Option<Arc<CredentialRecord>>,
     /// True until this node sees that the state has stored or refused the credential.
     pending: watch::Sender<bool>,
@@ -34,7 +34,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub fn new(configured: Option<(AccessKeyId, PublicKey)>, pristine: bool) -> Self {
+    pub(crate) fn new(configured: Option<(AccessKeyId, PublicKey)>, pristine: bool) -> Self {
         let record = configured.map(|(access_key_id, public_key)| {
             Arc::new(CredentialRecord {
                 access_key_id,
@@ -50,7 +50,7 @@ impl Operator {
     }
 
     /// Returns the configured credential while it is pending, if the node started without a group.
-    pub fn until_stored(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
+    pub(crate) fn until_stored(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         let record = self.record.as_ref().filter(|record| record.access_key_id == *id)?;
         (self.pristine && *self.pending.borrow()).then(|| Arc::clone(record))
     }
@@ -58,14 +58,14 @@ impl Operator {
 
 impl Core {
     /// Waits until the region has stored or refused the configured operator, or until the deadline.
-    pub async fn await_operator(&self, deadline: Instant) {
+    pub(crate) async fn await_operator(&self, deadline: Instant) {
         let mut pending = self.identities.operator().pending.subscribe();
         _ = tokio::time::timeout_at(deadline.into(), pending.wait_for(|pending| !pending)).await;
     }
 }
 
 /// Proposes the configured operator whenever this node leads, until the state stores or refuses it.
-pub async fn run(core: Arc<Core>, shutdown: Shutdown) -> anyhow::Result<()> {
+pub(crate) async fn run(core: Arc<Core>, shutdown: Shutdown) -> anyhow::Result<()> {
     let operator = core.identities.operator();
     while let Some(record) = &operator.record
         && let Some(wait) = try_to_store(&core, record).await

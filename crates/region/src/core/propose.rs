@@ -13,7 +13,7 @@ use crate::{Failure, Result};
 
 impl Core {
     /// Proposes a caller's command and waits until it is applied. A rejection becomes a failure.
-    pub async fn propose(
+    pub(crate) async fn propose(
         &self,
         call: &Call,
         tenant: Option<&TenantId>,
@@ -49,7 +49,7 @@ impl Core {
 
     /// Proposes a command of the node itself. The state does not store its answer for retries, and
     /// a rejection is an outcome. Full disks do not refuse it: resealing pauses by itself.
-    pub async fn propose_as_node(
+    pub(crate) async fn propose_as_node(
         &self,
         tenant: Option<TenantId>,
         kind: CommandKind,
@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// Fails unless this node believes that it is the leader.
-    pub fn check_leads(&self) -> Result<()> {
+    pub(crate) fn check_leads(&self) -> Result<()> {
         match self.replica.leader() {
             Some(leader) if leader == self.identity.node_id => Ok(()),
             leader => Err(self.not_proposed(ProposeError::NotLeader { leader })),
@@ -118,6 +118,6 @@ impl Core {
 
 /// Refuses a retry whose content differs from that of the first request with its id. The state
 /// finds a stored answer by id, method and name only, so each handler compares the content.
-pub fn check_retry(is_same: bool) -> Result<()> {
+pub(crate) fn check_retry(is_same: bool) -> Result<()> {
     if is_same { Ok(()) } else { Err(Failure::Rejected(Reject::RequestReused)) }
 }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 const OWN_MAX: usize = 128;
 
 /// The requests that run or wait.
-pub struct Queue {
+pub(super) struct Queue {
     /// The most requests that run or wait.
     open_max: usize,
     state: Arc<Mutex<State>>,
@@ -45,7 +45,7 @@ struct RunningInGroup {
 
 /// Why a request did not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Busy {
+pub(super) enum Busy {
     /// The queue is full, and the caller has at least its share.
     Full,
     /// The request waited for half of its time. A later start would probably be wasted.
@@ -53,20 +53,20 @@ pub enum Busy {
 }
 
 /// A request's slot, or its place among the waiting ones. Dropping it frees either.
-pub struct Turn {
+pub(crate) struct Turn {
     state: Arc<Mutex<State>>,
     holder: Holder,
     waiting: Option<(Ticket, oneshot::Receiver<()>)>,
 }
 
 impl Queue {
-    pub fn new(slots: usize, open_max: usize) -> Self {
+    pub(super) fn new(slots: usize, open_max: usize) -> Self {
         let running = Running { slots, requests: 0, groups: HashMap::new() };
         Self { open_max, state: Arc::new(Mutex::new(State { running, waiting: Shares::default() })) }
     }
 
     /// Waits until the request may run.
-    pub async fn enter(&self, holder: Holder, deadline: Instant) -> Result<Turn, Busy> {
+    pub(super) async fn enter(&self, holder: Holder, deadline: Instant) -> Result<Turn, Busy> {
         let mut turn = self.join(holder)?;
         if let Some((_, started)) = &mut turn.waiting {
             let wait_max = deadline.saturating_duration_since(Instant::now()) / 2;

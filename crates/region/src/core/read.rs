@@ -18,15 +18,15 @@ use crate::validate::Freshness;
 use crate::{Failure, Result};
 
 /// The state at one moment.
-pub type View = Arc<dyn Read + Send + Sync>;
+pub(crate) type View = Arc<dyn Read + Send + Sync>;
 
 impl Core {
     /// A linearizable view: it has every write that was acknowledged before this call.
-    pub async fn view(&self, call: &Call) -> Result<View> {
+    pub(crate) async fn view(&self, call: &Call) -> Result<View> {
         self.view_with(call, Freshness::Linearizable).await
     }
 
-    pub async fn view_with(&self, call: &Call, freshness: Freshness) -> Result<View> {
+    pub(crate) async fn view_with(&self, call: &Call, freshness: Freshness) -> Result<View> {
         let view = match freshness {
             Freshness::Linearizable => self.read(call.deadline).await?,
             Freshness::Stale if self.is_pristine() => return Err(Kind::NotBootstrapped(()).into()),
@@ -38,13 +38,13 @@ impl Core {
 
     /// A view that is linearizable if [`Self::confirm_ahead`] later returns true. It lets an access
     /// open and audit its payload while the majority confirms the leader. `None` during writes.
-    pub fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
+    pub(crate) fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
         let ahead = self.replica.read_ahead(call.deadline)?;
         self.stop_if_fatal(self.permit_in(call, &ahead.view)).is_ok().then_some(ahead)
     }
 
     /// Audits a response that was read from `ahead`, and returns whether it may be sent.
-    pub async fn confirm_ahead(&self, call: &mut Call, ahead: ReadAhead) -> Result<bool> {
+    pub(crate) async fn confirm_ahead(&self, call: &mut Call, ahead: ReadAhead) -> Result<bool> {
         let (is_current, recorded) = call.record_ahead(ahead.revision, ahead.is_current()).await;
         let is_current = self.note_confirmation(is_current)?;
         if is_current {
@@ -55,13 +55,13 @@ impl Core {
     }
 
     /// Decides a permission that does not depend on pods.
-    pub fn decide(&self, call: &Call, resource: &Resource<'_>) -> Decision {
+    pub(crate) fn decide(&self, call: &Call, resource: &Resource<'_>) -> Decision {
         decide(&call.identified.caller, call.action, resource, self.region(), &NoPods)
     }
 
     /// Checks a permission that depends on which machine has which pods in `view`. Call it before
     /// looking up the resource, so that a denied caller does not learn whether it exists.
-    pub fn permit_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
+    pub(crate) fn permit_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
         let pods = query::NodePods::new(&**view);
         let decision = decide(&call.identified.caller, call.action, resource, self.region(), &pods);
         pods.finish()?;
@@ -74,7 +74,7 @@ impl Core {
     }
 
     /// Checks from memory that a stream's credential still allows it.
-    pub fn permit_still(&self, call: &Call) -> Result<()> {
+    pub(crate) fn permit_still(&self, call: &Call) -> Result<()> {
         self.identities.permit_still(&call.identified, call.action, self.clock.now_ms())
     }
 
@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// Asks a majority whether this node leads.
-    pub async fn probe(&self, deadline: Instant) -> bool {
+    pub(crate) async fn probe(&self, deadline: Instant) -> bool {
         let led = self.leads();
         let read = self.read(deadline).await;
         let alone = matches!(&read, Err(Failure::Read(ReadError::NotLeader { .. } | ReadError::Timeout)));
@@ -100,12 +100,12 @@ impl Core {
     }
 
     /// Whether the last probe found no majority although this node believed throughout that it led.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.confirmed.cut_off.load(Ordering::Relaxed)
     }
 
     /// Whether a majority confirmed this node as the leader within `age`.
-    pub fn confirmed_within(&self, age: Duration) -> bool {
+    pub(crate) fn confirmed_within(&self, age: Duration) -> bool {
         let at_ms = self.confirmed.at_ms.load(Ordering::Relaxed);
         at_ms > 0 && self.confirmed.clock_ms().saturating_sub(at_ms) <= millis(age)
     }
@@ -127,7 +127,7 @@ impl Core {
 
 /// The time of the last linearizable read. Only such a read proves leadership: a leader that is
 /// cut off from its majority still believes that it leads.
-pub struct Confirmed {
+pub(super) struct Confirmed {
     since: Instant,
     /// Milliseconds after `since`, plus 1. 0 means never.
     at_ms: AtomicU64,
@@ -135,7 +135,7 @@ pub struct Confirmed {
 }
 
 impl Confirmed {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { since: Instant::now(), at_ms: AtomicU64::new(0), cut_off: AtomicBool::new(false) }
     }
 

@@ -22,11 +22,11 @@ use pi_types::{Namespace, PrincipalName, SecretName, TenantId, Uid};
 use super::Call;
 
 /// The most rows of one tenant.
-pub const TENANT_ROWS_MAX: usize = 4_096;
+pub(crate) const TENANT_ROWS_MAX: usize = 4_096;
 const BOUNDS: Bounds = Bounds { table: 65_536, group: TENANT_ROWS_MAX };
 
 /// The reads that this node served.
-pub struct Readers {
+pub(crate) struct Readers {
     table: Mutex<Table>,
     /// The region's nodes at the last [`Self::follow_members`].
     members: Mutex<BTreeSet<NodeId>>,
@@ -72,7 +72,7 @@ struct LastRead {
 }
 
 impl Readers {
-    pub fn new(now_ms: i64) -> Self {
+    pub(crate) fn new(now_ms: i64) -> Self {
         let complete_since = CompleteSince { table: now_ms, ..CompleteSince::default() };
         Self { table: Mutex::new(Table { complete_since, ..Table::default() }), members: Mutex::default() }
     }
@@ -94,7 +94,12 @@ impl Readers {
     }
 
     /// This node's readers of one secret, in no order.
-    pub fn list(&self, tenant: &TenantId, namespace: &Namespace, name: &SecretName) -> ListReadersResponse {
+    pub(crate) fn list(
+        &self,
+        tenant: &TenantId,
+        namespace: &Namespace,
+        name: &SecretName,
+    ) -> ListReadersResponse {
         let holder = Holder::for_namespace(tenant.clone(), namespace.clone());
         let table = self.table.lock();
         let rows = table.rows.items(&holder).filter(|(key, _)| key.name == *name);
@@ -106,7 +111,7 @@ impl Readers {
     }
 
     /// A node that leaves the region takes its reads along, so lists are complete only from then.
-    pub fn follow_members(&self, members: BTreeSet<NodeId>, now_ms: i64) {
+    pub(crate) fn follow_members(&self, members: BTreeSet<NodeId>, now_ms: i64) {
         let mut known = self.members.lock();
         if !known.is_subset(&members) {
             let since = &mut self.table.lock().complete_since;

@@ -24,7 +24,7 @@ const CONSECUTIVE_MIN: u64 = 3;
 
 /// The refusals since the last successful write.
 #[derive(Debug, Default)]
-pub struct Refused(Mutex<Option<Streak>>);
+pub(crate) struct Refused(Mutex<Option<Streak>>);
 
 #[derive(Clone, Debug)]
 struct Streak {
@@ -37,13 +37,13 @@ struct Streak {
 
 impl Refused {
     /// Called when a write succeeds, and while this node is not the leader.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.0.lock() = None;
     }
 
     /// Notes a failed change, if the region is its cause. `id_age_ms` is the age of its request id
     /// by the nodes' clocks, and `time_left` the time that was left until its deadline.
-    pub fn note(&self, failure: &Failure, id_age_ms: i64, time_left: Duration) {
+    pub(crate) fn note(&self, failure: &Failure, id_age_ms: i64, time_left: Duration) {
         let cause = match failure {
             Failure::Rejected(Reject::RequestTooOld { age_ms }) if id_age_ms < FRESH_MS => {
                 format!(
@@ -74,7 +74,7 @@ impl Refused {
     }
 
     /// The alarm's cause, while the alarm is raised.
-    pub fn cause(&self) -> Option<String> {
+    pub(crate) fn cause(&self) -> Option<String> {
         let Streak { at, cause, count } = self.0.lock().clone()?;
         (count >= CONSECUTIVE_MIN && at.elapsed() < ALARM_TTL).then_some(cause)
     }

@@ -16,13 +16,13 @@ use crate::validate::validated;
 use crate::{Failure, Result};
 
 /// A request that can tell which namespace it acts in.
-pub trait Namespaced {
+pub(crate) trait Namespaced {
     /// `None` if it acts in no namespace, or lists or watches all that the caller may see.
     fn namespace(&self) -> Result<Option<Namespace>>;
 }
 
 /// Refuses a request for a namespace that the caller's credential does not cover.
-pub fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<()> {
+pub(crate) fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<()> {
     if caller.namespaces().is_none() {
         return Ok(());
     }

@@ -20,7 +20,7 @@ const LARGE_CHANGES_MAX: usize = 128;
 /// The most signatures that are checked before the runtime polls its sockets and timers again.
 const SIGNATURES_MAX: usize = 16;
 
-pub struct Turns {
+pub(super) struct Turns {
     requests: Queue,
     signatures: Queue,
     large_changes: Queue,
@@ -29,7 +29,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    pub fn new(requests_max: usize, threads: Threads) -> Self {
+    pub(super) fn new(requests_max: usize, threads: Threads) -> Self {
         Self {
             requests: Queue::new(requests_max, requests_max),
             // These requests keep their permits of `server::bound`, and newcomers need some too.
@@ -69,21 +69,21 @@ impl Core {
     }
 
     /// Waits until an admitted request may run. Keep the turn until the reply is built.
-    pub async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
+    pub(crate) async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
         let holder = Holder::of(&call.identified.caller);
         let holder = if audit::is_change(call.action) { holder.for_changes() } else { holder };
         self.enter(&self.turns.requests, holder, call.action, call.deadline).await
     }
 
     /// Waits until a large change may run. Keep the turn until it is applied.
-    pub async fn wait_for_large_turn(&self, call: &Call) -> Result<Turn> {
+    pub(crate) async fn wait_for_large_turn(&self, call: &Call) -> Result<Turn> {
         let holder = Holder::of(&call.identified.caller);
         self.enter(&self.turns.large_changes, holder, call.action, call.deadline).await
     }
 
     /// Runs a computation that can take milliseconds on another thread, so that it delays neither
     /// Raft's heartbeats nor other requests. Call it before any proposal.
-    pub async fn compute<T: Send + 'static>(
+    pub(crate) async fn compute<T: Send + 'static>(
         &self,
         call: &Call,
         work: impl FnOnce() -> T + Send + 'static,

@@ -33,13 +33,13 @@ const CONFIRMED_WITHIN: Duration = Duration::from_millis(2_000);
 ///
 /// The error has its own channel, so a full message buffer cannot drop it. A lost error would make
 /// the stream look complete.
-pub struct Messages<A> {
+pub(crate) struct Messages<A> {
     messages: mpsc::Receiver<A>,
     reason: oneshot::Receiver<Status>,
 }
 
 impl<A> Messages<A> {
-    pub fn new(capacity: usize) -> (Self, mpsc::Sender<A>, oneshot::Sender<Status>) {
+    pub(crate) fn new(capacity: usize) -> (Self, mpsc::Sender<A>, oneshot::Sender<Status>) {
         let (sender, messages) = mpsc::channel(capacity);
         let (end, reason) = oneshot::channel();
         (Self { messages, reason }, sender, end)
@@ -58,7 +58,7 @@ impl<A> Stream for Messages<A> {
 
 /// Why a watch ends.
 #[derive(Debug, thiserror::Error)]
-pub enum End {
+pub(crate) enum End {
     #[error("the watcher disconnected")]
     Disconnected,
     #[error("the watch client is too slow to keep up with events")]
@@ -69,7 +69,7 @@ pub enum End {
     Failed(#[from] Failure),
 }
 
-pub struct Outlet<A> {
+pub(crate) struct Outlet<A> {
     core: Arc<Core>,
     call: Call,
     permit: WatchPermit,
@@ -81,20 +81,20 @@ pub struct Outlet<A> {
 }
 
 impl<A> Outlet<A> {
-    pub fn new(core: Arc<Core>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
+    pub(crate) fn new(core: Arc<Core>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
         let (messages, sender, reason) = Messages::new(CHANNEL_MESSAGES);
         let next_check = time::Instant::now() + CHECK_EVERY;
         (Self { core, call, permit, sender, reason, next_check }, messages)
     }
 
     /// When a progress message is due, counted from now.
-    pub fn next_progress(&self) -> Instant {
+    pub(crate) fn next_progress(&self) -> Instant {
         Instant::now() + self.permit.watches.progress_every
     }
 
     /// Waits until the next check is due. Fails at shutdown, disconnect, the watch's deadline and
     /// the loss of its place.
-    pub async fn idle(&self) -> Result<(), End> {
+    pub(crate) async fn idle(&self) -> Result<(), End> {
         let own_deadline = async {
             match self.call.watch_until {
                 Some(until) => sleep_until(until.into()).await,
@@ -112,7 +112,7 @@ impl<A> Outlet<A> {
 
     /// Checks leadership and permission, at most every [`CHECK_EVERY`]. Every loop of a watch must
     /// call it, because changes may come so fast that no timer fires.
-    pub fn check_if_due(&mut self) -> Result<()> {
+    pub(crate) fn check_if_due(&mut self) -> Result<()> {
         self.permit.check()?;
         let now = time::Instant::now();
         if now < self.next_check {
@@ -130,7 +130,7 @@ impl<A> Outlet<A> {
     }
 
     /// Waits for room in the channel as long as the watch may continue.
-    pub async fn send(&mut self, message: A) -> Result<(), End> {
+    pub(crate) async fn send(&mut self, message: A) -> Result<(), End> {
         loop {
             self.check_if_due()?;
             tokio::select! {
@@ -144,7 +144,7 @@ impl<A> Outlet<A> {
     }
 
     /// Sends the final status, unless the watcher has disconnected.
-    pub fn close(self, ended: Result<(), End>) {
+    pub(crate) fn close(self, ended: Result<(), End>) {
         let failure = match ended {
             Ok(()) | Err(End::Disconnected) => return,
             Err(End::Slow(_)) => Kind::SlowWatcher(()).into(),

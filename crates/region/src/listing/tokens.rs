@@ -79,11 +79,11 @@ impl<N: AsRef<str> + FromStr> PageToken<N> {
 pub(crate) struct KeyToken<K>(pub K);
 
 impl<K: ToString + FromStr> KeyToken<K> {
-    pub fn encode(&self, arguments: Fingerprint) -> String {
+    pub(crate) fn encode(&self, arguments: Fingerprint) -> String {
         encode(arguments, &[&short(&self.0.to_string())])
     }
 
-    pub fn decode(token: &str, arguments: Fingerprint) -> Result<Self, Error> {
+    pub(crate) fn decode(token: &str, arguments: Fingerprint) -> Result<Self, Error> {
         let (key, made_for) = decode(token, |reader| reader.short())?;
         if made_for == arguments { Ok(Self(key)) } else { Err(Error::OtherArguments) }
     }

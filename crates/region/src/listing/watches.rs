@@ -22,7 +22,7 @@ const WATCHES_PER_MACHINE_MAX: usize = 4;
 type Displaced = Arc<SetOnce<Kind>>;
 
 /// The counters and settings that all watches of a node share.
-pub struct Watches {
+pub(crate) struct Watches {
     max: usize,
     per_tenant_max: usize,
     open: Mutex<Shares<Displaced>>,
@@ -31,7 +31,7 @@ pub struct Watches {
 }
 
 /// Counts as one watch until it is dropped or displaced.
-pub struct WatchPermit {
+pub(crate) struct WatchPermit {
     holder: Holder,
     ticket: Ticket,
     displaced: Displaced,
@@ -39,14 +39,14 @@ pub struct WatchPermit {
 }
 
 impl Watches {
-    pub fn new(limits: &Limits, shutdown: Shutdown) -> Arc<Self> {
+    pub(crate) fn new(limits: &Limits, shutdown: Shutdown) -> Arc<Self> {
         let max = limits.watches_max;
         let per_tenant_max = limits.watches_per_tenant_max;
         let progress_every = Duration::from_millis(limits.watch_progress_ms);
         Arc::new(Self { max, per_tenant_max, open: Mutex::default(), progress_every, shutdown })
     }
 
-    pub fn enter(self: &Arc<Self>, caller: &Caller) -> Result<WatchPermit> {
+    pub(crate) fn enter(self: &Arc<Self>, caller: &Caller) -> Result<WatchPermit> {
         let holder = Holder::of(caller);
         let (tenant, group_max) = match &holder.group {
             Group::Tenant(tenant) => (Some(tenant), self.per_tenant_max),

@@ -29,7 +29,7 @@ use pi_types::credential::NodeName;
 
 /// The last heartbeat of each machine. Shared by the service and the scheduler.
 #[derive(Debug, Default)]
-pub struct Heartbeats(Mutex<State>);
+pub(super) struct Heartbeats(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -48,12 +48,12 @@ struct LastHeartbeat {
 /// Another kubelet sent a heartbeat within the grace period, or may have sent one to the previous
 /// leader.
 #[derive(Debug)]
-pub struct Taken;
+pub(super) struct Taken;
 
 impl Heartbeats {
     /// Records that this node leads in `term`. Discards the heartbeats of earlier terms, because
     /// another node may have led in between.
-    pub fn lead(&self, term: u64) {
+    pub(super) fn lead(&self, term: u64) {
         let mut state = self.0.lock();
         if state.leads.is_none_or(|(led, _)| led != term) {
             *state = State { leads: Some((term, Instant::now())), at: HashMap::new() };
@@ -61,13 +61,13 @@ impl Heartbeats {
     }
 
     /// Called while this node is not the leader.
-    pub fn forget(&self) {
+    pub(super) fn forget(&self) {
         *self.0.lock() = State::default();
     }
 
     /// Records a heartbeat of the kubelet that the log names. Fails if another instance is about to
     /// replace it. The caller must have just confirmed that this node leads.
-    pub fn beat(&self, node: &NodeName, instance: Uid, grace: Duration) -> Result<(), Taken> {
+    pub(super) fn beat(&self, node: &NodeName, instance: Uid, grace: Duration) -> Result<(), Taken> {
         let mut state = self.0.lock();
         if state.at.get(node).is_some_and(|beat| beat.instance != instance && beat.at.elapsed() < grace) {
             return Err(Taken);
@@ -79,7 +79,7 @@ impl Heartbeats {
     /// Assigns a machine to `instance`, unless another kubelet may still act for it. `acting` is
     /// the instance that the log names, and `ended` lists instances known to have exited. After a
     /// success, other instances are refused, even if the registration is never committed.
-    pub fn claim(
+    pub(super) fn claim(
         &self,
         node: &NodeName,
         instance: Uid,
@@ -104,19 +104,19 @@ impl Heartbeats {
         Ok(())
     }
 
-    pub fn is_live(&self, node: &NodeName, grace: Duration) -> bool {
+    pub(super) fn is_live(&self, node: &NodeName, grace: Duration) -> bool {
         self.0.lock().at.get(node).is_some_and(|beat| beat.at.elapsed() < grace)
     }
 
     /// The time since the machine's last heartbeat or, without one, since this node became leader.
-    pub fn heartbeat_age(&self, node: &NodeName) -> Duration {
+    pub(super) fn heartbeat_age(&self, node: &NodeName) -> Duration {
         let state = self.0.lock();
         let since = state.at.get(node).map(|beat| beat.at).or(state.leads.map(|(_, since)| since));
         since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// Whether this node has led for a full grace period without a heartbeat from the machine.
-    pub fn is_lost(&self, node: &NodeName, grace: Duration) -> bool {
+    pub(super) fn is_lost(&self, node: &NodeName, grace: Duration) -> bool {
         let leads = self.0.lock().leads.is_some();
         leads && self.heartbeat_age(node) >= grace
     }

@@ -10,21 +10,21 @@ use pi_types::Uid;
 use pi_types::pod::POD_SCHEDULED;
 
 #[derive(Clone, Debug)]
-pub struct Candidate {
+pub(super) struct Candidate {
     pub machine: MachineMeta,
     /// Whether this leader received a heartbeat within the heartbeat timeout.
     pub is_live: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub(super) struct Decision {
     pub place: PodPlace,
     pub uid: Uid,
     pub placement: Placement,
 }
 
 /// Places the pending pods, oldest first. Skips a pod that stays pending for an unchanged reason.
-pub fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Decision> {
+pub(super) fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Decision> {
     waiting.sort_by(|a, b| (a.pod.create_time_ms, &a.place).cmp(&(b.pod.create_time_ms, &b.place)));
     let mut decisions = Vec::new();
     for BoundPod { place, pod } in waiting {

@@ -39,7 +39,7 @@ struct Inputs {
     lost: HashSet<NodeName>,
 }
 
-pub async fn run(machines: Arc<Machines>) -> anyhow::Result<()> {
+pub(crate) async fn run(machines: Arc<Machines>) -> anyhow::Result<()> {
     let mut changed = machines.core.replica().pods_changed();
     let mut settled = None;
     loop {

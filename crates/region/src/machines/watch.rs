@@ -40,7 +40,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Machines {
     /// Runs every check that can refuse the watch, then starts its task.
-    pub async fn watch_machine(
+    pub(crate) async fn watch_machine(
         &self,
         call: &mut Call,
         request: WatchRequest,

@@ -19,13 +19,13 @@ use super::Operations;
 use crate::{Failure, Result};
 
 /// The capacity of the queue of followers' reports. A dropped report is repeated later.
-pub const REPORTS_MAX: usize = 64;
+pub(crate) const REPORTS_MAX: usize = 64;
 /// The timeout of a proposal, and of a report to the leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Anchors this node's head periodically, and followers' heads as they arrive. Failures are
 /// retried.
-pub async fn run(
+pub(crate) async fn run(
     node: Arc<Operations>,
     mut reports: mpsc::Receiver<ReportedHead>,
     every: Duration,
@@ -58,7 +58,7 @@ pub async fn run(
 }
 
 /// The anchored heads of all nodes.
-pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
+pub(crate) fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
     let anchor = |head: query::AuditHead| Anchor {
         node: head.node_id,
         head: Head { sequence: head.sequence, hash: Hash(head.hash) },

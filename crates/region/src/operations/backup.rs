@@ -5,12 +5,12 @@
 //! Payloads stay sealed and seeds stay wrapped, so a backup reveals no payload without the KMS. The
 //! guide for operators is `docs/operating/backups.md`.
 
-pub mod contents;
+pub(crate) mod contents;
 pub mod file;
-pub mod key;
-pub mod recover;
-pub mod restore;
-pub mod schedule;
+pub(crate) mod key;
+pub(crate) mod recover;
+pub(crate) mod restore;
+pub(crate) mod schedule;
 mod stream;
 
 use std::io::{self, Write};
@@ -37,7 +37,7 @@ use crate::core::Core;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes this node's backups and tracks their status.
-pub struct Backups {
+pub(crate) struct Backups {
     core: Arc<Core>,
     config: schedule::Config,
     shutdown: Shutdown,
@@ -48,28 +48,28 @@ pub struct Backups {
 }
 
 impl Backups {
-    pub fn new(core: Arc<Core>, config: schedule::Config, shutdown: Shutdown) -> Self {
+    pub(crate) fn new(core: Arc<Core>, config: schedule::Config, shutdown: Shutdown) -> Self {
         let permits = Arc::new(Semaphore::new(1));
         Self { core, config, shutdown, permits, last_ms: AtomicI64::new(0), failure: Mutex::default() }
     }
 
     /// Seconds between two scheduled backups; 0 without a schedule.
-    pub fn every_s(&self) -> u64 {
+    pub(crate) fn every_s(&self) -> u64 {
         if self.config.dir.is_some() { self.config.every_s } else { 0 }
     }
 
     /// Why the last attempt at a scheduled backup failed; empty if it did not.
-    pub fn failure(&self) -> String {
+    pub(crate) fn failure(&self) -> String {
         self.failure.lock().clone()
     }
 
     /// Returns the permit for one backup. Fails while another backup runs.
-    pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
+    pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Kind::BackupRunning(()).into())
     }
 
     /// The time of the last good scheduled backup, in milliseconds since the Unix epoch, or 0.
-    pub fn last_ms(&self) -> i64 {
+    pub(crate) fn last_ms(&self) -> i64 {
         self.last_ms.load(Ordering::Relaxed)
     }
 

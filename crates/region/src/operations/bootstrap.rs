@@ -24,7 +24,11 @@ const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
 const MEMBERS_MAX: usize = 9;
 
 impl Operations {
-    pub async fn form_region(&self, call: &mut Call, request: BootstrapRequest) -> Result<BootstrapResponse> {
+    pub(crate) async fn form_region(
+        &self,
+        call: &mut Call,
+        request: BootstrapRequest,
+    ) -> Result<BootstrapResponse> {
         let mut members = read_members(request.members, self.core.node_id())?;
         if !self.core.is_pristine() {
             return Err(Kind::AlreadyBootstrapped(()).into());

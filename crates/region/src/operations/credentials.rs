@@ -27,7 +27,7 @@ use crate::listing::tokens::{Fingerprint, KeyToken, read_token};
 use crate::validate::validated;
 use crate::{Failure, Result};
 
-pub struct Credentials {
+pub(crate) struct Credentials {
     core: Arc<Core>,
     /// Orders revocations below log format [`KEEPS_AN_OPERATOR`], so that two operators who revoke
     /// themselves concurrently do not each count on the other one to remain.
@@ -89,7 +89,7 @@ impl credentials_server::Credentials for Credentials {
 }
 
 impl Credentials {
-    pub fn new(core: Arc<Core>) -> Self {
+    pub(crate) fn new(core: Arc<Core>) -> Self {
         Self { core, revoking: Mutex::default() }
     }
 

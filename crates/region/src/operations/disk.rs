@@ -19,7 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const REPORT_TTL: Duration = Duration::from_secs(10);
 
 /// Measures this node's disk and adjusts its reserve. Fails if the disk is gone.
-pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let mut held = 0;
     loop {
         let store = Arc::clone(node.core.replica().store());
@@ -56,7 +56,7 @@ fn measure(store: &dyn Store, configured: u64, held: u64) -> std::io::Result<(u6
 /// Each node's last report. A node that has never answered counts as having space for
 /// [`REPORT_TTL`].
 #[derive(Default)]
-pub struct Disks(BTreeMap<NodeId, Report>);
+pub(crate) struct Disks(BTreeMap<NodeId, Report>);
 
 struct Report {
     free_bytes: u64,
@@ -65,7 +65,7 @@ struct Report {
 
 impl Disks {
     /// Decides from the leader's latest inspection whether commands that add data are refused.
-    pub fn update(&mut self, seen: &Inspection, disk: &Disk) {
+    pub(crate) fn update(&mut self, seen: &Inspection, disk: &Disk) {
         let now = Instant::now();
         self.0.retain(|id, _| seen.members.nodes.contains_key(id));
         for node in &seen.nodes {
@@ -87,7 +87,7 @@ impl Disks {
     }
 
     /// Called while this node is not the leader.
-    pub fn forget(&mut self, disk: &Disk) {
+    pub(crate) fn forget(&mut self, disk: &Disk) {
         self.0.clear();
         disk.set_full(None);
     }

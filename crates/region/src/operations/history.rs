@@ -74,7 +74,7 @@ struct Pass {
 }
 
 /// Drops unusable versions whenever this node leads.
-pub async fn run(core: Arc<Core>) -> anyhow::Result<()> {
+pub(crate) async fn run(core: Arc<Core>) -> anyhow::Result<()> {
     let mut last = None;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -119,7 +119,7 @@ async fn step(core: &Core, last: &mut Option<Pass>) -> Result<()> {
 }
 
 /// Erases an earlier payload. Succeeds if it is already gone.
-pub async fn drop_version(core: &Core, version: VersionId) -> Result<()> {
+pub(crate) async fn drop_version(core: &Core, version: VersionId) -> Result<()> {
     let VersionId { place: SecretPlace { tenant, namespace, name }, uid, generation } = version;
     let kind = CommandKind::DropVersion { namespace, name, uid, generation };
     match core.propose_as_node(Some(tenant), kind, Instant::now() + TIMEOUT).await? {

@@ -3,8 +3,8 @@
 //! A rotation is one log entry. `keeper` then opens the new seed on each node, and `reseal` moves
 //! the payloads to it.
 
-pub mod keeper;
-pub mod reseal;
+pub(crate) mod keeper;
+pub(crate) mod reseal;
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::sealing::{Sealing, wrapped};
 use crate::validate::validated;
 use crate::{Failure, Result};
 
-pub struct Keys {
+pub(crate) struct Keys {
     core: Arc<Core>,
     sealing: Arc<Sealing>,
     disk: Arc<Disk>,
@@ -44,7 +44,7 @@ impl keys_server::Keys for Keys {
 }
 
 impl Keys {
-    pub fn new(core: Arc<Core>, sealing: Arc<Sealing>, disk: Arc<Disk>) -> Self {
+    pub(crate) fn new(core: Arc<Core>, sealing: Arc<Sealing>, disk: Arc<Disk>) -> Self {
         Self { core, sealing, disk }
     }
 

@@ -10,18 +10,18 @@
 //!
 //! [`service`] and [`watch`] act on the results.
 
-pub mod alarm;
-pub mod alarms;
+pub(crate) mod alarm;
+pub(crate) mod alarms;
 mod certificates;
-pub mod health;
+pub(crate) mod health;
 mod inspect;
 mod issuers;
-pub mod lead;
+pub(crate) mod lead;
 mod leadership;
-pub mod moves;
+pub(crate) mod moves;
 mod newcomer;
-pub mod plan;
-pub mod reachability;
+pub(crate) mod plan;
+pub(crate) mod reachability;
 mod refusal;
 mod service;
 mod slow;
@@ -29,6 +29,6 @@ mod stores;
 #[cfg(test)]
 mod tests;
 mod tolerance;
-pub mod watch;
+pub(crate) mod watch;
 
-pub use inspect::{Inspected, Inspection, PEER_TIMEOUT};
+pub(crate) use inspect::{Inspected, Inspection, PEER_TIMEOUT};

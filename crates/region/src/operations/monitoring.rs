@@ -3,9 +3,9 @@
 
 mod credentials;
 mod gauges;
-pub mod health;
-pub mod survey;
-pub mod totals;
+pub(crate) mod health;
+pub(crate) mod survey;
+pub(crate) mod totals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 /// How old the proof of leadership may be. The health task renews it every half second.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
-pub struct Monitoring {
+pub(crate) struct Monitoring {
     node: Arc<Operations>,
     metrics: Arc<Metrics>,
     shutdown: Shutdown,
@@ -39,7 +39,7 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub fn new(node: Arc<Operations>, metrics: Arc<Metrics>, shutdown: Shutdown) -> Self {
+    pub(crate) fn new(node: Arc<Operations>, metrics: Arc<Metrics>, shutdown: Shutdown) -> Self {
         Self {
             node,
             metrics,

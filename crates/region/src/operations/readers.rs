@@ -89,7 +89,7 @@ impl Operations {
 }
 
 /// Notices when a node leaves, so that a much later list need not assume that it just did.
-pub async fn follow_members(core: Arc<Core>) -> anyhow::Result<()> {
+pub(crate) async fn follow_members(core: Arc<Core>) -> anyhow::Result<()> {
     loop {
         check_members(&core);
         tokio::time::sleep(MEMBERS_EVERY).await;

@@ -21,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use super::Operations;
 
 /// All nodes notice a common stall at most this far apart. The leader's rules rely on that.
-pub const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 /// A pending write counts from this age on. It may consist of two syncs, so a younger one says
 /// less than a probe does.
 const WRITE_OVERDUE: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const RETRY_LINK_AFTER: Duration = Duration::from_millis(250);
 /// The pause after a probe that was refused. A peer logs each request that it refuses.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(10);
 /// How long its peers may take to notice that a node has started.
-pub const NOTICED_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 /// The timer whose delays show starvation. It must be well below a CPU quota's period of 100 ms.
 const TICK: Duration = Duration::from_millis(25);
 /// The delays of this period make one sample.
@@ -124,7 +124,7 @@ struct ProcessorMeter {
 
 /// The recent measurements.
 #[derive(Debug, Default)]
-pub struct Meters {
+pub(crate) struct Meters {
     log_disk: Mutex<DiskMeter>,
     audit_disk: Mutex<DiskMeter>,
     links: Mutex<BTreeMap<NodeId, LinkMeter>>,
@@ -132,12 +132,12 @@ pub struct Meters {
 }
 
 impl Meters {
-    pub fn is_link_down(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_link_down(&self, peer: NodeId) -> bool {
         self.links.lock().get(&peer).is_some_and(LinkMeter::is_down)
     }
 
     /// The error of each link that is down.
-    pub fn link_failures(&self) -> BTreeMap<NodeId, String> {
+    pub(crate) fn link_failures(&self) -> BTreeMap<NodeId, String> {
         self.links.lock().iter().filter_map(|(id, link)| Some((*id, link.failure.clone()?))).collect()
     }
 }
@@ -161,7 +161,7 @@ impl Operations {
 }
 
 /// Never returns.
-pub async fn run(
+pub(crate) async fn run(
     node: Arc<Operations>,
     threads: Threads,
     cpu_wait: fn(NodeId) -> Duration,

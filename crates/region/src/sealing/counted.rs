@@ -8,12 +8,12 @@ use pi_seal::{Seed, WrappedSeed};
 use tonic::Code;
 
 /// The values of the metric label `operation`.
-pub const OPERATIONS: [&str; 3] = [STATUS, WRAP, UNWRAP];
+pub(crate) const OPERATIONS: [&str; 3] = [STATUS, WRAP, UNWRAP];
 const STATUS: &str = "status";
 const WRAP: &str = "wrap";
 const UNWRAP: &str = "unwrap";
 
-pub struct Counted {
+pub(crate) struct Counted {
     pub kms: Arc<dyn Kms>,
     pub requests: Arc<Requests>,
 }

@@ -27,7 +27,7 @@ use crate::status;
 /// Counts concurrent requests, and limits those whose caller is not known yet. All others are in
 /// the core's fair queue, which must see a newcomer even while a flood fills it.
 #[derive(Clone)]
-pub struct Bound {
+pub(super) struct Bound {
     region: Arc<str>,
     requests_max: usize,
     /// `None` means no limit.
@@ -46,14 +46,14 @@ struct Permit {
 }
 
 /// A running request.
-pub struct Admitted {
+pub(super) struct Admitted {
     metrics: Arc<Metrics>,
     running: Running,
     traced: Option<Traced>,
 }
 
 impl Bound {
-    pub fn new(
+    pub(super) fn new(
         region: &str,
         limits: &Limits,
         leader: CurrentLeader,
@@ -66,17 +66,17 @@ impl Bound {
     }
 
     /// A copy without the limit and without traces, for the gateways' own requests.
-    pub fn without_limit(&self) -> Self {
+    pub(super) fn without_limit(&self) -> Self {
         Self { permits: None, traces: None, ..self.clone() }
     }
 
     /// Wraps a service. All services wrapped by this `Bound` share one limit.
-    pub fn around<T>(&self, service: T) -> Bounded<T> {
+    pub(super) fn around<T>(&self, service: T) -> Bounded<T> {
         Bounded { bound: self.clone(), service }
     }
 
     /// Admits a request if the node is below its limit. Counts a refusal in the metrics.
-    pub fn begin(
+    pub(super) fn begin(
         &self,
         path: &str,
         headers: &mut HeaderMap,
@@ -98,14 +98,14 @@ impl Bound {
     }
 
     /// The answer to an admitted request that waited too long for its start.
-    pub fn backlogged(&self, path: &str) -> Status {
+    pub(super) fn backlogged(&self, path: &str) -> Status {
         status::backlogged(&self.region, pi_proto::methods::only_reads(path), (self.leader)())
     }
 
     /// Replaces a status that tonic generated, because clients expect an `ErrorInfo` on every
     /// error. tonic refuses oversized messages (OUT_OF_RANGE), invalid protobuf (INTERNAL) and
     /// unknown methods without details. All three are the caller's mistake.
-    pub fn translate(&self, service: &str, status: &Status) -> Option<Status> {
+    pub(super) fn translate(&self, service: &str, status: &Status) -> Option<Status> {
         if !status.details().is_empty() {
             return None;
         }
@@ -125,7 +125,7 @@ impl Bound {
 
 impl Admitted {
     /// Runs `work` in the request's trace span.
-    pub async fn during<F: Future>(&self, work: F) -> F::Output {
+    pub(super) async fn during<F: Future>(&self, work: F) -> F::Output {
         match &self.traced {
             Some(traced) => traced.during(work).await,
             None => work.await,
@@ -133,7 +133,7 @@ impl Admitted {
     }
 
     /// Records the result. A stream counts as successful once it starts, whatever its trailer is.
-    pub fn end(self, refused: Option<&Status>) {
+    pub(super) fn end(self, refused: Option<&Status>) {
         let code = self.metrics.end(self.running, refused);
         if let Some(traced) = self.traced {
             traced.end(code);
@@ -143,7 +143,7 @@ impl Admitted {
 
 /// A tower service behind a [`Bound`].
 #[derive(Clone)]
-pub struct Bounded<T> {
+pub(super) struct Bounded<T> {
     bound: Bound,
     service: T,
 }

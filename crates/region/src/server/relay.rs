@@ -44,14 +44,14 @@ type PendingAnswer = Pin<Box<dyn Future<Output = RelayAnswer> + Send>>;
 type Stopping = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Dispatches relayed requests to unary methods, without going through HTTP.
-pub struct Dispatcher {
+pub(super) struct Dispatcher {
     methods: HashMap<&'static str, Method>,
     bound: Bound,
 }
 
 impl Dispatcher {
     /// Leaves out the List methods, whose responses can be large.
-    pub fn new(methods: Vec<Method>, bound: Bound) -> Self {
+    pub(super) fn new(methods: Vec<Method>, bound: Bound) -> Self {
         let small = methods.into_iter().filter(|method| !method.name().starts_with("List"));
         Self { methods: small.map(|method| (method.path, method)).collect(), bound }
     }
@@ -134,7 +134,7 @@ fn trailers(status: Status) -> Vec<RelayHeader> {
 }
 
 /// The response stream of one relay.
-pub struct Relaying {
+pub(super) struct Relaying {
     target: Arc<Dispatcher>,
     extensions: Extensions,
     /// `None` once no more requests are taken.
@@ -148,7 +148,7 @@ pub struct Relaying {
 
 impl Relaying {
     /// Takes requests until the gateway ends the stream or the node stops, then answers the rest.
-    pub fn new(
+    pub(super) fn new(
         target: Arc<Dispatcher>,
         request: Request<Streaming<RelayRequests>>,
         shutdown: &Shutdown,

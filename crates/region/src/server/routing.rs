@@ -15,7 +15,7 @@ use crate::failure::RequestInfo;
 use crate::operations::Operations;
 use crate::status::to_status;
 
-pub struct RoutingService {
+pub(super) struct RoutingService {
     pub core: Arc<Core>,
     pub operations: Arc<Operations>,
     pub target: Arc<Dispatcher>,

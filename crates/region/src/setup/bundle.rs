@@ -14,20 +14,20 @@ use toml::{Table, Value};
 use super::disk::Stamp;
 
 /// The first line of a machine's file.
-pub const STAMP: Stamp = Stamp("Contains private keys. For `pi-region install`; do not edit.");
+pub(crate) const STAMP: Stamp = Stamp("Contains private keys. For `pi-region install`; do not edit.");
 /// Starts each generated path of a configuration, and stands for the root directory.
-pub const ROOT: &str = "$ROOT";
+pub(crate) const ROOT: &str = "$ROOT";
 /// The CA certificates among a server's files.
-pub const CA_FILE: &str = "ca.crt";
+pub(crate) const CA_FILE: &str = "ca.crt";
 /// The seal keys among a node's files.
-pub const SEAL_FILE: &str = "seal.keys";
+pub(crate) const SEAL_FILE: &str = "seal.keys";
 /// The key of the audit trail's names among a node's files.
-pub const NAMES_KEY_FILE: &str = "audit-names.key";
+pub(crate) const NAMES_KEY_FILE: &str = "audit-names.key";
 
 /// The servers of one machine.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Bundle {
+pub(crate) struct Bundle {
     /// The machine's name, for messages.
     pub host: String,
     pub servers: Vec<Server>,
@@ -36,7 +36,7 @@ pub struct Bundle {
 /// What one node or gateway needs.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Server {
+pub(crate) struct Server {
     pub program: Program,
     /// Until when a node's empty data directory may be formatted, in seconds since the Unix epoch.
     pub format_until: Option<i64>,
@@ -49,14 +49,14 @@ pub struct Server {
 /// The kinds of servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Program {
+pub(crate) enum Program {
     Node,
     Gateway,
 }
 
 impl Program {
     /// The name of the program, and of its unit and user.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Node => "pi-region",
             Self::Gateway => "pi-gateway",
@@ -64,24 +64,24 @@ impl Program {
     }
 
     /// The directory of the server's keys and certificates, relative to the root directory.
-    pub fn key_dir(self) -> String {
+    pub(crate) fn key_dir(self) -> String {
         format!("etc/{}", self.name())
     }
 
     /// The path by which a configuration names one of [`Server::files`].
-    pub fn path_of(self, file: &str) -> String {
+    pub(crate) fn path_of(self, file: &str) -> String {
         format!("{ROOT}/{}/{file}", self.key_dir())
     }
 }
 
 impl Bundle {
     /// The text of the machine's file.
-    pub fn to_text(&self) -> Result<String> {
+    pub(crate) fn to_text(&self) -> Result<String> {
         Ok(STAMP.on(&toml::to_string(self)?))
     }
 
     /// Reads a machine's file. Errors quote nothing, because the text contains keys.
-    pub fn parse(text: &str) -> Result<Self> {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
         ensure!(
             STAMP.is_intact(text),
             "expected a complete, unchanged file from the directory `hosts`, which `pi-region generate` writes"
@@ -98,7 +98,7 @@ impl Bundle {
 
 impl Server {
     /// The configuration for an installation below `root`.
-    pub fn config_below(&self, root: &Path) -> Table {
+    pub(crate) fn config_below(&self, root: &Path) -> Table {
         fn resolve(value: &mut Value, root: &Path) {
             match value {
                 Value::String(text) => {
@@ -118,7 +118,7 @@ impl Server {
 }
 
 /// The value of a configuration at a dotted key.
-pub fn setting<'a>(config: &'a Table, key: &str) -> Option<&'a Value> {
+pub(crate) fn setting<'a>(config: &'a Table, key: &str) -> Option<&'a Value> {
     match key.split_once('.') {
         Some((section, rest)) => setting(config.get(section)?.as_table()?, rest),
         None => config.get(key),

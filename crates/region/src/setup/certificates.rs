@@ -14,7 +14,7 @@ use super::disk;
 use super::keys::{Keys, Pair};
 
 /// Keeps the certificates in the directory `keys` valid.
-pub struct Certificates {
+pub(super) struct Certificates {
     /// The trusted CA certificates, in PEM. The first one signs.
     pub trusted: String,
     /// One line for each certificate that was written.
@@ -30,13 +30,18 @@ pub struct Certificates {
 }
 
 /// A certificate and its key, in PEM.
-pub struct Pem {
+pub(super) struct Pem {
     pub certificate: String,
     pub key: String,
 }
 
 impl Certificates {
-    pub fn open(cluster: &Cluster, keys: &Keys, ca_key: Option<&Path>, renews_all: bool) -> Result<Self> {
+    pub(super) fn open(
+        cluster: &Cluster,
+        keys: &Keys,
+        ca_key: Option<&Path>,
+        renews_all: bool,
+    ) -> Result<Self> {
         let Pair { certificate, key } = keys.ca();
         let path = certificate.display();
         let trusted = disk::read(&certificate)?;
@@ -66,7 +71,7 @@ impl Certificates {
 
     /// Returns the certificate of `subject`, after issuing it if it is missing, outdated or due. An
     /// existing key is kept. `holder` names the subject in messages.
-    pub fn ensure(&mut self, pair: &Pair, subject: Subject<'_>, holder: &str) -> Result<Pem> {
+    pub(super) fn ensure(&mut self, pair: &Pair, subject: Subject<'_>, holder: &str) -> Result<Pem> {
         let key = pair.key.exists().then(|| disk::read_key(&pair.key)).transpose()?;
         let certificate = disk::read_if_exists(&pair.certificate)?;
         let has_ca_key = self.ca_files.key.exists();
@@ -127,7 +132,7 @@ impl Certificates {
     }
 
     /// What the operator must do before certificates expire.
-    pub fn warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self) -> Vec<String> {
         let unrenewed = self.first_unrenewed.map(|expiry| {
             format!(
                 "certificates are due for renewal, and the first expires on {}. The CA's key {} does not exist: \
@@ -155,6 +160,6 @@ fn has_passed(validity: Validity, part: u32, whole: u32) -> bool {
 }
 
 /// The day of a time, in UTC.
-pub fn date(time: SystemTime) -> String {
+pub(super) fn date(time: SystemTime) -> String {
     Timestamp::try_from(time).unwrap_or(Timestamp::MAX).strftime("%F").to_string()
 }

@@ -19,10 +19,15 @@ use super::output::Output;
 
 const CONTEXT: &str = "operator";
 /// The name in the certificate of Prometheus.
-pub const SCRAPER: &str = "prometheus";
+pub(super) const SCRAPER: &str = "prometheus";
 
 /// Creates the configuration of `pi`, or updates the gateways and the CA in an existing one.
-pub fn write_pi_config(output: &mut Output, cluster: &Cluster, keys: &Keys, trusted: &str) -> Result<()> {
+pub(super) fn write_pi_config(
+    output: &mut Output,
+    cluster: &Cluster,
+    keys: &Keys,
+    trusted: &str,
+) -> Result<()> {
     let path = output.dir.join("config");
     let existing = disk::read_if_exists(&path)?;
     let mut config = match &existing {
@@ -61,7 +66,12 @@ fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {
 }
 
 /// Writes the files for `/etc/prometheus`.
-pub fn write_prometheus(output: &mut Output, cluster: &Cluster, trusted: &str, scraper: &Pem) -> Result<()> {
+pub(super) fn write_prometheus(
+    output: &mut Output,
+    cluster: &Cluster,
+    trusted: &str,
+    scraper: &Pem,
+) -> Result<()> {
     let targets = |addresses: Vec<String>| format!("{:#}\n", json!([{ "targets": addresses }]));
     let nodes = cluster.regions.values().flat_map(|region| region.nodes.values());
     for (name, text) in [

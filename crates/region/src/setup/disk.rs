@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use pi_runtime::files;
 
 /// Reads a text file, whatever its owner and mode. `None` if it does not exist.
-pub fn read_if_exists(path: &Path) -> Result<Option<String>> {
+pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>> {
     match files::read_text(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
@@ -17,18 +17,18 @@ pub fn read_if_exists(path: &Path) -> Result<Option<String>> {
 }
 
 /// Reads a text file, whatever its owner and mode.
-pub fn read(path: &Path) -> Result<String> {
+pub(super) fn read(path: &Path) -> Result<String> {
     files::read_text(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Reads a key, and refuses one that other users can access.
-pub fn read_key(path: &Path) -> Result<String> {
+pub(super) fn read_key(path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&files::read_private(path)?).into_owned())
 }
 
 /// Creates a directory with mode 0700, if it is missing. Missing parents get 0755, so that another
 /// owner can reach it.
-pub fn create_dir(dir: &Path) -> Result<()> {
+pub(super) fn create_dir(dir: &Path) -> Result<()> {
     let missing: Vec<_> =
         dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
     for path in missing.into_iter().rev() {
@@ -42,12 +42,12 @@ pub fn create_dir(dir: &Path) -> Result<()> {
 }
 
 /// Gives a file this content, atomically and with mode 0600. Returns whether that changed it.
-pub fn write(path: &Path, text: &str) -> Result<bool> {
+pub(super) fn write(path: &Path, text: &str) -> Result<bool> {
     write_with(path, text, |_| Ok(()))
 }
 
 /// Like [`write()`]. `prepare` gets the new file before it replaces the old one.
-pub fn write_with(path: &Path, text: &str, prepare: impl Fn(&Path) -> io::Result<()>) -> Result<bool> {
+pub(super) fn write_with(path: &Path, text: &str, prepare: impl Fn(&Path) -> io::Result<()>) -> Result<bool> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(false);
     }
@@ -64,16 +64,16 @@ pub fn write_with(path: &Path, text: &str, prepare: impl Fn(&Path) -> io::Result
 
 /// A first line that marks a file as written by one of our commands, with a checksum of the rest.
 #[derive(Clone, Copy)]
-pub struct Stamp(pub &'static str);
+pub(crate) struct Stamp(pub &'static str);
 
 impl Stamp {
     /// Puts the line before `body`.
-    pub fn on(self, body: &str) -> String {
+    pub(crate) fn on(self, body: &str) -> String {
         format!("# {} Checksum: {:016x}\n{body}", self.0, xxhash_rust::xxh3::xxh3_64(body.as_bytes()))
     }
 
     /// Whether `text` has the line, and is complete and unchanged.
-    pub fn is_intact(self, text: &str) -> bool {
+    pub(crate) fn is_intact(self, text: &str) -> bool {
         text.split_once('\n').is_some_and(|(_, body)| self.on(body) == text)
     }
 }

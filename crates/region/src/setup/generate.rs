@@ -26,7 +26,7 @@ const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "/prometheus/*.key",
 const GATEWAY_NAME_BYTES_MAX: usize = 128;
 
 /// The options of the command line.
-pub struct Options<'a> {
+pub(crate) struct Options<'a> {
     /// Whether a missing CA or seal key is created.
     pub creates_keys: bool,
     pub import: Option<&'a Path>,
@@ -38,7 +38,7 @@ pub struct Options<'a> {
 
 /// A node on the command line: `ID` or `REGION/ID`.
 #[derive(Clone, Debug)]
-pub struct NodeChoice {
+pub(crate) struct NodeChoice {
     region: Option<RegionName>,
     id: u64,
 }
@@ -70,7 +70,7 @@ impl NodeChoice {
 }
 
 /// Generates everything for the cluster file at `file`. Returns the command's output.
-pub fn run(file: &Path, options: &Options<'_>) -> Result<String> {
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let mut cluster = Cluster::load(file)?;
     kubernetes::adapt(&mut cluster);
     let mut output = Output { dir: file.parent().unwrap_or(Path::new("")).to_owned(), changes: Vec::new() };

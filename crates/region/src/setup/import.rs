@@ -21,7 +21,7 @@ use super::{disk, servers};
 type Copies = Vec<(PathBuf, PathBuf)>;
 
 /// Copies the keys that exist in `from`. Changes nothing if one differs from a key in `keys`.
-pub fn run(from: &Path, cluster: &Cluster, keys: &Keys) -> Result<()> {
+pub(super) fn run(from: &Path, cluster: &Cluster, keys: &Keys) -> Result<()> {
     let ca = Pair::new(&from.join("ca"), "ca");
     ensure!(
         ca.certificate.exists(),

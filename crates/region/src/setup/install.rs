@@ -27,7 +27,7 @@ const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster f
 /// The file in a node's key directory that names the last `format_until` that this machine used.
 const FORMATTED_FILE: &str = "formatted";
 /// The file that a formatted data directory has.
-pub const MARKER_FILE: &str = "marker.json";
+pub(crate) const MARKER_FILE: &str = "marker.json";
 /// The keys and sections that a gateway applies at SIGHUP.
 const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
 /// The file in a server's key directory with a [`Machine::run_id`] in its first line, followed by
@@ -35,7 +35,7 @@ const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
 const RESTART_FILE: &str = "needs-restart";
 
 /// The options of the command line.
-pub struct Options<'a> {
+pub(crate) struct Options<'a> {
     /// An absolute path.
     pub root: &'a Path,
     /// Whether a configuration that a person wrote or changed is replaced.
@@ -44,7 +44,7 @@ pub struct Options<'a> {
 }
 
 /// Installs and activates the servers of a bundle, and prints a line about each.
-pub fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
+pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
     let host = &bundle.host;
     let plans = bundle.servers.iter().map(|server| Plan::new(server, options));
     let plans: Vec<_> =

@@ -18,72 +18,72 @@ use super::disk;
 /// How long a new node's directory may be formatted. See adr/0022.
 const FORMAT_WINDOW: SignedDuration = SignedDuration::from_hours(24);
 /// The name of the first operator.
-pub const OPERATOR: &str = "root";
+pub(super) const OPERATOR: &str = "root";
 
 /// The directory `keys`.
-pub struct Keys {
+pub(super) struct Keys {
     pub dir: PathBuf,
 }
 
 /// The files of a certificate and its key.
-pub struct Pair {
+pub(super) struct Pair {
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
 
 impl Pair {
-    pub fn new(dir: &Path, stem: &str) -> Self {
+    pub(super) fn new(dir: &Path, stem: &str) -> Self {
         Self { certificate: dir.join(format!("{stem}.crt")), key: dir.join(format!("{stem}.key")) }
     }
 }
 
 impl Keys {
-    pub fn ca(&self) -> Pair {
+    pub(super) fn ca(&self) -> Pair {
         Pair::new(&self.dir.join("ca"), "ca")
     }
 
     /// The first operator's credential. It may be kept elsewhere.
-    pub fn credential(&self) -> PathBuf {
+    pub(super) fn credential(&self) -> PathBuf {
         self.dir.join(format!("{OPERATOR}.yaml"))
     }
 
     /// The section `[operator]` of the nodes, with the public half of [`Self::credential`].
-    pub fn operator(&self) -> PathBuf {
+    pub(super) fn operator(&self) -> PathBuf {
         self.dir.join("operator.toml")
     }
 
-    pub fn region(&self, region: &RegionName) -> PathBuf {
+    pub(super) fn region(&self, region: &RegionName) -> PathBuf {
         self.dir.join("regions").join(region.as_str())
     }
 
-    pub fn seal(&self, region: &RegionName) -> PathBuf {
+    pub(super) fn seal(&self, region: &RegionName) -> PathBuf {
         self.region(region).join(SEAL_FILE)
     }
 
-    pub fn names_key(&self, region: &RegionName) -> PathBuf {
+    pub(super) fn names_key(&self, region: &RegionName) -> PathBuf {
         self.region(region).join(NAMES_KEY_FILE)
     }
 
-    pub fn node(&self, region: &RegionName, id: u64) -> Pair {
+    pub(super) fn node(&self, region: &RegionName, id: u64) -> Pair {
         Pair::new(&self.region(region), &id.to_string())
     }
 
-    pub fn gateway(&self, host: &Host) -> Pair {
+    pub(super) fn gateway(&self, host: &Host) -> Pair {
         Pair::new(&self.dir.join("gateways"), host.as_str())
     }
 
-    pub fn scraper(&self) -> Pair {
+    pub(super) fn scraper(&self) -> Pair {
         Pair::new(&self.dir, "scraper")
     }
 
     /// Whether a node of the region has been generated. Its seal key may then protect data.
-    pub fn has_nodes(&self, region: &RegionName) -> bool {
+    pub(super) fn has_nodes(&self, region: &RegionName) -> bool {
         let entries = self.region(region).read_dir().into_iter().flatten().flatten();
         entries.map(|entry| entry.path()).any(|path| path.extension().is_some_and(|it| it == "crt"))
     }
 
     /// Creates the CA and the first operator of a new cluster. Keeps those that exist.
-    pub fn create_cluster(&self, cluster: &ClusterName) -> Result<()> {
+    pub(super) fn create_cluster(&self, cluster: &ClusterName) -> Result<()> {
         disk::create_dir(&self.dir)?;
         if !self.ca().certificate.exists() {
             pki::create_ca(&self.dir.join("ca"), cluster, SystemTime::now())?;
@@ -95,7 +95,7 @@ impl Keys {
     }
 
     /// Returns the section `[operator]`, and writes its file if that is missing.
-    pub fn operator_section(&self) -> Result<Table> {
+    pub(super) fn operator_section(&self) -> Result<Table> {
         let path = self.operator();
         if !path.exists() {
             let credential = KeyFile::read(&self.credential())?;
@@ -109,7 +109,7 @@ impl Keys {
     }
 
     /// Returns the text of a region's seal keys, and creates the file if it is missing.
-    pub fn seal_keys(&self, region: &RegionName) -> Result<String> {
+    pub(super) fn seal_keys(&self, region: &RegionName) -> Result<String> {
         let path = self.seal(region);
         if !path.exists() {
             disk::create_dir(&self.region(region))?;
@@ -121,7 +121,7 @@ impl Keys {
     }
 
     /// Returns the key of a region's audit names, and creates it if it is missing.
-    pub fn audit_names_key(&self, region: &RegionName) -> Result<String> {
+    pub(super) fn audit_names_key(&self, region: &RegionName) -> Result<String> {
         let path = self.names_key(region);
         if !path.exists() {
             disk::create_dir(&self.region(region))?;
@@ -135,14 +135,14 @@ impl Keys {
     }
 
     /// Until when a node may be formatted. `None` if nothing is recorded.
-    pub fn format_until(&self, region: &RegionName, id: u64) -> Result<Option<Timestamp>> {
+    pub(super) fn format_until(&self, region: &RegionName, id: u64) -> Result<Option<Timestamp>> {
         let path = self.format_record(region, id);
         let time = disk::read_if_exists(&path)?.map(|text| text.trim().parse::<Timestamp>());
         time.transpose().with_context(|| format!("{}: expected a time", path.display()))
     }
 
     /// Records that a node may be formatted for [`FORMAT_WINDOW`].
-    pub fn allow_format(&self, region: &RegionName, id: u64) -> Result<()> {
+    pub(super) fn allow_format(&self, region: &RegionName, id: u64) -> Result<()> {
         let until = Timestamp::from_second((Timestamp::now() + FORMAT_WINDOW).as_second())?;
         // `install` uses each time once, so a new one must differ from the last.
         let after_last = self.format_until(region, id)?.map(|last| last + SignedDuration::from_secs(1));
@@ -150,7 +150,7 @@ impl Keys {
     }
 
     /// Records until when a node may be formatted.
-    pub fn set_format_until(&self, region: &RegionName, id: u64, until: Timestamp) -> Result<()> {
+    pub(super) fn set_format_until(&self, region: &RegionName, id: u64, until: Timestamp) -> Result<()> {
         disk::create_dir(&self.region(region))?;
         disk::write(&self.format_record(region, id), &format!("{until}\n")).map(drop)
     }

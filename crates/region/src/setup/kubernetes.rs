@@ -26,7 +26,7 @@ const ROLLOUT: &str = "pi-rollout";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
 
 /// Adds the settings and names that servers need in pods. The operator's settings win.
-pub fn adapt(cluster: &mut Cluster) {
+pub(super) fn adapt(cluster: &mut Cluster) {
     let Some((_, kubernetes)) = cluster.in_kubernetes() else { return };
     // The loopback address is for `kubectl port-forward`.
     let names = [kubernetes.gateway_host(), "127.0.0.1".parse().expect("it is an address")];
@@ -59,7 +59,7 @@ fn add_defaults(settings: &mut Table, mut defaults: Table) {
 }
 
 /// The region of a cluster file, as one Helm release.
-pub struct Release<'a> {
+pub(super) struct Release<'a> {
     cluster: &'a Cluster,
     region: &'a Region,
     kubernetes: &'a Kubernetes,
@@ -67,12 +67,18 @@ pub struct Release<'a> {
 
 impl<'a> Release<'a> {
     /// `None` if the cluster runs on machines.
-    pub fn of(cluster: &'a Cluster) -> Option<Self> {
+    pub(super) fn of(cluster: &'a Cluster) -> Option<Self> {
         cluster.in_kubernetes().map(|(region, kubernetes)| Self { cluster, region, kubernetes })
     }
 
     /// Writes both files. `trusted` has the CA certificates.
-    pub fn write(&self, output: &mut Output, bundles: &[Bundle], trusted: &str, scraper: &Pem) -> Result<()> {
+    pub(super) fn write(
+        &self,
+        output: &mut Output,
+        bundles: &[Bundle],
+        trusted: &str,
+        scraper: &Pem,
+    ) -> Result<()> {
         let servers = || bundles.iter().flat_map(|bundle| &bundle.servers);
         let gateway = servers().find(|it| it.program == Program::Gateway).context("no gateway")?;
         let id = |node: &Server| Some(node.config.get("node_id")?.as_integer()?.cast_unsigned());
@@ -103,7 +109,7 @@ impl<'a> Release<'a> {
     }
 
     /// The commands that follow `generate`, which wrote below `dir`.
-    pub fn next_steps(&self, dir: &Path) -> String {
+    pub(super) fn next_steps(&self, dir: &Path) -> String {
         let dir = dir.join(self.region.name.as_str());
         let dir = dir.display();
         format!(

@@ -12,7 +12,7 @@ use super::bundle::{Bundle, Program};
 use super::disk;
 
 /// The place that servers are installed in.
-pub trait Machine {
+pub(crate) trait Machine {
     /// Gives a file or directory to the user that runs `program`. Follows no link.
     fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
 
@@ -27,7 +27,7 @@ pub trait Machine {
 
 /// What a running process of the server is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Process {
+pub(crate) enum Process {
     /// The installed server, which must keep running.
     Current,
     /// A node whose data directory now belongs to a new node.
@@ -36,7 +36,7 @@ pub enum Process {
 
 /// How a server was made to use its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Activated {
+pub(crate) enum Activated {
     Started,
     Reloaded,
     /// The caller starts or reloads the server.
@@ -44,7 +44,7 @@ pub enum Activated {
 }
 
 /// A directory of the current user. Something else runs the servers.
-pub struct Directory;
+pub(crate) struct Directory;
 
 impl Machine for Directory {
     fn hand_over(&self, _: Program, _: &Path) -> io::Result<()> {
@@ -57,14 +57,14 @@ impl Machine for Directory {
 }
 
 /// A machine with the users and units of the package.
-pub struct Systemd {
+pub(crate) struct Systemd {
     /// The uid and gid of each program's user.
     users: Vec<(Program, u32, u32)>,
 }
 
 impl Systemd {
     /// Checks that this process can install the bundle's servers.
-    pub fn find(bundle: &Bundle) -> Result<Self> {
+    pub(crate) fn find(bundle: &Bundle) -> Result<Self> {
         const ALTERNATIVE: &str = "To only write the files, use `--root DIR`";
         ensure!(User::current() == User(0), "this command must run as root. {ALTERNATIVE}");
         ensure!(

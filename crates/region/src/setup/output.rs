@@ -8,14 +8,14 @@ use pi_runtime::files;
 use super::disk;
 
 /// The directory of the cluster file, and what this run changed in it.
-pub struct Output {
+pub(super) struct Output {
     pub dir: PathBuf,
     pub changes: Vec<String>,
 }
 
 impl Output {
     /// Writes a file, unless it has this content.
-    pub fn write(&mut self, name: &str, text: &str) -> Result<()> {
+    pub(super) fn write(&mut self, name: &str, text: &str) -> Result<()> {
         let path = self.dir.join(name);
         disk::create_dir(files::parent_dir(&path))?;
         if disk::write(&path, text)? {

@@ -16,10 +16,10 @@ use crate::config::Checked;
 
 /// The file beside the configuration that says until when the volume may be formatted, in seconds
 /// since the Unix epoch.
-pub const FORMAT_UNTIL_FILE: &str = "format-until";
+pub(crate) const FORMAT_UNTIL_FILE: &str = "format-until";
 
 /// Formats the volume of a new node. Returns the command's output.
-pub fn prepare(config_path: &Path) -> Result<String> {
+pub(crate) fn prepare(config_path: &Path) -> Result<String> {
     let config = Checked::load(config_path)?;
     let (id, dir) = (config.identity.node_id, &config.plain.data_dir);
     if dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))? {

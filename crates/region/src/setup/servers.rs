@@ -40,12 +40,12 @@ const SHIPPED: [(&str, &[&str]); 2] =
 const SHIPPED_OF_ISSUER: &[&str] = &["ca", "keys_file", "token_file"];
 
 /// The name of a node's certificate and key, without the extension.
-pub fn node_stem(region: &Region, id: u64) -> String {
+pub(super) fn node_stem(region: &Region, id: u64) -> String {
     format!("{}-{id}", region.name)
 }
 
 /// The configuration of a node, without `[operator]`. `file` is the path of the cluster file.
-pub fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, node: &Node) -> Result<Server> {
+pub(super) fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, node: &Node) -> Result<Server> {
     let origin = format!("{}, node {id} of {}", file.display(), region.name);
     let listen =
         |port| SocketAddr::new(node.host.ip().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port).to_string();
@@ -94,13 +94,13 @@ pub fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, node: &Nod
 }
 
 /// Validates a node's configuration as the node would. Errors name `origin`.
-pub fn load_node_config(origin: &str, table: &Table) -> Result<Config> {
+pub(super) fn load_node_config(origin: &str, table: &Table) -> Result<Config> {
     let text = toml::to_string(table)?;
     Ok(config::from_sources(Some((Path::new(origin), &text)), "", std::iter::empty(), &[])?)
 }
 
 /// The configuration of a gateway whose certificate and key are named `stem`.
-pub fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &str) -> Result<Server> {
+pub(super) fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &str) -> Result<Server> {
     let origin = format!("{}, gateway {}", file.display(), gateway.host);
     // Users often reach a gateway through an address that is not its machine's own.
     let ip = match gateway.host.ip() {
@@ -172,7 +172,7 @@ fn add_settings(config: &mut Table, layers: [&Table; 2]) -> Result<()> {
 }
 
 /// Sets the keys of `changes`, and keeps the other keys of their sections.
-pub fn merge(table: &mut Table, changes: &Table) {
+pub(super) fn merge(table: &mut Table, changes: &Table) {
     for (key, change) in changes {
         match (table.get_mut(key), change) {
             (Some(Value::Table(section)), Value::Table(changes)) => merge(section, changes),

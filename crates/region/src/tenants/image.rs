@@ -36,7 +36,7 @@ struct Search {
 
 impl Tenants {
     /// Always linearizable, because a stale login must never be served.
-    pub async fn image_login(
+    pub(crate) async fn image_login(
         &self,
         call: &mut Call,
         request: AccessImageRequest,

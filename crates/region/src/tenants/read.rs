@@ -26,7 +26,7 @@ struct Access {
 }
 
 impl Tenants {
-    pub async fn get_secret(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {
+    pub(crate) async fn get_secret(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {
         let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
         let freshness = Freshness::read(request.consistency)?;
         call.about_secret(&namespace, &name);
@@ -38,7 +38,11 @@ impl Tenants {
     }
 
     /// Always linearizable, because a stale payload must never be served.
-    pub async fn access_secret(&self, call: &mut Call, request: AccessRequest) -> Result<AccessResponse> {
+    pub(crate) async fn access_secret(
+        &self,
+        call: &mut Call,
+        request: AccessRequest,
+    ) -> Result<AccessResponse> {
         let access = read_access(call, &request)?;
         if let Some(ahead) = self.core.view_ahead(call)
             && let Ok(answer) = self.core.stop_if_fatal(self.reveal(call, &ahead.view, &access).await)
@@ -70,7 +74,7 @@ impl Tenants {
         Ok(AccessResponse { secret: Some(stored.0.into_wire(self.core.region())), payload, revision: 0 })
     }
 
-    pub async fn list_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListResponse> {
+    pub(crate) async fn list_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListResponse> {
         let ListRequest { namespace, label_selector, page_size, consistency, page_token, .. } = &request;
         let list = List::read(namespace, label_selector, *page_size, *consistency)?;
         let arguments = list.fingerprint(b"list", call.tenant()?, self.core.region(), None);
@@ -81,7 +85,7 @@ impl Tenants {
         Ok(ListResponse { secrets, next_page_token, revision, stale: list.freshness.is_stale(), group_id })
     }
 
-    pub async fn watch_secrets(
+    pub(crate) async fn watch_secrets(
         &self,
         call: &mut Call,
         request: WatchRequest,

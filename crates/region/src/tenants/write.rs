@@ -38,7 +38,11 @@ const OVERLAP_WARNINGS_MAX: usize = 3;
 type Version = (Uid, u64);
 
 impl Tenants {
-    pub async fn create_secret(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
+    pub(crate) async fn create_secret(
+        &self,
+        call: &mut Call,
+        request: CreateRequest,
+    ) -> Result<CreateResponse> {
         let validate_only = request.validate_only;
         note_target(call, &request.namespace, &request.name);
         let mut create = Create::read(request)?;
@@ -119,13 +123,21 @@ impl Tenants {
         Ok(CreateResponse { secret: Some(secret), quota_used: used, quota_limit: quota, warnings })
     }
 
-    pub async fn update_secret(&self, call: &mut Call, request: UpdateRequest) -> Result<UpdateResponse> {
+    pub(crate) async fn update_secret(
+        &self,
+        call: &mut Call,
+        request: UpdateRequest,
+    ) -> Result<UpdateResponse> {
         let validate_only = request.validate_only;
         note_target(call, &request.namespace, &request.name);
         self.run_update(call, Update::read(request)?, validate_only).await
     }
 
-    pub async fn purging_update(&self, call: &mut Call, request: UpdateRequest) -> Result<UpdateResponse> {
+    pub(crate) async fn purging_update(
+        &self,
+        call: &mut Call,
+        request: UpdateRequest,
+    ) -> Result<UpdateResponse> {
         call.detail(json!({ "purge": true }));
         let validate_only = request.validate_only;
         note_target(call, &request.namespace, &request.name);
@@ -332,11 +344,19 @@ impl Tenants {
         Ok(UpdateResponse { secret: Some(meta.into_wire(self.core.region())), changed, warnings })
     }
 
-    pub async fn delete_secret(&self, call: &mut Call, request: DeleteRequest) -> Result<DeleteResponse> {
+    pub(crate) async fn delete_secret(
+        &self,
+        call: &mut Call,
+        request: DeleteRequest,
+    ) -> Result<DeleteResponse> {
         self.run_delete(call, &request, false).await
     }
 
-    pub async fn purging_delete(&self, call: &mut Call, request: DeleteRequest) -> Result<DeleteResponse> {
+    pub(crate) async fn purging_delete(
+        &self,
+        call: &mut Call,
+        request: DeleteRequest,
+    ) -> Result<DeleteResponse> {
         call.detail(json!({ "purge": true }));
         self.run_delete(call, &request, true).await
     }

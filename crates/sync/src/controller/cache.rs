@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::plan::{Account, Memory, Observed};
 
 #[derive(Default)]
-pub struct Cache {
+pub(super) struct Cache {
     /// The namespaces that exist and get secrets.
     pub selected: BTreeSet<String>,
     /// Whether the watch of namespaces works, so that a namespace outside `selected` is unwanted.
@@ -24,12 +24,16 @@ pub struct Cache {
 }
 
 impl Cache {
-    pub fn account(&self, namespace: &str, name: &str) -> Option<Rc<Account>> {
+    pub(super) fn account(&self, namespace: &str, name: &str) -> Option<Rc<Account>> {
         self.accounts.get(name)?.get(namespace, name)
     }
 
     /// Lets `work` read the cache, and read and change the memory of a namespace.
-    pub fn with_memory<T>(&mut self, namespace: &str, work: impl FnOnce(&Cache, &mut Memory) -> T) -> T {
+    pub(super) fn with_memory<T>(
+        &mut self,
+        namespace: &str,
+        work: impl FnOnce(&Cache, &mut Memory) -> T,
+    ) -> T {
         let mut memory = self.memories.remove(namespace).unwrap_or_default();
         let result = work(self, &mut memory);
         if memory != Memory::default() {
@@ -38,19 +42,19 @@ impl Cache {
         result
     }
 
-    pub fn forget(&mut self, namespace: &str) {
+    pub(super) fn forget(&mut self, namespace: &str) {
         self.announced.remove(namespace);
         self.memories.remove(namespace);
     }
 
     /// The Secrets of a namespace.
-    pub fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Observed> {
+    pub(super) fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Observed> {
         self.secrets.within(namespace).map(|(_, observed)| &**observed)
     }
 }
 
 /// The objects of one kind, by namespace and name. A scope is a namespace, or empty for all.
-pub struct Table<T> {
+pub(super) struct Table<T> {
     objects: BTreeMap<String, BTreeMap<String, Rc<T>>>,
     /// The scopes that have been listed, so that a missing object does not exist.
     listed: BTreeSet<String>,
@@ -63,19 +67,19 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Table<T> {
-    pub fn get(&self, namespace: &str, name: &str) -> Option<Rc<T>> {
+    pub(super) fn get(&self, namespace: &str, name: &str) -> Option<Rc<T>> {
         self.objects.get(namespace)?.get(name).cloned()
     }
 
-    pub fn within(&self, namespace: &str) -> impl Iterator<Item = (&String, &Rc<T>)> {
+    pub(super) fn within(&self, namespace: &str) -> impl Iterator<Item = (&String, &Rc<T>)> {
         self.objects.get(namespace).into_iter().flatten()
     }
 
-    pub fn namespaces(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = &String> {
         self.objects.keys()
     }
 
-    pub fn set(&mut self, namespace: &str, name: &str, value: Option<T>) {
+    pub(super) fn set(&mut self, namespace: &str, name: &str, value: Option<T>) {
         let objects = self.objects.entry(namespace.to_owned()).or_default();
         match value {
             Some(value) => objects.insert(name.to_owned(), Rc::new(value)),
@@ -86,16 +90,16 @@ impl<T> Table<T> {
         }
     }
 
-    pub fn is_listed(&self, scope: &str) -> bool {
+    pub(super) fn is_listed(&self, scope: &str) -> bool {
         self.listed.contains(scope)
     }
 
-    pub fn mark_listed(&mut self, scope: &str) {
+    pub(super) fn mark_listed(&mut self, scope: &str) {
         self.listed.insert(scope.to_owned());
     }
 
     /// Removes a scope, and returns its objects.
-    pub fn take(&mut self, scope: &str) -> Table<T> {
+    pub(super) fn take(&mut self, scope: &str) -> Table<T> {
         self.listed.remove(scope);
         let objects = match scope {
             "" => std::mem::take(&mut self.objects),
@@ -107,7 +111,7 @@ impl<T> Table<T> {
 
 impl Table<Observed> {
     /// Stores a Secret, which inherits the owner of its earlier version.
-    pub fn update(&mut self, namespace: &str, name: &str, mut observed: Option<Observed>) {
+    pub(super) fn update(&mut self, namespace: &str, name: &str, mut observed: Option<Observed>) {
         if let (Some(observed), Some(before)) = (&mut observed, self.get(namespace, name)) {
             observed.succeed(&before);
         }

@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The objects that have a problem.
 #[derive(Default)]
-pub struct Events(RefCell<BTreeMap<Key, Problem>>);
+pub(super) struct Events(RefCell<BTreeMap<Key, Problem>>);
 
 struct Problem {
     text: String,
@@ -36,7 +36,7 @@ struct Problem {
 
 impl Events {
     /// Sets an object's problem.
-    pub fn set(&self, key: &Key, text: String) {
+    pub(super) fn set(&self, key: &Key, text: String) {
         let mut problems = self.0.borrow_mut();
         let due = match problems.get(key) {
             None => Instant::now() + LASTING,
@@ -46,12 +46,12 @@ impl Events {
         problems.insert(key.clone(), Problem { text, due });
     }
 
-    pub fn clear(&self, key: &Key) {
+    pub(super) fn clear(&self, key: &Key) {
         self.0.borrow_mut().remove(key);
     }
 
     /// Drops the problems of a namespace that the sync no longer follows.
-    pub fn forget(&self, namespace: &str) {
+    pub(super) fn forget(&self, namespace: &str) {
         self.0.borrow_mut().retain(|key, _| key.namespace != namespace);
     }
 

@@ -29,25 +29,25 @@ const WRITES_MAX: u32 = 30;
 const WRITES_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub(super) enum Kind {
     Secret,
     Account,
 }
 
 /// One object in Kubernetes, which need not exist.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
+pub(super) struct Key {
     pub namespace: String,
     pub kind: Kind,
     pub name: String,
 }
 
 impl Key {
-    pub fn new(namespace: &str, kind: Kind, name: &str) -> Key {
+    pub(super) fn new(namespace: &str, kind: Kind, name: &str) -> Key {
         Key { namespace: namespace.to_owned(), kind, name: name.to_owned() }
     }
 
-    pub fn subject(&self) -> Subject {
+    pub(super) fn subject(&self) -> Subject {
         let kind = match self.kind {
             Kind::Secret => "secret",
             Kind::Account => "serviceaccount",
@@ -58,7 +58,7 @@ impl Key {
 
 /// The latest reason to look at an object. Every change of its cached state is one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trigger {
+pub(super) struct Trigger {
     pub at: Instant,
     /// Distinguishes triggers at the same instant.
     serial: u64,
@@ -77,7 +77,7 @@ struct Retries {
     failures: u32,
 }
 
-pub struct Queue {
+pub(super) struct Queue {
     /// Emptied into the scheduler, which keeps one request for each object, whenever the task runs.
     requests: UnboundedSender<ScheduleRequest<Key>>,
     pending: RefCell<BTreeMap<Key, Pending>>,
@@ -91,7 +91,7 @@ pub struct Queue {
 
 impl Queue {
     /// Returns the queue, and the argument for [`Queue::run`].
-    pub fn new() -> (Queue, UnboundedReceiver<ScheduleRequest<Key>>) {
+    pub(super) fn new() -> (Queue, UnboundedReceiver<ScheduleRequest<Key>>) {
         #[expect(clippy::disallowed_methods, reason = "each poll drains it, and a request must not be lost")]
         let (requests, receiver) = mpsc::unbounded();
         let queue = Queue {
@@ -107,7 +107,11 @@ impl Queue {
     }
 
     /// Calls `work` for each object whose turn has come, never twice concurrently. Never returns.
-    pub async fn run(&self, requests: UnboundedReceiver<ScheduleRequest<Key>>, work: impl AsyncFn(Key)) {
+    pub(super) async fn run(
+        &self,
+        requests: UnboundedReceiver<ScheduleRequest<Key>>,
+        work: impl AsyncFn(Key),
+    ) {
         let mut scheduler = pin!(scheduler(requests));
         let mut started = BTreeSet::new();
         let mut tasks = FuturesUnordered::new();
@@ -148,13 +152,13 @@ impl Queue {
     }
 
     /// Asks for an object to be looked at now, even if it is waiting for a retry.
-    pub fn enqueue(&self, key: Key) {
+    pub(super) fn enqueue(&self, key: Key) {
         self.touch(&key);
         self.schedule(key, Instant::now());
     }
 
     /// Records that an object's cached state changed, without asking for a turn.
-    pub fn touch(&self, key: &Key) {
+    pub(super) fn touch(&self, key: &Key) {
         self.triggers.set(self.triggers.get() + 1);
         let trigger = Trigger { at: Instant::now(), serial: self.triggers.get() };
         let mut pending = self.pending.borrow_mut();
@@ -163,12 +167,12 @@ impl Queue {
     }
 
     /// `None` if the object needs no work.
-    pub fn trigger(&self, key: &Key) -> Option<Trigger> {
+    pub(super) fn trigger(&self, key: &Key) -> Option<Trigger> {
         self.pending.borrow().get(key).map(|work| work.trigger)
     }
 
     /// Ends the work on an object, unless it was triggered again meanwhile.
-    pub fn done(&self, key: &Key, trigger: Trigger) {
+    pub(super) fn done(&self, key: &Key, trigger: Trigger) {
         let mut pending = self.pending.borrow_mut();
         match pending.get_mut(key) {
             Some(again) if again.trigger != trigger => again.retries = None,
@@ -177,7 +181,7 @@ impl Queue {
     }
 
     /// Schedules another turn, at the time that `when` derives from the object's delays.
-    pub fn retry(&self, key: &Key, when: impl FnOnce(&mut Delays) -> Instant) {
+    pub(super) fn retry(&self, key: &Key, when: impl FnOnce(&mut Delays) -> Instant) {
         if let Some(pending) = self.pending.borrow_mut().get_mut(key) {
             let retries =
                 pending.retries.get_or_insert_with(|| Box::new(Retries { delays: delays(), failures: 0 }));
@@ -187,12 +191,12 @@ impl Queue {
     }
 
     /// How many turns of an object have failed in a row.
-    pub fn failures(&self, key: &Key) -> u32 {
+    pub(super) fn failures(&self, key: &Key) -> u32 {
         self.pending.borrow().get(key).and_then(|work| work.retries.as_ref()).map_or(0, |it| it.failures)
     }
 
     /// Asks for another turn at `when`, without a failure.
-    pub fn poll_at(&self, key: &Key, when: Instant) {
+    pub(super) fn poll_at(&self, key: &Key, when: Instant) {
         if self.trigger(key).is_none() {
             self.touch(key);
             self.pending.borrow_mut().entry(key.clone()).and_modify(|work| work.is_poll = true);
@@ -206,18 +210,18 @@ impl Queue {
     }
 
     /// Whether no object of a namespace is known to need work.
-    pub fn is_idle(&self, namespace: &str) -> bool {
+    pub(super) fn is_idle(&self, namespace: &str) -> bool {
         within(&self.pending.borrow(), namespace).all(|(_, pending)| pending.is_poll)
     }
 
-    pub fn pending_secrets(&self, namespace: &str) -> Vec<String> {
+    pub(super) fn pending_secrets(&self, namespace: &str) -> Vec<String> {
         let pending = self.pending.borrow();
         let secrets = within(&pending, namespace).filter(|(key, _)| key.kind == Kind::Secret);
         secrets.map(|(key, _)| key.name.clone()).collect()
     }
 
     /// Drops the work in a namespace that the sync no longer follows.
-    pub fn forget(&self, namespace: &str) {
+    pub(super) fn forget(&self, namespace: &str) {
         let mut pending = self.pending.borrow_mut();
         let keys: Vec<Key> = within(&pending, namespace).map(|(key, _)| key.clone()).collect();
         for key in &keys {
@@ -226,7 +230,7 @@ impl Queue {
     }
 
     /// Counts a write. Refuses it if another controller undoes each one, to slow that fight down.
-    pub fn count_write(&self, key: &Key) -> Result<(), Fault> {
+    pub(super) fn count_write(&self, key: &Key) -> Result<(), Fault> {
         if self.writes_since.get().elapsed() > WRITES_WINDOW {
             self.forget_writes();
         }
@@ -244,7 +248,7 @@ impl Queue {
         )))
     }
 
-    pub fn forget_writes(&self) {
+    pub(super) fn forget_writes(&self) {
         self.writes.borrow_mut().clear();
         self.writes_since.set(Instant::now());
     }

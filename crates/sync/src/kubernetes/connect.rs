@@ -22,7 +22,7 @@ use crate::Error;
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("pi-sync/", env!("CARGO_PKG_VERSION")));
 
-pub struct Connection {
+pub(super) struct Connection {
     pub client: Client,
     /// The API server and its proxy, for messages.
     pub server: String,
@@ -30,7 +30,7 @@ pub struct Connection {
 
 /// Where the address and the credential come from.
 #[derive(Clone)]
-pub struct Origin {
+pub(super) struct Origin {
     /// `None` for the pod's service account.
     pub kubeconfig: Option<PathBuf>,
     pub proxies: proxy::Rules,
@@ -40,7 +40,7 @@ pub struct Origin {
 
 impl Origin {
     /// Reads the files and runs the credential plugin, which may take long, on another thread.
-    pub async fn connect(&self) -> Result<Connection, Error> {
+    pub(super) async fn connect(&self) -> Result<Connection, Error> {
         let origin = self.clone();
         let connected = tokio::task::spawn_blocking(move || origin.connect_blocking()).await;
         connected.map_err(|cause| Error::Setup(format!("cannot load the Kubernetes credential: {cause}")))?
@@ -206,7 +206,7 @@ fn check_security(config: &Config, proxy: Option<&Proxy>) -> Result<(), String> 
 }
 
 /// The most specific cause of an error. Omits texts that quote a plugin's output or an answer.
-pub fn describe(error: &kube::Error) -> String {
+pub(super) fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Auth(AuthError::AuthExecRun { cmd, out }) => {
             format!(

@@ -27,14 +27,14 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 const RESUME_EVERY: Duration = Duration::from_secs(1);
 
 /// An object, reduced to what the sync keeps of it.
-pub struct Item<T> {
+pub(crate) struct Item<T> {
     /// Empty for a namespace.
     pub namespace: String,
     pub name: String,
     pub value: T,
 }
 
-pub enum Update<T> {
+pub(crate) enum Update<T> {
     /// All objects. They replace those from before.
     Listed(Vec<Item<T>>),
     Applied(Item<T>),
@@ -46,7 +46,7 @@ pub enum Update<T> {
 }
 
 /// The objects of type `K` that a selector matches, each reduced to a `T`.
-pub struct Feed<'a, K, T> {
+pub(crate) struct Feed<'a, K, T> {
     pub api: &'a dyn Fn() -> Api<K>,
     pub selection: watcher::Config,
     /// The only object's name, if the feed may `get` it when it may not list.
@@ -67,7 +67,7 @@ where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
 {
     /// Passes every update to `handle`. Never returns.
-    pub async fn follow(&self, cluster: &Cluster, handle: impl Fn(Update<T>)) {
+    pub(crate) async fn follow(&self, cluster: &Cluster, handle: impl Fn(Update<T>)) {
         let mut delays = delays();
         loop {
             let started = Instant::now();

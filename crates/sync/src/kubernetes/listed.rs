@@ -20,7 +20,7 @@ fn certificates(config: &Config) -> Vec<CertificateDer<'static>> {
 
 /// Whether a trusted certificate is for the server's host. [`client`] supports neither
 /// `tls-server-name` nor `insecure-skip-tls-verify`.
-pub fn has_own_certificate(config: &Config) -> bool {
+pub(super) fn has_own_certificate(config: &Config) -> bool {
     let host = pi_runtime::host::canonical(config.cluster_url.host().unwrap_or_default());
     let Ok(name) = ServerName::try_from(host) else { return false };
     let is_for_server = |certificate: &CertificateDer<'_>| {
@@ -33,7 +33,7 @@ pub fn has_own_certificate(config: &Config) -> bool {
 }
 
 /// Has the credential and the headers of `kube`'s own client, and follows no redirect either.
-pub fn client(config: &Config, proxy: Option<&Proxy>, pause: Pause) -> kube::Result<Client> {
+pub(super) fn client(config: &Config, proxy: Option<&Proxy>, pause: Pause) -> kube::Result<Client> {
     // This fails harmlessly if the process already has a crypto provider.
     _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let http = connections(config.rustls_client_config()?, config, proxy).map_err(kube::Error::Service)?;

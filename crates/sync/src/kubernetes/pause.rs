@@ -14,22 +14,22 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The time until which Kubernetes has asked for no requests. Clones share it.
 #[derive(Clone)]
-pub struct Pause(watch::Sender<Instant>);
+pub(crate) struct Pause(watch::Sender<Instant>);
 
 impl Pause {
-    pub fn new() -> Pause {
+    pub(crate) fn new() -> Pause {
         Pause(watch::Sender::new(Instant::now()))
     }
 
     /// Extends the pause if a response asks for that.
-    pub fn note<B>(&self, response: &Response<B>) {
+    pub(crate) fn note<B>(&self, response: &Response<B>) {
         if let Some(delay) = requested(response, Timestamp::now()) {
             self.0.send_modify(|until| *until = (*until).max(Instant::now() + delay));
         }
     }
 
     /// Returns when no pause is in effect.
-    pub async fn over(&self) {
+    pub(crate) async fn over(&self) {
         while let Some(until) = self.end() {
             sleep_until(until).await;
         }

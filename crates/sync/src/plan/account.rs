@@ -11,7 +11,7 @@ use super::{Map, Memory, Observed, Owner, Ownership, Plan};
 
 /// What the sync remembers of a service account.
 #[derive(Debug, Clone)]
-pub struct Account {
+pub(crate) struct Account {
     pub uid: String,
     pub version: String,
     pub pull_secrets: Vec<String>,
@@ -50,7 +50,7 @@ impl Plan<'_> {
     /// for good. `secrets` are those of the account's namespace.
     ///
     /// A server-side apply would take the whole list from other controllers, because it is atomic.
-    pub fn account_patch<'f>(
+    pub(crate) fn account_patch<'f>(
         &self,
         account: &Account,
         secrets: impl Iterator<Item = &'f Observed>,

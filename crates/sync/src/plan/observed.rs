@@ -18,7 +18,7 @@ const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE]
 
 /// A Secret in Kubernetes, with only a digest of its payload.
 #[derive(Debug, Clone)]
-pub struct Observed {
+pub(crate) struct Observed {
     pub name: String,
     pub uid: String,
     pub version: String,
@@ -85,7 +85,7 @@ fn take_revealing(annotations: &mut Map, payload: &[u8]) -> Vec<String> {
 
 impl Observed {
     /// Keeps the marks of `before`, so that an edit which removes them is repaired too.
-    pub fn succeed(&mut self, before: &Observed) {
+    pub(crate) fn succeed(&mut self, before: &Observed) {
         for key in MARKS {
             if let Some(value) = before.mark(key)
                 && before.uid == self.uid
@@ -125,7 +125,7 @@ impl Observed {
 
 /// A merge patch that gives the fields which release 0.2.0 wrote to the sync's field manager.
 /// Otherwise a label would stay on the copy after it is removed in Pi.
-pub fn handover_patch(secret: &Secret) -> Option<Value> {
+pub(crate) fn handover_patch(secret: &Secret) -> Option<Value> {
     let mut entries = secret.metadata.managed_fields.clone()?;
     entries.retain(|entry| !is_of(entry, MANAGER));
     let legacy = entries.iter_mut().find(|entry| is_of(entry, MANAGER_OF_0_2) && has_uid(entry))?;

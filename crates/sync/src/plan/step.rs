@@ -11,7 +11,7 @@ const ADOPT: &str = ". Or run `pi sync` with --adopt to overwrite the Secret";
 
 /// What a Secret needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     Nothing,
     /// The Secret differs from Pi, and stays until a person acts. The text has reason and remedy.
     Leave(String),
@@ -23,7 +23,7 @@ pub enum Step {
 
 /// How a copy is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Write {
+pub(crate) enum Write {
     Create,
     Update,
     /// Overwrite in place a Secret that was not a copy from this region.
@@ -36,7 +36,7 @@ pub enum Write {
 
 impl Write {
     /// The word for the log.
-    pub fn verb(self) -> &'static str {
+    pub(crate) fn verb(self) -> &'static str {
         match self {
             Write::Create => "created",
             Write::Update => "updated",
@@ -52,7 +52,7 @@ impl Plan<'_> {
     /// Releases up to 0.3.0 recorded no group, and kept all their copies equal to one region. If a
     /// group has the secret of one such copy, the others are from that group too. For release 0.2.0
     /// this also proves the tenant. The result is remembered, because a write removes the evidence.
-    pub fn look_for_witness<'f>(
+    pub(crate) fn look_for_witness<'f>(
         &self,
         observed: &Observed,
         mut secrets: impl Iterator<Item = &'f Observed>,
@@ -85,7 +85,7 @@ impl Plan<'_> {
     }
 
     /// The step for a name that the namespace [wants](Self::wants).
-    pub fn step(&self, original: &Original, observed: Option<&Observed>, memory: &Memory) -> Step {
+    pub(crate) fn step(&self, original: &Original, observed: Option<&Observed>, memory: &Memory) -> Step {
         let Some(observed) = observed else { return Step::Write(Write::Create) };
         let write = match self.right_to_write(original, observed, memory) {
             Ok(write) => write,
@@ -109,7 +109,7 @@ impl Plan<'_> {
     }
 
     /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
-    pub fn step_without_original(&self, observed: &Observed, memory: &Memory) -> Step {
+    pub(crate) fn step_without_original(&self, observed: &Observed, memory: &Memory) -> Step {
         let ownership = self.ownership(observed);
         if !matches!(ownership, Ownership::Own | Ownership::Legacy) || !self.is_responsible_for(observed) {
             return Step::Nothing;
@@ -256,7 +256,7 @@ impl Plan<'_> {
     }
 
     /// What to add to Kubernetes' refusal of the dry run for a [`Write::Replace`].
-    pub fn replacement_refused(&self, name: &str) -> String {
+    pub(crate) fn replacement_refused(&self, name: &str) -> String {
         format!(
             ". The immutable Secret keeps its outdated password, because Kubernetes would refuse its \
              replacement. If only this Secret fills a quota, delete it: `{}`",

@@ -23,7 +23,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// A restore or a recovery raises a region's revision by 2^32.
 const REVISION_BITS_PER_GROUP: u32 = 32;
 
-pub struct Reader {
+pub(super) struct Reader {
     /// A namespace, or [`ALL_NAMESPACES`].
     pub scope: String,
     /// `None` before the first read, and while reads fail.
@@ -34,7 +34,7 @@ pub struct Reader {
 }
 
 /// The result of one read.
-pub struct Reading {
+pub(super) struct Reading {
     started: Instant,
     revision: u64,
     uids: BTreeSet<String>,
@@ -45,7 +45,7 @@ pub struct Reading {
 }
 
 /// How a read differs from the one before.
-pub enum Changes<'a> {
+pub(crate) enum Changes<'a> {
     /// Any secret of this [scope](Reader::scope) may differ.
     Unknown(&'a str),
     /// The names of the secrets that differ, by namespace.
@@ -53,7 +53,7 @@ pub enum Changes<'a> {
 }
 
 impl Reader {
-    pub fn new(scope: &str) -> Reader {
+    pub(super) fn new(scope: &str) -> Reader {
         Reader {
             scope: scope.to_owned(),
             latest: watch::Sender::new(None),
@@ -62,12 +62,12 @@ impl Reader {
         }
     }
 
-    pub fn latest(&self) -> Option<Rc<Reading>> {
+    pub(super) fn latest(&self) -> Option<Rc<Reading>> {
         self.latest.borrow().clone()
     }
 
     /// A recent read that began after `since`. `None` if the region cannot be read.
-    pub async fn confirmed(&self, since: Instant) -> Option<Rc<Reading>> {
+    pub(super) async fn confirmed(&self, since: Instant) -> Option<Rc<Reading>> {
         let since = since.max(self.invalidated.get());
         let asked = Instant::now();
         let mut readings = self.latest.subscribe();
@@ -81,13 +81,13 @@ impl Reader {
         }
     }
 
-    pub fn invalidate(&self) {
+    pub(super) fn invalidate(&self) {
         self.invalidated.set(Instant::now());
         self.read_wanted.notify_one();
     }
 
     /// Never returns.
-    pub async fn follow(&self, region: &Region<'_>, changed: &dyn Fn(&Changes<'_>)) {
+    pub(super) async fn follow(&self, region: &Region<'_>, changed: &dyn Fn(&Changes<'_>)) {
         let mut delays = delays();
         let mut last_good = None;
         loop {
@@ -173,7 +173,7 @@ impl Reading {
         Reading { started, revision, uids, views, empty: Rc::new(empty()) }
     }
 
-    pub fn view(&self, namespace: &str) -> Rc<View> {
+    pub(super) fn view(&self, namespace: &str) -> Rc<View> {
         Rc::clone(self.views.get(namespace).unwrap_or(&self.empty))
     }
 

@@ -22,20 +22,20 @@ const FAILURE_SHARED_FOR: Duration = Duration::from_secs(2);
 
 /// One namespace in Pi.
 #[derive(Clone, Copy)]
-pub struct PiNamespace<'a> {
+pub(crate) struct PiNamespace<'a> {
     pub namespace: &'a str,
     pub(super) reader: &'a Reader,
 }
 
 /// The secrets of a [`PiNamespace`] in one read.
 #[derive(Default)]
-pub struct View {
+pub(crate) struct View {
     pub listing: Listing,
     pub secrets: BTreeMap<String, Rc<Listed>>,
 }
 
 /// A secret of a [`View`].
-pub struct Listed {
+pub(crate) struct Listed {
     pub metadata: Secret,
     payload: Mutex<Payload>,
 }
@@ -48,23 +48,23 @@ enum Payload {
 
 impl PiNamespace<'_> {
     /// The latest view. It may show that nothing needs to change, but justifies no write.
-    pub fn latest(&self) -> Option<Rc<View>> {
+    pub(crate) fn latest(&self) -> Option<Rc<View>> {
         Some(self.reader.latest()?.view(self.namespace))
     }
 
     /// A recent view whose read began after `since`. `None` if the region cannot be read.
-    pub async fn confirmed(&self, since: Instant) -> Option<Rc<View>> {
+    pub(crate) async fn confirmed(&self, since: Instant) -> Option<Rc<View>> {
         Some(self.reader.confirmed(since).await?.view(self.namespace))
     }
 
     /// Whether the views come from a listing of all namespaces.
-    pub fn is_one_of_all(&self) -> bool {
+    pub(crate) fn is_one_of_all(&self) -> bool {
         self.reader.scope == ALL_NAMESPACES
     }
 
     /// Fails if a secret may be missing from the views only because the credential cannot see it. A
     /// listing of all namespaces silently leaves out those that the credential cannot use.
-    pub async fn check_visible(&self, region: &Region<'_>) -> Result<(), Fault> {
+    pub(crate) async fn check_visible(&self, region: &Region<'_>) -> Result<(), Fault> {
         if !self.is_one_of_all() {
             return Ok(());
         }
@@ -101,7 +101,7 @@ impl View {
 
 impl Listed {
     /// The secret with its payload. `None` if it was deleted meanwhile: a newer view follows then.
-    pub async fn original(&self, region: &Region<'_>) -> Result<Option<Rc<Original>>, Fault> {
+    pub(crate) async fn original(&self, region: &Region<'_>) -> Result<Option<Rc<Original>>, Fault> {
         let mut payload = self.payload.lock().await;
         match &*payload {
             Payload::Read(original) => return Ok(Some(Rc::clone(original))),

@@ -20,7 +20,7 @@ use crate::manifest::access::{Declaration, Declared, Quota};
 use crate::output::timestamp;
 use crate::session::Session;
 
-pub async fn run(
+pub(crate) async fn run(
     verb: Verb,
     declarations: &[Declaration],
     &ChangeOptions { dry_run, output }: &ChangeOptions,

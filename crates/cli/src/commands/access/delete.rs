@@ -12,7 +12,7 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared};
 
-pub async fn run(
+pub(crate) async fn run(
     declarations: &[Declaration],
     options: &DeleteOptions,
     global: &GlobalArgs,

@@ -16,7 +16,7 @@ use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared};
 use crate::manifest::{self, Manifests};
 
-pub async fn run(files: &[PathBuf], global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(files: &[PathBuf], global: &GlobalArgs, host: &mut Host) -> Result {
     let Manifests::Access(declarations) = manifest::read(files, host)? else {
         return Err(Failure::usage(
             "only credentials and quotas can be compared, because a diff of secrets would show passwords. To \

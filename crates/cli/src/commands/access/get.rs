@@ -20,7 +20,7 @@ use crate::output::Table;
 use crate::session::Session;
 
 /// The objects that a command line asks for.
-pub struct Listing {
+pub(crate) struct Listing {
     of: Type,
     /// Empty means all.
     names: Vec<String>,
@@ -31,7 +31,7 @@ type Merged = (Row, Vec<String>);
 
 impl Listing {
     /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` if the type is not one of this file's.
-    pub fn from_words(words: &[String]) -> Result<Option<Self>> {
+    pub(crate) fn from_words(words: &[String]) -> Result<Option<Self>> {
         let first = words.first().and_then(|word| word.split(['/', ',']).next());
         let Some(of) = first.and_then(Type::from_word) else { return Ok(None) };
 
@@ -51,7 +51,7 @@ impl Listing {
     }
 
     /// Prints the objects as a table or in the format of `-o`.
-    pub async fn print(&self, read: &ReadOptions, global: &GlobalArgs, host: &mut Host) -> Result {
+    pub(crate) async fn print(&self, read: &ReadOptions, global: &GlobalArgs, host: &mut Host) -> Result {
         check_options(read)?;
         let session = Session::open_as(Side::Operator, global, host).await?;
         let now_ms = host.now_ms();

@@ -18,7 +18,7 @@ use crate::manifest::access::{Credential, Declaration, Declared, Quota};
 use crate::session::{Completion, Session};
 
 /// What the regions that answered store about the tenants of the manifests.
-pub struct Survey(BTreeMap<RegionName, Stored>);
+pub(super) struct Survey(BTreeMap<RegionName, Stored>);
 
 struct Stored {
     /// By access key.
@@ -27,7 +27,7 @@ struct Stored {
 }
 
 /// What one manifest needs in one region.
-pub struct Plan {
+pub(super) struct Plan {
     /// The stored object, in the terms of the manifest.
     pub current: Option<Declared>,
     pub step: Step,
@@ -35,7 +35,7 @@ pub struct Plan {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Step {
+pub(super) enum Step {
     Keep,
     Create,
     /// Changes a quota, or the roles of a credential.
@@ -46,7 +46,7 @@ pub enum Step {
 
 impl Survey {
     /// Reads all regions. Prints those that fail, and drops them from the session.
-    pub async fn take(
+    pub(super) async fn take(
         declarations: &[Declaration],
         session: &mut Session,
         host: &mut Host,
@@ -73,7 +73,7 @@ impl Survey {
     }
 
     /// The tenant, if none of the regions has a credential of it.
-    pub fn new_tenant(&self, tenant: &TenantId) -> Option<NewTenant> {
+    pub(super) fn new_tenant(&self, tenant: &TenantId) -> Option<NewTenant> {
         let regions = Vec::from_iter(self.0.keys().map(RegionName::as_str)).join(", ");
         NewTenant::among(self.0.values().flat_map(|stored| stored.tenants.values()), tenant, regions)
     }
@@ -84,7 +84,11 @@ impl Survey {
     }
 
     /// The stored credential and whether it is disabled. Fails if it is not a declared one.
-    pub fn credential(&self, region: &RegionName, wanted: &Credential) -> Result<Option<(Credential, bool)>> {
+    pub(super) fn credential(
+        &self,
+        region: &RegionName,
+        wanted: &Credential,
+    ) -> Result<Option<(Credential, bool)>> {
         let Some(record) = self.record(region, wanted) else { return Ok(None) };
         let key = &record.access_key_id;
         match declared(record).filter(|stored| stored.name == wanted.name) {
@@ -101,7 +105,7 @@ impl Survey {
     }
 
     /// Fails if `verb` must not make the change.
-    pub fn plan(&self, verb: Verb, region: &RegionName, declaration: &Declaration) -> Result<Plan> {
+    pub(super) fn plan(&self, verb: Verb, region: &RegionName, declaration: &Declaration) -> Result<Plan> {
         match &declaration.declared {
             Declared::Quota(wanted) => Ok(self.plan_quota(region, wanted)),
             Declared::Credential(wanted) => match self.credential(region, wanted)? {
@@ -202,7 +206,7 @@ fn plan_change(
 }
 
 /// The request that makes `step`.
-pub fn request(
+pub(super) fn request(
     region: &RegionName,
     Credential { name, grant }: &Credential,
     step: Step,
@@ -221,7 +225,12 @@ pub fn request(
 }
 
 /// Lets the region check a change without making it.
-pub async fn validate(session: &Session, region: &RegionName, declared: &Declared, step: Step) -> Result {
+pub(super) async fn validate(
+    session: &Session,
+    region: &RegionName,
+    declared: &Declared,
+    step: Step,
+) -> Result {
     if let Declared::Credential(wanted) = declared
         && step != Step::Keep
     {

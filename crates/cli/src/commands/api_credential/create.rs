@@ -26,7 +26,7 @@ use crate::session::{Completion, Session, required};
 const CONFIGURED_OPERATOR: &str = "operator";
 
 /// Creates a credential, or with `--resume` registers an existing one again.
-pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let mut new = match (&args.resume, &args.name) {
         (Some(file), _) => config::load_key_file(file, host)?,
         (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, global, host.now_ms())?)?,

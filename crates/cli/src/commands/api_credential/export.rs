@@ -9,7 +9,7 @@ use crate::args::{CredentialName, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 
-pub async fn run(name: &CredentialName, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(name: &CredentialName, global: &GlobalArgs, host: &mut Host) -> Result {
     let mut session = open(global.region.clone(), global, host).await?;
     keep_own_regions(&mut session, global, host).await;
     let (answers, _) =

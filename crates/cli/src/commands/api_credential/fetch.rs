@@ -8,7 +8,7 @@ use crate::failure::Result;
 use crate::session::{PAGE_SIZE, Session, all_pages};
 
 /// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
-pub async fn stored(
+pub(crate) async fn stored(
     session: &Session,
     region: &RegionName,
     tenant: Option<&TenantId>,
@@ -24,7 +24,9 @@ pub async fn stored(
 }
 
 /// The tenant whose credentials a command needs, if there is only one. [`stored`] then reads less.
-pub fn only_tenant<'a>(mut tenants: impl Iterator<Item = Option<&'a TenantId>>) -> Option<&'a TenantId> {
+pub(crate) fn only_tenant<'a>(
+    mut tenants: impl Iterator<Item = Option<&'a TenantId>>,
+) -> Option<&'a TenantId> {
     let first = tenants.next()??;
     tenants.all(|other| other == Some(first)).then_some(first)
 }

@@ -23,7 +23,7 @@ struct Row {
 }
 
 /// Prints the credentials of all tenants, or of one.
-pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let mut session = open(global.region.clone(), global, host).await?;
     let has_skipped = keep_own_regions(&mut session, global, host).await;
 
@@ -103,7 +103,7 @@ fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
         .column_if(is_restricted, "LOGIN", |row| restrictions::login(&row.credential))
 }
 
-pub fn status(credential: &Credential, now_ms: i64) -> &'static str {
+pub(crate) fn status(credential: &Credential, now_ms: i64) -> &'static str {
     match restrictions::of(credential).and_then(|limits| limits.expire_time_ms) {
         _ if credential.disabled => "disabled",
         Some(expire_time_ms) if expire_time_ms <= now_ms => "expired",
@@ -133,7 +133,7 @@ fn is_for_kubelet(credential: &Credential) -> bool {
 }
 
 /// The tenant and roles of a tenant's user.
-pub fn user(credential: &Credential) -> Option<&TenantGrant> {
+pub(crate) fn user(credential: &Credential) -> Option<&TenantGrant> {
     match credential.grant.as_ref()? {
         Grant::Tenant(user) => Some(user),
         Grant::Restricted(grant) => grant.tenant.as_ref(),
@@ -141,7 +141,7 @@ pub fn user(credential: &Credential) -> Option<&TenantGrant> {
     }
 }
 
-pub fn grant(credential: &Credential) -> String {
+pub(crate) fn grant(credential: &Credential) -> String {
     match (user(credential), &credential.grant) {
         (Some(user), _) => format!("tenant/{}", user.tenant),
         (None, Some(Grant::Kubelet(kubelet))) => format!("kubelet/{}", kubelet.node_name),
@@ -152,7 +152,7 @@ pub fn grant(credential: &Credential) -> String {
 }
 
 /// Returns the role names. A role that this version does not know is shown as its number.
-pub fn roles(credential: &Credential) -> Vec<String> {
+pub(crate) fn roles(credential: &Credential) -> Vec<String> {
     let Some(grant) = user(credential) else { return Vec::new() };
     let known = |number| Role::ALL.into_iter().find(|role| wire_role(*role) == number);
     grant

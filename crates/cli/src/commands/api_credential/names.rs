@@ -18,7 +18,7 @@ use crate::session::Session;
 const CANDIDATES_MAX: usize = 10;
 
 /// A credential of the command line.
-pub struct Resolved {
+pub(crate) struct Resolved {
     pub key: AccessKeyId,
     /// What the output calls it: the access key if the user gave one, or else its full name.
     pub label: String,
@@ -26,17 +26,17 @@ pub struct Resolved {
 
 /// What to do if a region does not answer, and may have another credential of the name.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Unanswered {
+pub(crate) enum Unanswered {
     Refuse,
     /// Continue without the region, and count it as failed.
     Skip,
 }
 
 /// The credentials of each region that answered.
-pub type Answers = Vec<(RegionName, Vec<Credential>)>;
+pub(crate) type Answers = Vec<(RegionName, Vec<Credential>)>;
 
 /// Finds the access keys of `names`. Sends no request if all of them are access keys.
-pub async fn resolve(
+pub(crate) async fn resolve(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
@@ -61,7 +61,7 @@ pub async fn resolve(
 }
 
 /// Reads the credentials that `names` could mean. Drops the regions that fail from the session.
-pub async fn look_up(
+pub(crate) async fn look_up(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
@@ -86,7 +86,11 @@ pub async fn look_up(
 }
 
 /// The one credential that `name` means, as the first region that has it stores it.
-pub fn only<'a>(name: &CredentialName, answers: &'a Answers, session: &Session) -> Result<&'a Credential> {
+pub(crate) fn only<'a>(
+    name: &CredentialName,
+    answers: &'a Answers,
+    session: &Session,
+) -> Result<&'a Credential> {
     let all = answers.iter().rev().flat_map(|(_, credentials)| credentials);
     let by_key: BTreeMap<&str, &Credential> =
         all.filter(|it| is_named(it, name)).map(|it| (it.access_key_id.as_str(), it)).collect();
@@ -109,7 +113,7 @@ pub fn only<'a>(name: &CredentialName, answers: &'a Answers, session: &Session) 
     }
 }
 
-pub fn is_named(credential: &Credential, name: &CredentialName) -> bool {
+pub(crate) fn is_named(credential: &Credential, name: &CredentialName) -> bool {
     match name {
         CredentialName::AccessKey(key) => credential.access_key_id == key.as_str(),
         CredentialName::Anywhere(name) => credential.principal == name.as_str(),
@@ -121,7 +125,7 @@ pub fn is_named(credential: &Credential, name: &CredentialName) -> bool {
 }
 
 /// `TENANT:NAME`, or the name of an operator or a kubelet.
-pub fn full_name(credential: &Credential) -> String {
+pub(crate) fn full_name(credential: &Credential) -> String {
     match user(credential) {
         Some(user) => format!("{}:{}", user.tenant, credential.principal),
         None => credential.principal.clone(),
@@ -129,6 +133,6 @@ pub fn full_name(credential: &Credential) -> String {
 }
 
 /// The tenant that a name includes.
-pub fn tenant(name: &CredentialName) -> Option<&TenantId> {
+pub(crate) fn tenant(name: &CredentialName) -> Option<&TenantId> {
     if let CredentialName::InTenant(name) = name { Some(name.tenant()) } else { None }
 }

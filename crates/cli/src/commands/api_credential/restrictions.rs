@@ -15,7 +15,7 @@ use crate::output::timestamp;
 const SHORT_LIFE_MINUTES: i64 = 60;
 
 /// The restrictions that the options ask for. `Grant::for_tenant` validates them.
-pub fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestrictions> {
+pub(crate) fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestrictions> {
     let mut raw = RawRestrictions {
         namespaces: args.namespaces.iter().map(ToString::to_string).collect(),
         namespace_from_token: args.namespace_from_token,
@@ -52,7 +52,7 @@ fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
 }
 
 /// Points out an expiry within the hour, because `6m` may be meant as six months.
-pub fn note_short_life(expire_time_ms: i64, host: &mut Host) {
+pub(crate) fn note_short_life(expire_time_ms: i64, host: &mut Host) {
     let minutes = (expire_time_ms - host.now_ms() + 30_000) / 60_000;
     if minutes < SHORT_LIFE_MINUTES {
         host.note(&format!(
@@ -64,11 +64,11 @@ pub fn note_short_life(expire_time_ms: i64, host: &mut Host) {
 }
 
 /// The restrictions of a stored credential.
-pub fn of(credential: &Credential) -> Option<&Restrictions> {
+pub(crate) fn of(credential: &Credential) -> Option<&Restrictions> {
     if let Some(Grant::Restricted(grant)) = &credential.grant { grant.restrictions.as_ref() } else { None }
 }
 
-pub fn namespaces(credential: &Credential) -> String {
+pub(crate) fn namespaces(credential: &Credential) -> String {
     match of(credential) {
         Some(limits) if limits.namespace_from_token => "<from token>".to_owned(),
         Some(limits) if !limits.namespaces.is_empty() => limits.namespaces.join(","),
@@ -76,12 +76,12 @@ pub fn namespaces(credential: &Credential) -> String {
     }
 }
 
-pub fn expires(credential: &Credential) -> String {
+pub(crate) fn expires(credential: &Credential) -> String {
     of(credential).and_then(|limits| limits.expire_time_ms).map_or_else(|| "<never>".to_owned(), timestamp)
 }
 
 /// How the holder logs in: `key`, or the issuer and its claims.
-pub fn login(credential: &Credential) -> String {
+pub(crate) fn login(credential: &Credential) -> String {
     let Some(Restrictions { issuer: Some(issuer), claims, .. }) = of(credential) else {
         return "key".to_owned();
     };
@@ -94,7 +94,7 @@ pub fn login(credential: &Credential) -> String {
 }
 
 /// Adds the fields of a restricted credential to its JSON object.
-pub fn add_to(value: &mut Value, credential: &Credential) {
+pub(crate) fn add_to(value: &mut Value, credential: &Credential) {
     let Some(restrictions) = of(credential) else { return };
     if restrictions.namespace_from_token {
         value["namespaceFromToken"] = true.into();

@@ -18,7 +18,7 @@ use crate::session::{PAGE_SIZE, Session, all_pages};
 const EDIT_DISTANCE_MAX: usize = 2;
 
 /// A tenant that has no credential in the session's regions.
-pub struct NewTenant {
+pub(crate) struct NewTenant {
     name: TenantId,
     regions: String,
     similar: Option<String>,
@@ -26,7 +26,7 @@ pub struct NewTenant {
 
 impl NewTenant {
     /// `None` if a region has a credential of `tenant`, or if no region responds.
-    pub async fn find(session: &Session, tenant: &TenantId) -> Option<Self> {
+    pub(crate) async fn find(session: &Session, tenant: &TenantId) -> Option<Self> {
         let ask = async |region| (region, stored(session, region, Some(tenant)).await);
         let mut answers: FuturesUnordered<_> = session.targets.regions.iter().map(ask).collect();
 
@@ -47,7 +47,7 @@ impl NewTenant {
     }
 
     /// Like [`Self::find`], for a command that has already listed the tenants of `regions`.
-    pub fn among<'a>(
+    pub(crate) fn among<'a>(
         known: impl Iterator<Item = &'a Tenant> + Clone,
         tenant: &TenantId,
         regions: String,
@@ -58,7 +58,7 @@ impl NewTenant {
     }
 
     /// Reports the tenant. `remedy` is the sentence for the case that the name is a mistake.
-    pub fn report(&self, remedy: &str, host: &mut Host) {
+    pub(crate) fn report(&self, remedy: &str, host: &mut Host) {
         let Self { name, regions, similar } = self;
         let new = format!("tenant \"{name}\" is new in {regions}");
         match similar {
@@ -69,7 +69,7 @@ impl NewTenant {
 }
 
 /// Reads a region's tenants, ordered by name. A tenant's user gets only its own.
-pub async fn list(session: &Session, region: &RegionName) -> Result<Vec<Tenant>> {
+pub(crate) async fn list(session: &Session, region: &RegionName) -> Result<Vec<Tenant>> {
     let pages = all_pages(async |page_token| {
         let request = ListTenantsRequest { region: region.to_string(), page_size: PAGE_SIZE, page_token };
         let page = session.read(region, Client::list_tenants, request).await?;
@@ -86,7 +86,7 @@ pub async fn list(session: &Session, region: &RegionName) -> Result<Vec<Tenant>>
 }
 
 /// The existing tenant whose name is most similar, according to the first region that responds.
-pub async fn similar(session: &Session, tenant: &TenantId) -> Option<String> {
+pub(crate) async fn similar(session: &Session, tenant: &TenantId) -> Option<String> {
     let mut answers: FuturesUnordered<_> =
         session.targets.regions.iter().map(|region| list(session, region)).collect();
 

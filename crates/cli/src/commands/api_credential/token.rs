@@ -7,7 +7,7 @@ use crate::failure::Result;
 use crate::host::Host;
 use crate::session::Session;
 
-pub async fn run(global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(global: &GlobalArgs, host: &mut Host) -> Result {
     let session = Session::open(global, host).await?;
     let region = session.targets.only("a token is valid in one region. Specify one region with -r REGION")?;
 

@@ -19,7 +19,7 @@ use crate::session::{Session, required};
 type Answer = (Credential, GetCallerResponse);
 
 /// Prints the caller's identity, roles, scope and expiry.
-pub async fn run(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
     let session = Session::open(global, host).await?;
     let ask = async |region: &RegionName| -> Result<Answer> {
         let request = GetCallerRequest { region: region.to_string() };

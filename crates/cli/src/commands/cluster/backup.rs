@@ -21,7 +21,7 @@ const BACKUP_MAGIC: &[u8] = b"pibackup";
 const BACKUP_START_BYTES: usize = 64 * 1024;
 
 /// Downloads a region's backup. The file appears at `path` only once it is complete.
-pub async fn run(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
     let shown = &path.display().to_string();
     let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
 

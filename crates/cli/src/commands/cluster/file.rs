@@ -1,10 +1,10 @@
 //! What `pi cluster form -f` and `pi cluster apply -f` share: the regions of a cluster file, a
 //! session for each, and waiting for servers that have just been installed.
 
-pub mod apply;
-pub mod credentials;
-pub mod form;
-pub mod rollout;
+pub(super) mod apply;
+pub(super) mod credentials;
+pub(super) mod form;
+pub(super) mod rollout;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ use crate::session::Session;
 const CATCH_UP_FACTOR: u32 = 10;
 
 /// A cluster file, and the options of the command that reads it.
-pub struct ClusterFile<'a> {
+pub(super) struct ClusterFile<'a> {
     path: &'a Path,
     /// Has only the regions that the command acts in.
     cluster: Cluster,
@@ -37,7 +37,7 @@ pub struct ClusterFile<'a> {
 impl<'a> ClusterFile<'a> {
     /// Reads the file. Only `-r` narrows its regions: a context's default region would silently
     /// leave the others out.
-    pub fn load(path: &'a Path, wait: Duration, global: &'a GlobalArgs) -> Result<Self> {
+    pub(super) fn load(path: &'a Path, wait: Duration, global: &'a GlobalArgs) -> Result<Self> {
         let unusable = |error| Failure::local(pi_runtime::causes::text(&error));
         let mut cluster = Cluster::load(path).map_err(unusable)?;
 

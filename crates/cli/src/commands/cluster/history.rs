@@ -20,7 +20,7 @@ const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
 const UNCOUNTED: &str = "the earlier payloads of all tenants' secrets (the region did not count them)";
 
 /// Runs the command in each region.
-pub async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
     if args.setting == Some(HistorySetting::Off) && !args.dry_run {
         announce(args, session, host).await?;
     }

@@ -18,7 +18,7 @@ use crate::output::{Table, age, timestamp};
 use crate::session::{Completion, Session};
 
 /// Prints the seeds of each region, and the progress of a rotation.
-pub async fn list(format: Option<Format>, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn list(format: Option<Format>, session: &Session, host: &mut Host) -> Result {
     let (rotations, tally) =
         session.targets.read_all(host, async |region| rotation(session, region).await).await?;
     if let Some(format) = format {
@@ -68,7 +68,7 @@ fn value((region, rotation): (RegionName, GetRotationResponse)) -> Value {
 }
 
 /// Rotates the regions sequentially, so that a KMS misconfiguration affects only the first.
-pub async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result {
     let mut tally = Tally::default();
     for region in &session.targets.regions {
         let outcome = rotate_region(region, no_wait, session, host).await;

@@ -15,11 +15,11 @@ use crate::host::Host;
 use crate::session::{Completion, Session};
 
 /// The note after a node has left its region.
-pub const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
+pub(super) const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
      its data directory, save its audit trail (`audit/`): no other node has these records";
 
 /// Membership commands for one region. Node ids are only meaningful within their region.
-pub struct Members<'a> {
+pub(super) struct Members<'a> {
     pub session: &'a Session,
     pub region: &'a RegionName,
     /// Set by `--dry-run`.
@@ -28,14 +28,14 @@ pub struct Members<'a> {
 
 impl Members<'_> {
     /// Bootstraps the region's Raft group with its initial members.
-    pub async fn form(self, members: Vec<admin::Member>, host: &mut Host) -> Result {
+    pub(super) async fn form(self, members: Vec<admin::Member>, host: &mut Host) -> Result {
         self.send(Client::bootstrap, admin::BootstrapRequest { region: self.region.to_string(), members })
             .await?;
         host.line(format!("region/{} formed", self.region))
     }
 
     /// Adds node `new`, replacing `old` if given. If `new` is `None`, only reserves a node id.
-    pub async fn add(
+    pub(super) async fn add(
         self,
         new: Option<u64>,
         address: Option<String>,
@@ -60,7 +60,7 @@ impl Members<'_> {
         Ok(())
     }
 
-    pub async fn remove(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn remove(self, node_id: u64, host: &mut Host) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::RemoveNodeRequest { region, node_id, validate_only };
@@ -74,7 +74,7 @@ impl Members<'_> {
     }
 
     /// Lets the region use log formats that only the current version reads.
-    pub async fn finalize_upgrade(self, host: &mut Host) -> Result {
+    pub(super) async fn finalize_upgrade(self, host: &mut Host) -> Result {
         let Members { region, validate_only, .. } = self;
         let request = admin::FinalizeUpgradeRequest { region: region.to_string(), validate_only };
         let format = self.send(Client::finalize_upgrade, request).await?.log_format;
@@ -101,7 +101,7 @@ impl Members<'_> {
     }
 
     /// Transfers leadership, by default to the node with the longest log.
-    pub async fn transfer_leader(self, to: Option<u64>, host: &mut Host) -> Result {
+    pub(super) async fn transfer_leader(self, to: Option<u64>, host: &mut Host) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::TransferLeaderRequest { region, node_id: to.unwrap_or_default(), validate_only };
@@ -113,7 +113,7 @@ impl Members<'_> {
     }
 
     /// Prepares a node for a restart.
-    pub async fn drain(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn drain(self, node_id: u64, host: &mut Host) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::DrainNodeRequest { region, node_id, validate_only };
@@ -132,14 +132,14 @@ impl Members<'_> {
     }
 
     /// Puts a drained node back into service.
-    pub async fn undrain(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn undrain(self, node_id: u64, host: &mut Host) -> Result {
         let request = admin::UndrainNodeRequest { region: self.region.to_string(), node_id };
         self.send(Client::undrain_node, request).await?;
         host.line(format!("node/{node_id} undrained"))
     }
 
     /// Records a node's new addresses.
-    pub async fn move_node(self, node_id: u64, address: &str, host: &mut Host) -> Result {
+    pub(super) async fn move_node(self, node_id: u64, address: &str, host: &mut Host) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::MoveNodeRequest { region, node_id, raft_address: address.into(), validate_only };

@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::typed;
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
-pub async fn run(
+pub(super) async fn run(
     format: Option<Format>,
     ignore_warnings: bool,
     session: &Session,

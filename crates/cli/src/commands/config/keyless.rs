@@ -13,19 +13,25 @@ use crate::host::Host;
 
 /// Whether the user has accepted a file's commands in advance.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Consent {
+pub(super) enum Consent {
     Given,
     Needed,
 }
 
 impl Consent {
-    pub const fn from_flag(allow_exec: bool) -> Self {
+    pub(super) const fn from_flag(allow_exec: bool) -> Self {
         if allow_exec { Self::Given } else { Self::Needed }
     }
 
     /// Fails unless the user accepts `command`, which comes from `file`. `servers` are the gateways
     /// that the same file names.
-    pub fn check(self, command: &LoginCommand, file: &Path, servers: &[&str], host: &mut Host) -> Result {
+    pub(super) fn check(
+        self,
+        command: &LoginCommand,
+        file: &Path,
+        servers: &[&str],
+        host: &mut Host,
+    ) -> Result {
         let (file, program) = (file.display(), &command.command);
         if self == Self::Given {
             host.note(&format!("note: accepted the login command {program:?} from {file}"));
@@ -64,12 +70,12 @@ fn command_line(command: &LoginCommand) -> String {
 
 impl KeylessArgs {
     /// Whether an option sets or removes something.
-    pub const fn is_given(&self) -> bool {
+    pub(crate) const fn is_given(&self) -> bool {
         self.audience.is_some() || self.exec_command.is_some()
     }
 
     /// Applies the options to a user's present settings.
-    pub fn apply(&self, mut keyless: Keyless) -> Result<Keyless> {
+    pub(crate) fn apply(&self, mut keyless: Keyless) -> Result<Keyless> {
         if let Some(audience) = &self.audience {
             keyless.audience = (!audience.is_empty()).then(|| audience.clone());
         }

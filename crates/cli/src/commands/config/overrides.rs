@@ -10,7 +10,7 @@ use crate::host::Host;
 const HIDDEN: [&str; 3] = ["PI_ACCESS_KEY", "PI_SECRET_KEY", "PI_TOKEN"];
 
 /// Names each variable that contradicts a new or explicitly given value of the current context.
-pub fn warn(before: &Config, after: &Config, global: &GlobalArgs, host: &mut Host) {
+pub(super) fn warn(before: &Config, after: &Config, global: &GlobalArgs, host: &mut Host) {
     let before = settings(before);
     let given = [Some(global.region.join(",")), global.namespace.clone(), global.server.clone()];
 

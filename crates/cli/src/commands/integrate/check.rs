@@ -57,7 +57,7 @@ impl Check {
 }
 
 /// Runs and prints all checks. The exit code is 1 if any check fails.
-pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
     let targets = args.registries.iter().map(|text| target(text)).collect::<Result<Vec<_>>>()?;
     let checks = match args.puller {
         Puller::Docker | Puller::Containerd | Puller::Podman => helper::run(args.puller, targets, host).await,

@@ -23,7 +23,7 @@ const CA_BYTES_MAX: usize = 4 * 1024 * 1024;
 const SERVER_CHARS_MAX: usize = 270;
 
 /// Returns the keys, and the document that lists them.
-pub async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
+pub(super) async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
     match (&issuer.keys_file, &issuer.keys_url) {
         (Some(file), _) => off_runtime(file, read_keys).await,
         (None, Some(url)) => get_keys(issuer, url).await.context("cannot fetch the signing keys at keys_url"),
@@ -42,7 +42,7 @@ pub async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
 
 /// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
 /// otherwise replace an issuer that works. At a start, it only raises an alarm.
-pub fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
+pub(crate) fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
     let mut problems = Problems::default();
     for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {
         if let Err(error) = check_files(issuer) {

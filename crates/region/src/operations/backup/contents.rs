@@ -19,14 +19,14 @@ use super::file::{Backup, Metadata};
 const LISTED_MAX: usize = 100;
 
 /// A backup that was read to its end and is intact.
-pub struct Contents {
+pub(crate) struct Contents {
     pub about: Metadata,
     pub inventory: Inventory,
 }
 
 impl Contents {
     /// Verifies the backup at `path`.
-    pub fn read(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display().to_string();
         let file = match File::open(path) {
             // `pi cluster backup` writes the file with mode 0600, usually as another user.
@@ -51,7 +51,7 @@ impl Contents {
     }
 
     /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
-    pub fn what_comes_back(&self, now_ms: i64) -> String {
+    pub(crate) fn what_comes_back(&self, now_ms: i64) -> String {
         let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;
         let region = &self.about.manifest.region;
         let time = jiff::Timestamp::from_millisecond(self.about.time_ms).unwrap_or_default();

@@ -9,7 +9,7 @@ use crate::sealing::wrapped;
 
 /// Why a key was not shown to open a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The provider works, but lacks the key.
     #[error("the key cannot open {unreadable} of the backup's {payloads} payload(s): {cause}")]
     Wrong { unreadable: u64, payloads: u64, cause: String },
@@ -19,7 +19,7 @@ pub enum Error {
 }
 
 /// Unwraps the active seed and every seed that has payloads. Blocks.
-pub fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
+pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
     let runtime = pi_runtime::build(Some(1)).map_err(|error| Error::Unavailable(error.to_string()))?;
     runtime.block_on(async {
         let payloads = seeds.seeds.iter().map(|seed| seed.payloads).sum();

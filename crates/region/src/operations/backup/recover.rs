@@ -26,7 +26,7 @@ use crate::quorum::QuorumState;
 /// A summary of a surviving node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Survivor {
+pub(crate) struct Survivor {
     region: String,
     group: String,
     node: NodeId,
@@ -43,7 +43,7 @@ pub struct Survivor {
 
 impl Survivor {
     /// Parses another node's summary. `text` is the summary itself or the path of a file with it.
-    pub fn read(text: &str) -> Result<Self, String> {
+    pub(crate) fn read(text: &str) -> Result<Self, String> {
         let from_file = pi_runtime::files::read_text(Path::new(text));
         // The command's complete output is accepted too.
         let output = from_file.as_deref().unwrap_or(text);
@@ -69,7 +69,7 @@ impl Survivor {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Only print this node's summary.
     DryRun,
     /// Recover, although acknowledged writes may be lost.
@@ -77,7 +77,7 @@ pub enum Mode {
 }
 
 /// Runs the command and returns its output.
-pub fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyhow::Result<String> {
+pub(crate) fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyhow::Result<String> {
     let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
 
     // An interrupted recovery has already passed the checks, so only finish it.

@@ -25,7 +25,7 @@ use crate::config::{Checked, Identity};
 
 /// The members of the new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Members {
+pub(crate) enum Members {
     /// The voters at the time of the backup.
     AsBefore,
     /// Only this node.
@@ -34,7 +34,7 @@ pub enum Members {
 
 /// The options of the command.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     pub members: Members,
     /// Whether to continue with a key that cannot open the backup.
     pub accept_wrong_key: bool,
@@ -43,7 +43,7 @@ pub struct Options {
 }
 
 /// Runs the command and returns its output.
-pub fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Result<String> {
+pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Result<String> {
     // Verify the whole backup before writing anything.
     let contents = Contents::read(path)?;
     let about = &contents.about;

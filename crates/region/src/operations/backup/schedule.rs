@@ -59,7 +59,7 @@ impl Config {
 }
 
 /// Takes backups until shutdown. A failure is logged and retried.
-pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let Backups { config, shutdown, .. } = &*node.backups;
     let Some(dir) = config.dir.clone() else {
         shutdown.requested().await;

@@ -29,7 +29,11 @@ const PIECES_AHEAD: usize = 4;
 const STALL_MAX: Duration = Duration::from_secs(30);
 
 impl Operations {
-    pub async fn stream_backup(&self, call: &mut Call, _: BackupRequest) -> Result<Messages<BackupResponse>> {
+    pub(crate) async fn stream_backup(
+        &self,
+        call: &mut Call,
+        _: BackupRequest,
+    ) -> Result<Messages<BackupResponse>> {
         let view = match self.core.view(call).await {
             // A backup is needed most when the region is about to be lost.
             Err(Failure::Read(ReadError::NotLeader { leader: None } | ReadError::Timeout)) => {

@@ -58,7 +58,7 @@ struct Pause {
 }
 
 /// Polls the KMS periodically, and logs changes of its state.
-pub async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
+pub(crate) async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     let report = |state: State, line: &str| match state {
         State::Healthy => tracing::info!(kms = %state.as_str(), "{line}"),
         State::Failing | State::ReadOnly | State::Stopped => tracing::warn!(kms = %state.as_str(), "{line}"),
@@ -68,7 +68,7 @@ pub async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
 }
 
 /// Keeps this node's keyring in sync with the stored seeds. Failures are retried.
-pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut keys = node.sealing.monitor().key_ids();
     let mut retired = BTreeMap::new();

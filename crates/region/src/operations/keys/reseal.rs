@@ -63,7 +63,7 @@ enum Attempt {
 }
 
 /// Reseals payloads and retires seeds whenever this node leads. Failures are retried.
-pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut stuck = None;
     loop {
@@ -77,7 +77,7 @@ pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
 }
 
 /// Reseals the secrets that have no summary, once this node leads and the upgrade is finalized.
-pub async fn add_summaries(node: Arc<Keys>) -> anyhow::Result<()> {
+pub(crate) async fn add_summaries(node: Arc<Keys>) -> anyhow::Result<()> {
     // Every new payload has a summary, so the work ends. The second pass finds a write that was in
     // flight when the upgrade was finalized.
     let mut complete_passes = 0;
@@ -121,7 +121,7 @@ impl Keys {
 }
 
 /// The number of payloads that still need resealing.
-pub fn waiting(seeds: &Seeds) -> u64 {
+pub(crate) fn waiting(seeds: &Seeds) -> u64 {
     let others = seeds.seeds.iter().filter(|seed| Some(seed.id) != seeds.active);
     seeds.unsealed + others.map(|seed| seed.payloads).sum::<u64>()
 }

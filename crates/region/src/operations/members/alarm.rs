@@ -9,13 +9,13 @@ macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         /// The kind of an alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Name { $($(#[$doc])* $name,)* }
+        pub(crate) enum Name { $($(#[$doc])* $name,)* }
 
         impl Name {
-            pub const ALL: &[Self] = &[$(Self::$name),*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
 
             /// The name in the API and in metrics. It must never change.
-            pub const fn as_str(self) -> &'static str {
+            pub(crate) const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
         }
@@ -83,7 +83,7 @@ names! {
 
 impl Name {
     /// Whether the alarm is not urgent: the region serves requests and all voters work.
-    pub const fn is_warning(self) -> bool {
+    pub(crate) const fn is_warning(self) -> bool {
         use Name::*;
         matches!(
             self,

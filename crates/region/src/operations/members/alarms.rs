@@ -19,7 +19,7 @@ use crate::quorum::majority;
 const BEHIND_MAX: u64 = 10_000;
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
-pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
+pub(crate) fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let health = &seen.health();
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));

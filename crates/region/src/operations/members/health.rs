@@ -13,15 +13,15 @@ use crate::disk::Levels;
 
 // `deploy/prometheus/alerts.yml` repeats the next two thresholds.
 /// A disk stalls while one sync takes this long.
-pub const STALLED_MS: u64 = 1_000;
+pub(crate) const STALLED_MS: u64 = 1_000;
 /// A node is starved if its timers are overdue for this share of the time.
 const STARVED_PERCENT: u64 = 50;
 /// A disk hangs while one sync takes this long, which no request waits for.
 const HANGING_MS: u64 = 5_000;
 /// Requests begin to miss their deadlines with this delay.
-pub const TOO_SLOW_MS: u64 = 2_500;
+pub(crate) const TOO_SLOW_MS: u64 = 2_500;
 /// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
-pub const CAUGHT_UP: u64 = 1_024;
+pub(crate) const CAUGHT_UP: u64 = 1_024;
 /// How often one measurement may have to wait for a node's processor.
 const WAITS_PER_PROBE: u64 = 2;
 
@@ -29,7 +29,7 @@ type Statuses<'a> = BTreeMap<NodeId, &'a StatusResponse>;
 
 /// The health of a region, as one node sees it.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub(crate) struct Health {
     /// The inspecting node.
     pub me: NodeId,
     pub members: Members,
@@ -42,7 +42,7 @@ pub struct Health {
 }
 
 #[derive(Clone, Debug)]
-pub struct NodeHealth {
+pub(crate) struct NodeHealth {
     pub can: Abilities,
     pub is_drained: bool,
     pub has_expired_certificate: bool,
@@ -63,7 +63,7 @@ pub struct NodeHealth {
 
 /// How the gateways reach a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Gateways {
+pub(crate) struct Gateways {
     pub reaching: u32,
     pub missing: u32,
     /// `None` if no gateway has reported one.
@@ -72,7 +72,7 @@ pub struct Gateways {
 
 /// The link between two nodes. The worse of its directions counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub(crate) enum Link {
     /// A link that was not measured counts as fast.
     Up {
         round_trip_ms: u64,
@@ -84,14 +84,14 @@ pub enum Link {
 
 /// The limits by which a node's abilities are judged.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
+pub(crate) struct Limits {
     pub room: Levels,
     pub vote_deadline: Duration,
 }
 
 impl Limits {
     /// What the node with this status can do. Each node judges itself, except older versions.
-    pub fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
+    pub(crate) fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
         let speed = status.speed.clone().unwrap_or_default();
         let log = speed.log_disk.unwrap_or_default();
         // Leave the time of another sync for the network, and for a disk that gets slower.
@@ -119,7 +119,7 @@ impl Limits {
 }
 
 /// Reduces a node's own status to what [`Health`] and `operations::disk` read.
-pub fn brief(status: StatusResponse) -> StatusResponse {
+pub(crate) fn brief(status: StatusResponse) -> StatusResponse {
     StatusResponse {
         node_id: status.node_id,
         role: status.role,
@@ -140,7 +140,13 @@ pub fn brief(status: StatusResponse) -> StatusResponse {
 }
 
 impl Health {
-    pub fn new(me: NodeId, members: Members, heard: &Statuses<'_>, limits: Limits, now_ms: i64) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        members: Members,
+        heard: &Statuses<'_>,
+        limits: Limits,
+        now_ms: i64,
+    ) -> Self {
         let leaders = heard.iter().filter(|(_, status)| status.role == Role::Leader.as_str());
         let leader = leaders.map(|(id, status)| (*id, status.term)).max_by_key(|(_, term)| *term);
         let committed = match leader {
@@ -170,7 +176,7 @@ impl Health {
 
     /// The sets of nodes of which a change needs a majority. In a region that was just restored,
     /// these are the former voters.
-    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         if self.members.awaits_voters() {
             return vec![&self.members.voters | &self.members.unrecorded()];
         }
@@ -178,18 +184,18 @@ impl Health {
     }
 
     /// Whether a member is in every voter set, and so still votes after joint consensus ends.
-    pub fn votes(&self, id: NodeId) -> bool {
+    pub(crate) fn votes(&self, id: NodeId) -> bool {
         let sets = &self.members.voter_sets;
         !sets.is_empty() && sets.iter().all(|set| set.contains(&id))
     }
 
     /// The nodes that were heard and meet a condition.
-    pub fn select(&self, holds: impl Fn(NodeId, &NodeHealth) -> bool) -> BTreeSet<NodeId> {
+    pub(crate) fn select(&self, holds: impl Fn(NodeId, &NodeHealth) -> bool) -> BTreeSet<NodeId> {
         self.nodes.iter().filter(|(id, node)| holds(**id, node)).map(|(id, _)| *id).collect()
     }
 
     /// A link to a node that was not heard is down.
-    pub fn link(&self, a: NodeId, b: NodeId) -> Link {
+    pub(crate) fn link(&self, a: NodeId, b: NodeId) -> Link {
         let (Some(one), Some(other)) = (self.nodes.get(&a), self.nodes.get(&b)) else { return Link::Down };
         let has_failed = |from: &NodeHealth, to: &NodeHealth, id| {
             // The probe may be from the time when the node was down.
@@ -207,7 +213,7 @@ impl Health {
 
 impl Link {
     /// `None` if the link is down.
-    pub fn network_ms(self) -> Option<u64> {
+    pub(crate) fn network_ms(self) -> Option<u64> {
         match self {
             Self::Up { network_ms, .. } => Some(network_ms),
             Self::Down => None,
@@ -217,35 +223,35 @@ impl Link {
 
 impl Gateways {
     /// Whether no gateway reaches the node, and some have tried.
-    pub fn all_miss(self) -> bool {
+    pub(crate) fn all_miss(self) -> bool {
         self.reaching == 0 && self.missing > 0
     }
 }
 
 impl NodeHealth {
     /// Whether the node would serve pulls as leader, however slowly.
-    pub fn serves_pulls(&self) -> bool {
+    pub(crate) fn serves_pulls(&self) -> bool {
         self.can.opens && self.can.audits && !self.has_expired_certificate && !self.gateways.all_miss()
     }
 
-    pub fn is_starved(&self) -> bool {
+    pub(crate) fn is_starved(&self) -> bool {
         self.speed.starved_percent >= STARVED_PERCENT
     }
 
     /// A duration in which this node took part, without the time that it may have waited for a CPU.
-    pub fn without_cpu(&self, measured_ms: u64) -> u64 {
+    pub(crate) fn without_cpu(&self, measured_ms: u64) -> u64 {
         measured_ms.saturating_sub(self.speed.delay_ms.saturating_mul(WAITS_PER_PROBE))
     }
 
     /// The latest sync of the slower disk; 0 from older versions.
-    pub fn slowest_sync_ms(&self) -> u64 {
+    pub(crate) fn slowest_sync_ms(&self) -> u64 {
         disks(&self.speed).into_iter().map(|(_, disk)| disk.latest_ms).max().unwrap_or_default()
     }
 }
 
 /// How long a node needs to save a vote, which takes two syncs of its log disk. Waiting for a CPU
 /// counts too, because the candidate's deadline passes meanwhile.
-pub fn vote_ms(speed: &Speed) -> u64 {
+pub(crate) fn vote_ms(speed: &Speed) -> u64 {
     let log = speed.log_disk.unwrap_or_default();
     log.latest_ms.max(log.usual_ms).saturating_mul(2)
 }
@@ -274,25 +280,25 @@ fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
 }
 
 /// A node's disks by name.
-pub fn disks(speed: &Speed) -> [(&'static str, DiskSpeed); 2] {
+pub(crate) fn disks(speed: &Speed) -> [(&'static str, DiskSpeed); 2] {
     [("log", speed.log_disk.unwrap_or_default()), ("audit", speed.audit_disk.unwrap_or_default())]
 }
 
-pub fn is_stalled(disk: DiskSpeed) -> bool {
+pub(crate) fn is_stalled(disk: DiskSpeed) -> bool {
     disk.latest_ms >= STALLED_MS
 }
 
 /// Whether one of a node's disks stalls.
-pub fn has_stalled_disk(speed: &Speed) -> bool {
+pub(crate) fn has_stalled_disk(speed: &Speed) -> bool {
     disks(speed).into_iter().any(|(_, disk)| is_stalled(disk))
 }
 
 /// The duration by which a disk is judged: the latest while it stalls, and else the usual one.
-pub fn sync_ms(disk: DiskSpeed) -> u64 {
+pub(crate) fn sync_ms(disk: DiskSpeed) -> u64 {
     if is_stalled(disk) { disk.latest_ms } else { disk.usual_ms }
 }
 
 /// Formats a measured duration.
-pub fn duration(ms: u64) -> String {
+pub(crate) fn duration(ms: u64) -> String {
     if ms < 1_000 { format!("{ms} ms") } else { format!("{}.{} s", ms / 1_000, ms % 1_000 / 100) }
 }

@@ -12,13 +12,13 @@ use super::health::{Health, Limits};
 use crate::operations::Operations;
 
 /// The timeout of a request to a peer, which answers from memory, if it is not known to be slow.
-pub const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Answer = Result<Box<StatusResponse>, PeerError>;
 
 /// The statuses of all members, as one node has just collected them.
 #[derive(Clone, Debug, Default)]
-pub struct Inspection {
+pub(crate) struct Inspection {
     /// The inspecting node.
     pub me: NodeId,
     /// The membership as the inspecting node knows it.
@@ -32,7 +32,7 @@ pub struct Inspection {
 }
 
 #[derive(Clone, Debug)]
-pub struct Inspected {
+pub(crate) struct Inspected {
     pub id: NodeId,
     pub member: Member,
     /// The member's status, or why it did not answer.
@@ -42,22 +42,22 @@ pub struct Inspected {
 }
 
 impl Inspection {
-    pub fn status(&self, id: NodeId) -> Option<&StatusResponse> {
+    pub(crate) fn status(&self, id: NodeId) -> Option<&StatusResponse> {
         self.nodes.iter().find(|node| node.id == id)?.status.as_deref().ok()
     }
 
-    pub fn answering(&self) -> impl Iterator<Item = (NodeId, &StatusResponse)> {
+    pub(crate) fn answering(&self) -> impl Iterator<Item = (NodeId, &StatusResponse)> {
         self.nodes.iter().filter_map(|node| Some((node.id, node.status.as_deref().ok()?)))
     }
 
     /// Describes why a member did not answer the inspecting node.
-    pub fn silence(&self, id: NodeId) -> &str {
+    pub(crate) fn silence(&self, id: NodeId) -> &str {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.and_then(|node| node.status.as_ref().err())
             .map_or("the network link to the node is down", |silence| &silence.text)
     }
 
-    pub fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> Health {
         let heard = self
             .nodes
             .iter()
@@ -68,7 +68,7 @@ impl Inspection {
 
 impl Operations {
     /// Collects the full status of every member. It waits for a slow node as long as Raft does.
-    pub async fn inspect(&self) -> Inspection {
+    pub(crate) async fn inspect(&self) -> Inspection {
         let collect = |detail| self.collect(detail, self.core.replica().elections().timing().delay_max());
         let (mut full, brief) = tokio::join!(collect(StatusDetail::Full), collect(StatusDetail::Brief));
 

@@ -11,7 +11,7 @@ use super::alarm::{Name, alarm};
 
 const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";
 
-pub fn alarms(seen: &Inspection) -> Vec<Alarm> {
+pub(super) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let of_nodes = seen.answering().flat_map(|(id, status)| {
         status.issuers.iter().filter_map(move |issuer| check_keys(issuer, id, seen.now_ms))
     });

@@ -16,12 +16,12 @@ use crate::operations::Operations;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// The longest time that [`Operations::stop_leading`] takes.
-pub const HANDING_OVER_MAX: Duration = PEER_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
+pub(crate) const HANDING_OVER_MAX: Duration = PEER_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
 
 impl Operations {
     /// Transfers leadership to `to`, waits until another node leads, and returns that node. Even
     /// after a timeout, this node has stopped leading.
-    pub async fn hand_over(&self, to: NodeId) -> Result<NodeId> {
+    pub(crate) async fn hand_over(&self, to: NodeId) -> Result<NodeId> {
         self.core.replica().transfer_leader(to).await?;
         let leader = self.await_other_leader(Instant::now() + HAND_OVER_TIMEOUT).await;
         let leader = leader.ok_or(ReadError::NotLeader { leader: None })?;
@@ -41,7 +41,7 @@ impl Operations {
 
     /// If this node leads, transfers leadership to the best successor. After a failure, the other
     /// nodes elect a leader once this one has stopped.
-    pub async fn stop_leading(&self) -> Result<()> {
+    pub(crate) async fn stop_leading(&self) -> Result<()> {
         let members = self.core.replica().members();
         // A single voter has no successor.
         if members.leader == Some(self.core.node_id()) && members.voters.len() > 1 {

@@ -51,7 +51,7 @@ const _: () = {
 /// What users would lose with a node as leader, mildest first. Each outweighs all earlier ones
 /// together, so a node that serves pulls is preferred to one that serves only writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Defect {
+pub(crate) enum Defect {
     /// It would refuse tokens with new keys of this many issuers, and another node would not.
     OldKeys(usize),
     /// Another voter would be clearly faster.
@@ -76,7 +76,7 @@ pub enum Defect {
 
 impl Defect {
     /// Whether the cause is probably an issuer, and not the node.
-    pub fn is_about_keys(self) -> bool {
+    pub(crate) fn is_about_keys(self) -> bool {
         matches!(self, Self::OldKeys(_) | Self::NoKeys(_))
     }
 }
@@ -109,7 +109,7 @@ impl Delay {
 impl Health {
     /// A node's defects, worst first, so that the lesser list belongs to the better leader. Empty
     /// if the node was not heard.
-    pub fn defects(&self, id: NodeId) -> Vec<Defect> {
+    pub(crate) fn defects(&self, id: NodeId) -> Vec<Defect> {
         let Some(node) = self.nodes.get(&id) else { return Vec::new() };
         let NodeHealth { can, gateways, .. } = node;
         let old_keys = self.issuers_with(node, IssuerKeys::Old).len();
@@ -199,7 +199,7 @@ impl Health {
 
     /// The members that would serve as well as any voter. A drain ends with a restart, and old keys
     /// may only mean that the other nodes have not tried to fetch new ones, so both do not count.
-    pub fn best_leaders(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn best_leaders(&self) -> BTreeSet<NodeId> {
         let lasting_defects = |id: NodeId| {
             let mut defects = self.defects(id);
             defects.retain(|defect| !matches!(defect, Defect::Drained | Defect::OldKeys(_)));
@@ -213,7 +213,7 @@ impl Health {
 
     /// Whether a learner is as healthy as the inspecting leader. An issuer that is down must not
     /// prevent the replacement of a node.
-    pub fn may_promote(&self, id: NodeId) -> bool {
+    pub(crate) fn may_promote(&self, id: NodeId) -> bool {
         let own_defects = |id| self.defects(id).into_iter().filter(|defect| !defect.is_about_keys());
         own_defects(id).le(own_defects(self.me))
     }
@@ -236,7 +236,7 @@ impl Health {
 
     /// The best voter that could take over. Among equals, the one that is configured with most
     /// issuers, and then the one that can take over fastest.
-    pub fn best_successor(&self) -> Result<NodeId, Refusal> {
+    pub(crate) fn best_successor(&self) -> Result<NodeId, Refusal> {
         let rank = |id: &NodeId| {
             let NodeHealth { can, last_log_index, .. } = &self.nodes[id];
             let is_cut_off = self.link(self.me, *id) == Link::Down;
@@ -248,7 +248,7 @@ impl Health {
     }
 
     /// Checks that `id` can take over. `silence` says why it did not answer, if it did not.
-    pub fn check_successor(&self, id: NodeId, silence: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_successor(&self, id: NodeId, silence: &str) -> Result<(), Refusal> {
         let why = match self.nodes.get(&id) {
             _ if !self.votes(id) => {
                 format!("node {id} is not a voter in this region; see `pi cluster status`")
@@ -290,7 +290,7 @@ impl Health {
     }
 
     /// The successor, if the inspecting node leads and that one would serve better.
-    pub fn better_leader(&self) -> Option<NodeId> {
+    pub(crate) fn better_leader(&self) -> Option<NodeId> {
         // A node whose disk hangs cannot save the next term, and so still takes itself for the
         // leader.
         let leads = self.leader.is_some_and(|(leader, _)| leader == self.me);
@@ -298,7 +298,7 @@ impl Health {
     }
 
     /// Describes a node's defects for operators, with the causes that it reported.
-    pub fn describe_defects(&self, id: NodeId) -> String {
+    pub(crate) fn describe_defects(&self, id: NodeId) -> String {
         let texts: Vec<_> = self.defects(id).into_iter().map(|defect| self.describe(id, defect)).collect();
         texts.join("; ")
     }
@@ -373,7 +373,7 @@ impl Health {
 
 /// Decides when a leader acts on [`Health::better_leader`].
 #[derive(Debug, Default)]
-pub struct HandOvers {
+pub(super) struct HandOvers {
     /// Since when there has been a better leader without interruption.
     better_since: Option<Instant>,
     /// When this node's last hand-over ended.
@@ -386,7 +386,7 @@ pub struct HandOvers {
 
 impl HandOvers {
     /// The node to hand over to now.
-    pub fn decide(&mut self, health: &Health, now: Instant) -> Option<NodeId> {
+    pub(super) fn decide(&mut self, health: &Health, now: Instant) -> Option<NodeId> {
         let Some(successor) = health.better_leader() else {
             self.better_since = None;
             return None;
@@ -405,12 +405,12 @@ impl HandOvers {
     }
 
     /// Called while this node does not lead.
-    pub fn follow(&mut self) {
+    pub(super) fn follow(&mut self) {
         self.better_since = None;
     }
 
     /// Notes the end of a hand-over that was decided on `health`.
-    pub fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
+    pub(super) fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
         let is_in_vain = !has_new_leader || health.may_be_overloaded();
 
         let is_recent = self.last.is_some_and(|last| now - last < FORGET_AFTER);

@@ -25,7 +25,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 impl Operations {
     /// Verifies that a member runs at `raft_address`, and returns it with both of its new
     /// addresses. The error is a text for the operator.
-    pub async fn find_moved(
+    pub(crate) async fn find_moved(
         &self,
         id: NodeId,
         member: &Member,
@@ -72,7 +72,7 @@ impl Operations {
 
     /// Refuses a client address that is certainly wrong, with a message for the operator. A timeout
     /// is accepted, because a firewall may block other nodes but not gateways.
-    pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
+    pub(crate) async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
         match self.reaches(id, address).await {
             Ok(()) | Err(ProbeError::TimedOut) => Ok(()),
             Err(ProbeError::WrongAddress(why)) => Err(format!(
@@ -84,7 +84,7 @@ impl Operations {
 }
 
 /// Keeps the network's addresses current. `moved` is `raft.moved`. Failures are logged and retried.
-pub async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
     let searches = moved.iter().map(|(id, address)| search(&node, *id, address));
     futures::future::join(follow_membership(&node), join_all(searches)).await;
     Ok(())

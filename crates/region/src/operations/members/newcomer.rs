@@ -14,7 +14,7 @@ const UNREPORTED_FORMAT: u32 = 5;
 
 /// The node that a change of members may add.
 #[derive(Clone, Copy, Default)]
-pub struct JoiningNode<'a> {
+pub(super) struct JoiningNode<'a> {
     pub id: NodeId,
     pub address: &'a str,
     pub replaces: Option<NodeId>,

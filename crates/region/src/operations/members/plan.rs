@@ -12,11 +12,11 @@ use pi_raft::NodeId;
 
 use super::Inspection;
 use super::health::{CAUGHT_UP, Link};
-pub use super::refusal::Refusal;
+pub(crate) use super::refusal::Refusal;
 
 /// The next step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub(crate) enum Next {
     /// First finish an earlier change that was interrupted in joint consensus.
     Settle,
     /// Add the new node as a learner.
@@ -46,7 +46,7 @@ pub enum Next {
 }
 
 /// The next step to make `node` a voter and to remove `replaces`.
-pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<Next, Refusal> {
+pub(crate) fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
         return Ok(Next::Settle);
@@ -106,7 +106,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
 }
 
 /// Returns the newest log format of any member, if all members can read it.
-pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
+pub(crate) fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
     let latest = seen.answering().map(|(_, status)| status.log_format).max().unwrap_or_default();
     for node in &seen.nodes {
         let id = node.id;
@@ -132,7 +132,7 @@ pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
 }
 
 /// The next step to remove `node`.
-pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
+pub(crate) fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
         return Ok(Next::Settle);

@@ -28,7 +28,7 @@ const GATEWAYS_MAX: usize = 1_024;
 /// The last poll of each gateway. Gateways can share a certificate and an IP address, so they are
 /// told apart by their connections. Each polls over one, except those of 0.2.0 and earlier.
 #[derive(Debug, Default)]
-pub struct Gateways(Mutex<BTreeMap<Option<SocketAddr>, Poll>>);
+pub(crate) struct Gateways(Mutex<BTreeMap<Option<SocketAddr>, Poll>>);
 
 #[derive(Debug)]
 struct Poll {
@@ -38,7 +38,7 @@ struct Poll {
 }
 
 impl Gateways {
-    pub fn note(&self, gateway: Option<SocketAddr>, request: &GetMembersRequest) {
+    pub(crate) fn note(&self, gateway: Option<SocketAddr>, request: &GetMembersRequest) {
         let mut polls = self.0.lock();
         polls.retain(|from, poll| *from != gateway && poll.at.elapsed() < REPORT_TTL);
         if polls.len() < GATEWAYS_MAX {
@@ -50,7 +50,7 @@ impl Gateways {
     }
 
     /// Counts the polls that have not expired. `me` is this node.
-    pub fn reach(&self, me: NodeId) -> GatewayReach {
+    pub(crate) fn reach(&self, me: NodeId) -> GatewayReach {
         let mut reach = GatewayReach::default();
         let mut round_trips_ms = BTreeMap::<NodeId, Vec<u64>>::new();
         for poll in self.0.lock().values().filter(|poll| poll.at.elapsed() < REPORT_TTL) {
@@ -83,10 +83,10 @@ impl Gateways {
 
 /// Recent reports from gateways, such as their outdated seeds.
 #[derive(Debug, Default)]
-pub struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
+pub(crate) struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
 
 impl<T: Clone + Ord> Reports<T> {
-    pub fn note(&self, reports: &[T]) {
+    pub(crate) fn note(&self, reports: &[T]) {
         let mut reported = self.0.lock();
         reported.retain(|_, at| at.elapsed() < REPORT_TTL);
         reported.extend(reports.iter().map(|report| (report.clone(), Instant::now())));
@@ -96,7 +96,7 @@ impl<T: Clone + Ord> Reports<T> {
     }
 
     /// The reports that have not expired.
-    pub fn current(&self) -> Vec<T> {
+    pub(crate) fn current(&self) -> Vec<T> {
         let reported = self.0.lock();
         reported
             .iter()
@@ -108,7 +108,7 @@ impl<T: Clone + Ord> Reports<T> {
 
 /// Why a node was not found at its client address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProbeError {
+pub(crate) enum ProbeError {
     /// The port is closed, the name does not resolve, or a different server answers.
     #[error("{0}")]
     WrongAddress(String),
@@ -119,7 +119,7 @@ pub enum ProbeError {
 
 impl Operations {
     /// Connects to a client address, and checks by the certificate that node `id` answers.
-    pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), ProbeError> {
+    pub(crate) async fn reaches(&self, id: NodeId, address: &str) -> Result<(), ProbeError> {
         let cluster = &self.core.identity().cluster;
         let region = self.core.region();
         let security = &self.local.security;
@@ -136,7 +136,7 @@ impl Operations {
     }
 
     /// Whether node `id` runs at `member`'s Raft address, but has its client listener there.
-    pub async fn has_client_listener_at_raft_address(&self, id: NodeId, member: &Member) -> bool {
+    pub(crate) async fn has_client_listener_at_raft_address(&self, id: NodeId, member: &Member) -> bool {
         self.reaches(id, &member.raft_address).await.is_ok() && self.network.is_turned_away(id, member).await
     }
 }

@@ -29,7 +29,7 @@ struct Group {
 
 /// How sure it must be that an election succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Margin {
+pub(crate) enum Margin {
     /// For promises, and for a leader that still serves.
     Wide,
     /// For a leader that serves no pulls, so that there is little to lose.
@@ -38,7 +38,7 @@ pub enum Margin {
 
 impl Health {
     /// The nodes that could save a vote in time, and then the new leader's entries.
-    pub fn electors(&self, margin: Margin) -> Nodes {
+    pub(crate) fn electors(&self, margin: Margin) -> Nodes {
         let unrecorded = self.members.unrecorded();
         self.select(|id, node| node.can.stores && self.can_vote(id, id, margin) && !unrecorded.contains(&id))
     }
@@ -63,19 +63,19 @@ impl Health {
     }
 
     /// Whether `candidate` is part of a majority of `nodes` that can all vote for each other.
-    pub fn can_elect(&self, candidate: NodeId, nodes: &Nodes, margin: Margin) -> bool {
+    pub(crate) fn can_elect(&self, candidate: NodeId, nodes: &Nodes, margin: Margin) -> bool {
         let close = nodes.iter().copied().filter(|id| self.can_vote(candidate, *id, margin)).collect();
         nodes.contains(&candidate)
             && self.strongest_group(&self.voter_sets(), close, margin).strength.missing == 0
     }
 
     /// How many voters do not answer, but would have to for a majority.
-    pub fn voters_missing(&self) -> usize {
+    pub(crate) fn voters_missing(&self) -> usize {
         QuorumState::of(&self.voter_sets(), &self.nodes.keys().copied().collect()).missing
     }
 
     /// How many more voters, in any combination, may fail.
-    pub fn tolerance(&self) -> usize {
+    pub(crate) fn tolerance(&self) -> usize {
         let group = self.strongest_group(&self.voter_sets(), self.reliable(), Margin::Wide);
 
         let leaders = &group.nodes & &self.good_voters();
@@ -90,7 +90,7 @@ impl Health {
 
     /// Checks that the region keeps serving while `node` is down. Drained nodes also count as
     /// down, because they are about to be restarted.
-    pub fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
+    pub(crate) fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
         let rest = &self.reliable() & &self.select(|id, health| id != node && !health.is_drained);
         let group = self.strongest_group(&self.voter_sets(), rest.clone(), Margin::Wide);
         if group.strength.missing > 0 {
@@ -129,7 +129,7 @@ impl Health {
     ///
     /// A region that could elect no leader even now must remain repairable. There it is enough that
     /// the change makes nothing worse, and that the present leader can still commit.
-    pub fn check_voters(&self, voters: Nodes) -> Result<(), Refusal> {
+    pub(crate) fn check_voters(&self, voters: Nodes) -> Result<(), Refusal> {
         let (before, after) = (self.voter_sets(), [voters]);
         let group = self.strongest_group(&after, self.reliable(), Margin::Wide);
         let missing = group.strength.missing;

@@ -22,7 +22,7 @@ const SETTLE_AFTER: Duration = Duration::from_secs(5);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
-pub async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Result<()> {
+pub(crate) async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Result<()> {
     tokio::join!(inspect(&node, hands_over), maintain(&node));
     Ok(())
 }

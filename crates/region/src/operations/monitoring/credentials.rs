@@ -9,7 +9,7 @@ use crate::core::Core;
 /// A credential counts as expiring in the last tenth of its lifetime: nine days of ninety.
 const LAST_PART: i64 = 10;
 
-pub fn register(now: &mut Registry, core: &Core) {
+pub(super) fn register(now: &mut Registry, core: &Core) {
     let credentials = core.replica().credentials();
     let now_ms = core.clock().now_ms();
     let gauge = |count: u64| ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX));

@@ -21,7 +21,7 @@ use crate::disk::Disk;
 use crate::operations::members::alarm::Name;
 use crate::operations::members::health;
 
-pub fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
+pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     let node = &monitoring.node;
     let core = &monitoring.node.core;
     let status = node.node_status().map_err(|failure| format!("cannot read the node's status: {failure}"))?;

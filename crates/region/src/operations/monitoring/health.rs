@@ -27,17 +27,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long gateways get to see NOT_SERVING before connections close.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);
 /// The longest time from the request to stop until the listeners close.
-pub const STOPPING_MAX: Duration = HEALTH_LEAD.saturating_add(HANDING_OVER_MAX);
+pub(crate) const STOPPING_MAX: Duration = HEALTH_LEAD.saturating_add(HANDING_OVER_MAX);
 
 /// The service and its reporter. At first only the process is healthy.
-pub async fn service() -> (HealthReporter, Routes) {
+pub(crate) async fn service() -> (HealthReporter, Routes) {
     let (reporter, service) = tonic_health::server::health_reporter();
     set(&reporter, &[PUBLIC_SERVICES, &[CREATE, ACCESS]].concat(), false).await;
     (reporter, Routes::new(service))
 }
 
 /// Reports health until shutdown. Then hands over leadership and triggers `close`.
-pub async fn run(
+pub(crate) async fn run(
     monitoring: Arc<Monitoring>,
     mut reporter: HealthReporter,
     close: Shutdown,

@@ -21,7 +21,7 @@ const POLL_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
 
 /// The result of the last poll.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// Whether this node was removed from its region. It has no alarms then.
     pub removed: bool,
     alarms: Vec<Alarm>,
@@ -29,12 +29,12 @@ pub struct Survey {
 
 impl Survey {
     /// How many alarms of this name the region has.
-    pub fn count(&self, name: Name) -> usize {
+    pub(crate) fn count(&self, name: Name) -> usize {
         self.alarms.iter().filter(|alarm| alarm.name == name.as_str()).count()
     }
 }
 
-pub async fn run(monitoring: Arc<Monitoring>) -> anyhow::Result<()> {
+pub(crate) async fn run(monitoring: Arc<Monitoring>) -> anyhow::Result<()> {
     loop {
         let seen = monitoring.node.inspect().await;
         let is_removal = |silence: &PeerError| silence.reason.as_deref() == Some(reason::NODE_REMOVED);

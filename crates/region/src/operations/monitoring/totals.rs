@@ -26,7 +26,7 @@ const LAST_PART: i64 = 10;
 
 /// The numbers of secrets whose registry credentials expire soon or have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Expiry {
+pub(crate) struct Expiry {
     pub expiring: u64,
     pub expired: u64,
 }
@@ -78,7 +78,7 @@ impl ExpiryCache {
     }
 }
 
-pub async fn count_totals(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
+pub(crate) async fn count_totals(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
     let mut durations = Durations::default();
     loop {
@@ -91,7 +91,7 @@ pub async fn count_totals(monitoring: Arc<Monitoring>, threads: Threads) -> anyh
     }
 }
 
-pub async fn count_expiry(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
+pub(crate) async fn count_expiry(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
     let mut cache = ExpiryCache::default();
     let mut durations = Durations::default();

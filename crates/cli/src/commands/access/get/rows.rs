@@ -15,7 +15,7 @@ use crate::output::or_none;
 use crate::session::Session;
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Type {
+pub(super) enum Type {
     Credential,
     Quota,
     Tenant,
@@ -23,7 +23,7 @@ pub enum Type {
 }
 
 /// One object of one region.
-pub struct Row {
+pub(super) struct Row {
     /// The name that `-o name` prints.
     pub id: String,
     /// Every name that selects the object.
@@ -35,14 +35,14 @@ pub struct Row {
 }
 
 impl Type {
-    pub fn from_word(word: &str) -> Option<Self> {
+    pub(super) fn from_word(word: &str) -> Option<Self> {
         let singular = word.strip_suffix('s').unwrap_or(word);
         [Self::Credential, Self::Quota, Self::Tenant, Self::Issuer]
             .into_iter()
             .find(|it| it.as_str() == singular)
     }
 
-    pub fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Credential => "credential",
             Self::Quota => "quota",
@@ -52,7 +52,7 @@ impl Type {
     }
 
     /// The error does not quote the name, which could be a secret key.
-    pub fn check_name(self, name: &str) -> Result {
+    pub(super) fn check_name(self, name: &str) -> Result {
         match self {
             Self::Credential => name.parse::<CredentialName>().map(drop).map_err(Failure::Usage),
             // An issuer's name has the same form as a tenant's.
@@ -65,7 +65,7 @@ impl Type {
         }
     }
 
-    pub fn titles(self) -> &'static [&'static str] {
+    pub(super) fn titles(self) -> &'static [&'static str] {
         match self {
             Self::Credential => &["NAME", "ROLES", "NAMESPACES", "STATUS", "AUDIENCE", "ACCESS KEY", "LOGIN"],
             Self::Quota => &["NAME", "SECRETS", "PODS"],
@@ -74,7 +74,7 @@ impl Type {
         }
     }
 
-    pub async fn rows(self, session: &Session, region: &RegionName, now_ms: i64) -> Result<Vec<Row>> {
+    pub(super) async fn rows(self, session: &Session, region: &RegionName, now_ms: i64) -> Result<Vec<Row>> {
         Ok(match self {
             Self::Credential => {
                 let all = fetch::stored(session, region, None).await?;

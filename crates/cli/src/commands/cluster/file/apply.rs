@@ -23,14 +23,14 @@ use crate::session::Session;
 
 /// Whether the command changes anything.
 #[derive(Clone, Copy)]
-pub enum Mode {
+pub(crate) enum Mode {
     Change,
     DryRun,
 }
 
 /// Checks the file against all regions, then changes one after the other. A region that is down
 /// does not stop the others.
-pub async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result {
     let mut tally = Tally::default();
     let mut checked = Vec::new();
     for region in file.cluster.regions.values() {

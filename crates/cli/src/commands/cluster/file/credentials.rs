@@ -18,7 +18,7 @@ use crate::host::Host;
 const ADMIN: &str = "admin";
 
 /// Registers the credential of the chart's Jobs, and creates the administrator of `tenant`.
-pub async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, host: &mut Host) -> Result {
+pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, host: &mut Host) -> Result {
     let region = file.cluster.regions.keys().map(ToString::to_string).collect();
     let global = GlobalArgs { region, all_regions: false, ..file.global.clone() };
 

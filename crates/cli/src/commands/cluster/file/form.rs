@@ -24,7 +24,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Which regions without data are formed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Forming {
+pub(crate) enum Forming {
     /// Those that are not known to have existed.
     New,
     /// Set by `--again`.
@@ -38,7 +38,7 @@ enum Outcome {
 }
 
 /// Forms each region that is new. A region that fails does not stop the others.
-pub async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> Result {
     if forming == Forming::Again && file.global.region.len() != 1 {
         return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
     }

@@ -25,7 +25,7 @@ use crate::host::Host;
 
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long `--check` waits without progress. Helm waits five minutes for a hook.
-pub const CHECK_WAIT: Duration = Duration::from_secs(30);
+pub(crate) const CHECK_WAIT: Duration = Duration::from_secs(30);
 const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
 
 /// The outcome of one look at the pods and the region.
@@ -40,7 +40,7 @@ enum Step {
 
 /// Changes members and restarts pods until both match the release. Retries everything but a refused
 /// cluster file, because no person is there to run the command again.
-pub async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::of_this_pod(kubernetes)?;
     let target = FileRegion { file, region, session: file.open(region, host).await? };
@@ -108,7 +108,7 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, host: &mut Host) -
 
 /// Runs before Helm changes the pods. Refuses an outdated file, and takes the running nodes out of
 /// the region whose pods would be deleted.
-pub async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+pub(crate) async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let deployed = Namespace::of_this_pod(kubernetes)?.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();

@@ -12,7 +12,7 @@ use crate::host::{Host, read_file};
 const REMEDY: &str = "To add it: `pi integrate docker --write REGISTRY`";
 
 /// Docker's configuration for the current user.
-pub struct Docker {
+pub(super) struct Docker {
     pub file: PathBuf,
     config: DockerConfig,
     /// The registries in `DOCKER_AUTH_CONFIG`, which comes before every helper since Docker 28.3.
@@ -21,7 +21,7 @@ pub struct Docker {
 
 impl Docker {
     /// Fails if Docker cannot read its configuration, or never asks Pi.
-    pub fn load(host: &Host) -> Result<Self, String> {
+    pub(super) fn load(host: &Host) -> Result<Self, String> {
         let file = docker_login::config_path(host).map_err(|failure| failure.to_string())?;
         let config = read_text(&file)?.map(|text| parse(&file, &text)).transpose()?.unwrap_or_default();
         let docker = Self { file, config, in_variable: docker_login::registries_in_variable(host) };
@@ -33,17 +33,17 @@ impl Docker {
         Ok(docker)
     }
 
-    pub fn asks_for_every_registry(&self) -> bool {
+    pub(super) fn asks_for_every_registry(&self) -> bool {
         self.config.store == HELPER
     }
 
     /// The keys of `credHelpers` that name Pi's helper.
-    pub fn registries(&self) -> Vec<String> {
+    pub(super) fn registries(&self) -> Vec<String> {
         assigned_to_pi(&self.config).collect()
     }
 
     /// The name that Docker sends to Pi's helper for `host`. Fails if Docker does not ask it.
-    pub fn server_name(&self, host: &str) -> Result<String, String> {
+    pub(super) fn server_name(&self, host: &str) -> Result<String, String> {
         let key = docker_server_name(host);
         let file = self.file.display();
         if self.in_variable.iter().any(|registry| registry == key) {
@@ -73,7 +73,7 @@ impl Docker {
 }
 
 /// The text of a file, or `None` if there is no such file. Go programs read only UTF-8.
-pub fn read_text(file: &Path) -> Result<Option<zeroize::Zeroizing<String>>, String> {
+pub(crate) fn read_text(file: &Path) -> Result<Option<zeroize::Zeroizing<String>>, String> {
     if matches!(file.try_exists(), Ok(false)) {
         return Ok(None);
     }
@@ -85,22 +85,22 @@ pub fn read_text(file: &Path) -> Result<Option<zeroize::Zeroizing<String>>, Stri
     }
 }
 
-pub fn parse(file: &Path, text: &str) -> Result<DockerConfig, String> {
+pub(crate) fn parse(file: &Path, text: &str) -> Result<DockerConfig, String> {
     DockerConfig::parse(text).map_err(|why| format!("{}: {why}", file.display()))
 }
 
 /// The value of `credHelpers` for exactly this key.
-pub fn helper_of<'a>(config: &'a DockerConfig, key: &str) -> Option<&'a str> {
+pub(crate) fn helper_of<'a>(config: &'a DockerConfig, key: &str) -> Option<&'a str> {
     config.helpers.iter().rfind(|(name, _)| name == key).map(|(_, helper)| helper.as_str())
 }
 
 /// The keys of `credHelpers` that name Pi's helper.
-pub fn assigned_to_pi(config: &DockerConfig) -> impl Iterator<Item = String> {
+pub(super) fn assigned_to_pi(config: &DockerConfig) -> impl Iterator<Item = String> {
     config.helpers.iter().filter(|(_, helper)| helper == HELPER).map(|(key, _)| key.clone())
 }
 
 /// A key of `credHelpers` that names Pi's helper for the registry `key`, in another spelling.
-pub fn misspelled(config: &DockerConfig, key: &str) -> Option<String> {
+pub(super) fn misspelled(config: &DockerConfig, key: &str) -> Option<String> {
     let host = |address: &str| registry(super::super::host_of(address));
     assigned_to_pi(config).find(|other| other != key && host(other) == host(key))
 }

@@ -23,7 +23,7 @@ enum Program {
 }
 
 /// Checks the targets, or without any the registries that the program is configured for.
-pub async fn run(puller: Puller, mut targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
+pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
     let helper = helper_in_path(HELPER, host);
     let program = match puller {
         Puller::Podman => Podman::load(host).map(Program::Podman),

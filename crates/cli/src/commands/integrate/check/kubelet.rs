@@ -35,7 +35,7 @@ enum Response {
 }
 
 /// Checks the targets, or without any every entry of `matchImages` of each of Pi's providers.
-pub async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
+pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
     let file = args.file.display().to_string();
     let program = |name: &str| {
         executable(name, std::slice::from_ref(&args.bin_dir), &args.bin_dir.display().to_string())

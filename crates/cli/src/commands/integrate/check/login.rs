@@ -18,7 +18,7 @@ use crate::output;
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A plugin's answer. Has no `Debug`, because it holds a password.
-pub struct Login {
+pub(super) struct Login {
     pub username: String,
     pub password: Hidden,
     pub explanation: Explanation,
@@ -27,7 +27,7 @@ pub struct Login {
 
 impl Login {
     /// `user bob from secret regcred in eu-west1`.
-    pub fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let Explanation { secret, region, .. } = &self.explanation;
         let origin =
             if secret.is_empty() { String::new() } else { format!(" from secret {secret} in {region}") };
@@ -38,7 +38,7 @@ impl Login {
     }
 
     /// Whether the path of the login's entry contains the image.
-    pub fn covers(&self, image: &PullSource) -> bool {
+    pub(super) fn covers(&self, image: &PullSource) -> bool {
         let entry = docker_config::registry(&self.explanation.entry).unwrap_or_default();
         let Some((_, path)) = entry.split_once('/') else { return true };
         let rest = image.repository.as_deref().and_then(|repository| repository.strip_prefix(path));
@@ -46,7 +46,7 @@ impl Login {
     }
 
     /// The row for `target`, which the program pulls with this login.
-    pub async fn check(&self, target: &PullSource, host: &Host) -> Check {
+    pub(super) async fn check(&self, target: &PullSource, host: &Host) -> Check {
         let Explanation { secret, reason, .. } = &self.explanation;
         let verdict = self.verdict(target, host).await;
         let (Ok(remark) | Err(remark)) = &verdict;

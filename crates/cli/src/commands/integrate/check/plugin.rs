@@ -18,7 +18,7 @@ const EXPLAIN: &str = "PI_EXPLAIN";
 
 /// The command with which a program runs its plugin.
 #[derive(Clone)]
-pub struct Plugin {
+pub(super) struct Plugin {
     pub path: PathBuf,
     pub args: Vec<String>,
     pub environment: Environment,
@@ -26,7 +26,7 @@ pub struct Plugin {
 
 /// The variables that a plugin gets.
 #[derive(Clone)]
-pub enum Environment {
+pub(super) enum Environment {
     /// Those of this process. Docker and Podman run in the user's shell too.
     User,
     /// Those of a system service, plus these. The user's `HOME` and `PI_*` are not among them.
@@ -34,7 +34,7 @@ pub enum Environment {
 }
 
 /// The output of a successful run.
-pub struct Answer {
+pub(super) struct Answer {
     pub out: Zeroizing<Vec<u8>>,
     /// The plugin's warnings, without its name.
     pub warnings: Vec<String>,
@@ -44,7 +44,7 @@ pub struct Answer {
 /// A line of JSON on a plugin's standard error. `crates/plugins/src/explain.rs` writes it.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Explanation {
+pub(super) struct Explanation {
     pub region: String,
     pub namespace: String,
     /// Empty if the plugin found no credential, or is too old to explain.
@@ -63,7 +63,7 @@ pub struct Explanation {
 /// What a plugin is configured for, and has found at its gateway.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Setup {
+pub(super) struct Setup {
     pub cluster: String,
     pub regions: Vec<String>,
     /// The configured credential's access key, if that credential has no secret key.
@@ -71,7 +71,7 @@ pub struct Setup {
 }
 
 /// Searches `directories` for an executable. `place` describes them in the error message.
-pub fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBuf, String> {
+pub(super) fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBuf, String> {
     let candidates: Vec<PathBuf> =
         directories.iter().map(|directory| directory.join(name)).filter(|path| path.is_file()).collect();
     let is_executable =
@@ -89,17 +89,17 @@ pub fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<Pa
 
 impl Plugin {
     /// The command `verb` of the Docker credential helper at `path`.
-    pub fn helper(path: &Path, verb: &str) -> Self {
+    pub(super) fn helper(path: &Path, verb: &str) -> Self {
         Self { path: path.to_owned(), args: vec![verb.to_owned()], environment: Environment::User }
     }
 
     /// Runs the plugin with `input` on stdin. Returns its output or its error message.
-    pub async fn run(&self, input: &str) -> Result<Answer, String> {
+    pub(super) async fn run(&self, input: &str) -> Result<Answer, String> {
         self.run_explaining("json", input).await
     }
 
     /// Lets a kubelet's provider check its configuration and its gateway, without a lookup.
-    pub async fn setup(&self) -> Result<Setup, String> {
+    pub(super) async fn setup(&self) -> Result<Setup, String> {
         let answer = self.run_explaining("setup", "").await?;
         answer.explanation.setup.ok_or_else(|| format!("{} did not describe its setup", self.path.display()))
     }

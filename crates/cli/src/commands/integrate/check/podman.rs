@@ -20,7 +20,7 @@ const AUTH_FILES: &str = "containers-auth.json";
 const REMEDY: &str = "To add it: `pi integrate podman --write REGISTRY`";
 
 /// Podman's configuration for the current user.
-pub struct Podman {
+pub(super) struct Podman {
     /// `credential-helpers`: the sources of credentials, in order.
     sources: Vec<String>,
     /// The file that sets `sources`.
@@ -55,7 +55,7 @@ struct Rule {
 
 impl Podman {
     /// Fails if Podman cannot read its configuration, or never asks Pi.
-    pub fn load(host: &Host) -> Result<Self, String> {
+    pub(super) fn load(host: &Host) -> Result<Self, String> {
         let mut podman = Self {
             sources: Vec::new(),
             sources_file: None,
@@ -100,19 +100,19 @@ impl Podman {
     }
 
     /// The files that make Podman ask Pi.
-    pub fn files(&self) -> Vec<&Path> {
+    pub(super) fn files(&self) -> Vec<&Path> {
         let names_pi = |file: &&AuthFile| assigned_to_pi(&file.config).next().is_some();
         let per_registry = self.used_auth_files().iter().filter(names_pi).map(|file| file.path.as_path());
         let global = if self.asks_for_every_registry() { self.sources_file.as_deref() } else { None };
         per_registry.chain(global).collect()
     }
 
-    pub fn asks_for_every_registry(&self) -> bool {
+    pub(super) fn asks_for_every_registry(&self) -> bool {
         self.sources.iter().any(|source| source == HELPER)
     }
 
     /// The keys of `credHelpers` that name Pi's helper.
-    pub fn registries(&self) -> Vec<String> {
+    pub(super) fn registries(&self) -> Vec<String> {
         self.used_auth_files().iter().flat_map(|file| assigned_to_pi(&file.config)).collect()
     }
 
@@ -121,7 +121,7 @@ impl Podman {
     }
 
     /// What Podman pulls instead of `target`: a `[[registry]]` table can block or redirect it.
-    pub fn redirect(&self, target: &PullSource) -> Result<PullSource, String> {
+    pub(super) fn redirect(&self, target: &PullSource) -> Result<PullSource, String> {
         let name = target.name();
         let covers = |prefix: &str| match prefix.strip_prefix('*') {
             Some(domain) => target.host.split(':').next().is_some_and(|host| host.ends_with(domain)),
@@ -145,7 +145,7 @@ impl Podman {
     }
 
     /// The name that Podman sends to Pi's helper for `target`. Fails if Podman does not ask it.
-    pub async fn server_name(&self, target: &PullSource, host: &Host) -> Result<String, String> {
+    pub(super) async fn server_name(&self, target: &PullSource, host: &Host) -> Result<String, String> {
         let key = &target.host;
 
         // Podman uses the first source that has a login, so none before Pi may have one.

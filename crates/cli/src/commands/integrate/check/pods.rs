@@ -4,11 +4,12 @@
 use super::plugin::{Plugin, Setup};
 
 /// The remark for an image that the provider would be asked for.
-pub const UNTESTED: &str = "the kubelet asks Pi with the pod's token. To test the credential, start a pod";
+pub(super) const UNTESTED: &str =
+    "the kubelet asks Pi with the pod's token. To test the credential, start a pod";
 const REMEDY: &str = "To print the configuration: `pi integrate kubelet --pods FILE`";
 
 /// The finding or the problem. `None` if the provider ignores the tokens and uses the node's key.
-pub async fn check(plugin: &Plugin, audience: &str) -> Option<Result<String, String>> {
+pub(super) async fn check(plugin: &Plugin, audience: &str) -> Option<Result<String, String>> {
     match plugin.setup().await {
         Ok(setup) => judge(&setup, audience),
         Err(why) => Some(Err(why)),

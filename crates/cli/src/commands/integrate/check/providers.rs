@@ -27,7 +27,7 @@ struct Config {
 /// One entry of `providers`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Provider {
+pub(super) struct Provider {
     pub name: String,
     pub api_version: String,
     pub match_images: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Provider {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Variable {
+pub(super) struct Variable {
     pub name: String,
     pub value: Option<String>,
 }
@@ -54,7 +54,7 @@ struct TokenAttributes {
 }
 
 /// Reads the providers of a file, or of all files in a directory.
-pub fn load(path: &Path) -> Result<Vec<Provider>, String> {
+pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
     let files = if path.is_dir() { files_in(path, &["json", "yaml", "yml"]) } else { vec![path.to_owned()] };
 
     let mut providers = Vec::new();
@@ -102,7 +102,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
 
 impl Provider {
     /// The audience of the pods' tokens, if the kubelet passes them to this provider.
-    pub fn token_audience(&self) -> Option<&str> {
+    pub(super) fn token_audience(&self) -> Option<&str> {
         self.token_attributes.as_ref().map(|token| token.service_account_token_audience.as_str())
     }
 

@@ -10,7 +10,7 @@ const HUB: &str = "docker.io";
 
 /// What one row of the check is about.
 #[derive(Clone, Debug)]
-pub struct PullSource {
+pub(super) struct PullSource {
     /// The row's title.
     pub text: String,
     /// With its port. Programs compare it as text, so it is not normalized, except for Docker Hub.
@@ -25,7 +25,7 @@ pub struct PullSource {
 
 impl PullSource {
     /// Parses an argument. A single word and a URL are registries; other texts are images.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let is_registry = text.contains("://") || text.ends_with('/') || !text.contains('/');
         if is_registry && let Some(registry) = Self::under(text) {
             return Some(registry);
@@ -43,7 +43,7 @@ impl PullSource {
     }
 
     /// The images below an address, such as `https://r.example.com/team`.
-    pub fn under(address: &str) -> Option<Self> {
+    pub(super) fn under(address: &str) -> Option<Self> {
         ImageName::from_server(address).ok()?;
         let host = host_of(address);
         let (_, path) = address.split_once("://").map_or(address, |(_, rest)| rest).split_at(host.len());
@@ -58,25 +58,25 @@ impl PullSource {
     }
 
     /// The whole registry of an address.
-    pub fn registry(address: &str) -> Option<Self> {
+    pub(super) fn registry(address: &str) -> Option<Self> {
         Some(Self { path: String::new(), ..Self::under(address)? })
     }
 
     /// This target under another [`Self::name`].
-    pub fn moved_to(&self, name: &str) -> Self {
+    pub(super) fn moved_to(&self, name: &str) -> Self {
         let (host, path) = name.split_once('/').unwrap_or((name, ""));
         let repository = self.repository.as_ref().map(|_| path.to_owned());
         Self { host: host.to_owned(), path: path.to_owned(), repository, ..self.clone() }
     }
 
     /// Host and path.
-    pub fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         if self.path.is_empty() { self.host.clone() } else { format!("{}/{}", self.host, self.path) }
     }
 
     /// The name for a kubelet's request. Without the final slash, `nexus:5000` would be an image on
     /// Docker Hub, and `docker.io/team` would be `docker.io/library/team`.
-    pub fn image(&self) -> String {
+    pub(super) fn image(&self) -> String {
         match self.repository {
             Some(_) => self.name(),
             None if self.host == HUB && !self.path.is_empty() && !self.path.contains('/') => {

@@ -13,7 +13,7 @@ const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
 
 /// The next step of a rolling restart.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub(super) enum Next {
     Done,
     Wait(String),
     DrainAndRestart(u64),
@@ -23,7 +23,7 @@ pub enum Next {
 
 /// An outdated pod that contributes nothing to the region, and can be restarted without a drain.
 /// `seen` is the leader's view, if there is one.
-pub fn idle(pods: &Pods, seen: Option<&Observed>) -> Option<u64> {
+pub(super) fn idle(pods: &Pods, seen: Option<&Observed>) -> Option<u64> {
     let member = |id| seen.map(|seen| seen.members.get(id));
     let is_down = |id| !pods[id].runs_node || member(id).flatten().is_some_and(|member| !member.is_up);
     let is_outside = |id| member(id).is_some_and(|member| member.is_none());
@@ -35,7 +35,7 @@ pub fn idle(pods: &Pods, seen: Option<&Observed>) -> Option<u64> {
 }
 
 /// The next step for a region whose members are the nodes of `pods`.
-pub fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
+pub(super) fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
     let ids =
         |is_outdated| pods.iter().filter(move |(_, pod)| pod.is_outdated == is_outdated).map(|it| *it.0);
     let problem = |id| problem(id, pods, region);

@@ -13,11 +13,11 @@ use crate::failure::{Failure, Result};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The pod of each node of the cluster file.
-pub type Pods = BTreeMap<u64, Pod>;
+pub(super) type Pods = BTreeMap<u64, Pod>;
 
 /// A node's pod. The default stands for one that is about to be created or deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pod {
+pub(super) struct Pod {
     pub uid: String,
     /// Whether its StatefulSet has a newer template.
     pub is_outdated: bool,
@@ -26,14 +26,14 @@ pub struct Pod {
 }
 
 /// The namespace of a release.
-pub struct Namespace {
+pub(super) struct Namespace {
     client: kube::Client,
     name: String,
 }
 
 impl Namespace {
     /// Connects with the service account of the pod that runs this command.
-    pub fn of_this_pod(kubernetes: &Kubernetes) -> Result<Self> {
+    pub(super) fn of_this_pod(kubernetes: &Kubernetes) -> Result<Self> {
         let config = kube::Config::incluster().map_err(|cause| {
             Failure::usage(format!(
                 "this command runs only in a Job of the Helm chart: {cause}. To change a region's nodes from \
@@ -45,11 +45,11 @@ impl Namespace {
     }
 
     /// The ids of the nodes that have a StatefulSet.
-    pub async fn nodes(&self) -> Result<BTreeSet<u64>> {
+    pub(super) async fn nodes(&self) -> Result<BTreeSet<u64>> {
         Ok(self.list("apis/apps/v1", "statefulsets").await?.into_keys().collect())
     }
 
-    pub async fn pods(&self, region: &Region) -> Result<Pods> {
+    pub(super) async fn pods(&self, region: &Region) -> Result<Pods> {
         let sets = self.list("apis/apps/v1", "statefulsets").await?;
         let pods = self.list("api/v1", "pods").await?;
         let pod = |id| describe(sets.get(id)?, pods.get(id)?);
@@ -57,7 +57,7 @@ impl Namespace {
     }
 
     /// Deletes a node's pod, but not one that has replaced it.
-    pub async fn delete(&self, id: u64, pod: &Pod) -> Result {
+    pub(super) async fn delete(&self, id: u64, pod: &Pod) -> Result {
         let name = pod_name(id);
         let path = format!("/api/v1/namespaces/{}/pods/{name}", self.name);
         let options = json!({"preconditions": {"uid": pod.uid}}).to_string();
@@ -85,7 +85,7 @@ impl Namespace {
 }
 
 /// The name of a node's pod.
-pub fn pod_name(id: u64) -> String {
+pub(super) fn pod_name(id: u64) -> String {
     format!("{}-0", Kubernetes::node_name(id))
 }
 
