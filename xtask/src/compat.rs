@@ -16,23 +16,22 @@ use anyhow::{Context, Result, bail, ensure};
 use self::release::Release;
 use crate::setup::tools;
 use crate::step::{self, Profile};
-use crate::test::{self, Summary};
+use crate::summary::Summary;
 
 /// The programs that every release has.
 const REQUIRED: [&str; 5] = ["pi", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
 
-/// Runs all checks against the previous release, or the tests against the programs of a commit or a
-/// directory.
+/// Returns the directory with the programs of the commit or directory in `args`. The default is the
+/// previous release, whose interfaces are also checked.
 ///
 /// # Errors
 /// The release cannot be found or built, or a check failed.
-pub fn run(args: &[String]) -> Result<()> {
+pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
     // The build of a release reuses the dependencies of this one.
     step::build(&["--bins", Profile::Quick.option()])?;
 
-    let mut summary = Summary::default();
     let programs = match args {
-        [] => check_previous_release(Profile::Quick, &mut summary)?
+        [] => check_previous_release(Profile::Quick, summary)?
             .context("this clone lacks the previous release. Run `git fetch --unshallow`")?,
         [dir] if Path::new(dir).is_dir() => fs::canonicalize(dir)?,
         [commit] => Release::find(commit, Profile::Quick)?
@@ -46,7 +45,7 @@ pub fn run(args: &[String]) -> Result<()> {
     for name in REQUIRED {
         ensure!(programs.join(name).is_file(), "{} has no program {name}", programs.display());
     }
-    test::run_against_release(&programs, summary)
+    Ok(programs)
 }
 
 /// Compares the `.proto` files and the Rust API with those of the previous release, and returns the

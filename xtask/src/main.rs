@@ -11,6 +11,7 @@ mod planted;
 mod setup;
 mod sim;
 mod step;
+mod summary;
 mod test;
 mod verify;
 
@@ -60,7 +61,7 @@ fn main() -> ExitCode {
         "dev" => setup::run(Demo).and_then(|()| dev::run(&rest)),
         "test" => test::run(&rest),
         "search" => test::search::run(&rest),
-        "compat" => setup::run(Demo).and_then(|()| compat::run(&rest)),
+        "compat" => setup::run(Demo).and_then(|()| test::run_against_release(&rest)),
         "verify" => setup::run(Build).and_then(|()| verify::run(Profile::Quick)),
         "fix" => setup::run(Build).and_then(|()| verify::fix()),
         "package" => setup::run(Build).and_then(|()| package::run(&rest)),

@@ -4,7 +4,6 @@ mod program;
 mod quick;
 mod runner;
 pub mod search;
-mod summary;
 
 use std::path::Path;
 use std::time::Instant;
@@ -13,10 +12,9 @@ use anyhow::{Context, Result, bail, ensure};
 
 use self::program::Program;
 use self::runner::Job;
-use self::summary::SkipPolicy;
-pub use self::summary::Summary;
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
+use crate::summary::{SkipPolicy, Summary};
 use crate::{compat, verify};
 
 const USAGE: &str = "cargo xtask test [--all] [--nocapture] [--seed N] [FILTER…]";
@@ -100,15 +98,18 @@ pub fn run(args: &[String]) -> Result<()> {
     summary.conclude(SkipPolicy::from_environment())
 }
 
-/// Runs the tests of [`crate::compat`] with the released programs in `released`.
+/// `cargo xtask compat`: runs the checks and tests against the release that `args` name.
 ///
 /// # Errors
-/// The build or a test failed.
-pub fn run_against_release(released: &Path, mut summary: Summary) -> Result<()> {
+/// The build, a check or a test failed.
+pub fn run_against_release(args: &[String]) -> Result<()> {
+    let mut summary = Summary::default();
+    let released = compat::prepare(args, &mut summary)?;
+
     let programs = Program::build_all(Profile::Quick)?;
     let options = Options { filters: vec!["compat::".to_owned()], show_output: true, ..Options::default() };
     let mut jobs = select(&programs, &options)?;
-    use_release(&mut jobs, released);
+    use_release(&mut jobs, &released);
 
     runner::run(jobs, &mut summary)?;
     summary.conclude(SkipPolicy::from_environment())

@@ -10,8 +10,8 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 
 use super::program::Program;
-use super::summary::{Outcome, Summary};
 use crate::step;
+use crate::summary::{Outcome, Summary};
 
 /// How many programs run concurrently. More would starve the tests that have deadlines.
 const CONCURRENT_MAX: usize = 2;

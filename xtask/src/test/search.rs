@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::program::Program;
-use super::summary::Summary;
 use super::{Options, runner, select};
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
+use crate::summary::Summary;
 
 const USAGE: &str = "cargo xtask search --minutes N";
 

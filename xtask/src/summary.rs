@@ -201,7 +201,7 @@ mod tests {
 
         let summary = summary_of(&run_as_child("a_skip_is_listed_and_fails_only_ci"));
 
-        let test = "xtask unit, test::summary::tests::a_skip_is_listed_and_fails_only_ci";
+        let test = "xtask unit, summary::tests::a_skip_is_listed_and_fails_only_ci";
         let expected = format!(
             "NOTE {test}: seed 7\nSKIPPED {test}: compose: no Docker\nSKIPPED {test}: it needs root\n\
              0 passed, 0 failed, 1 skipped"
@@ -226,7 +226,7 @@ mod tests {
 
         let summary = summary_of(&run_as_child("a_failed_test_is_named_and_fails_the_run"));
 
-        let expected = "FAILED xtask unit, test::summary::tests::a_failed_test_is_named_and_fails_the_run\n\
+        let expected = "FAILED xtask unit, summary::tests::a_failed_test_is_named_and_fails_the_run\n\
                         0 passed, 1 failed, 0 skipped";
         assert_eq!(summary.to_string(), expected);
         assert!(summary.conclude(SkipPolicy::List).is_err());
