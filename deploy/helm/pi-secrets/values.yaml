@@ -46,6 +46,9 @@ node:
   sidecars: []
 
 gateway:
+  # Replaces `image`. During an upgrade, it keeps the gateways on the old release until all nodes
+  # have the new one.
+  image: ""
   replicas: 2
   service:
     type: LoadBalancer

@@ -32,7 +32,7 @@ imagePullSecrets:
 {{- define "pi.container" -}}
 {{- $root := index . 0 }}
 {{- $own := index . 1 -}}
-image: {{ $root.Values.image | quote }}
+image: {{ $own.image | default $root.Values.image | quote }}
 imagePullPolicy: {{ $root.Values.imagePullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:

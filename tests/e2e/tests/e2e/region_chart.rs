@@ -150,6 +150,19 @@ async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gateways_can_stay_on_the_old_image_while_the_nodes_are_upgraded() {
+    let Some(release) = Release::new().await else { return };
+    succeeded(release.helm("install", &["--set=gateway.image=localhost/pi:0"]).await);
+
+    for (name, image) in
+        [("deployments/pi-gateway", "localhost/pi:0"), ("statefulsets/pi-node-1", "localhost/pi:1")]
+    {
+        let pod = &release.get("apis/apps/v1", name).await["spec"]["template"];
+        assert_eq!(pod["spec"]["containers"][0]["image"], image);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_secrets_file_replaces_a_seal_key() {
     let Some(release) = Release::new().await else { return };
     let seal_keys = async || {
