@@ -1,10 +1,11 @@
 //! `cargo xtask chart`: operates the Helm chart `pi-secrets` on a real Kubernetes cluster, with the
-//! commands of its guides, under continuous reads and writes.
+//! commands of its guides, under continuous pulls and writes.
 //!
 //! `site.rs` is the operator's directory, `guide.rs` finds the commands, and `stages.rs` has the
 //! steps and checks. A full run takes too long for CI, which only runs `region_chart.rs`.
 
 mod guide;
+mod pulls;
 mod site;
 mod stages;
 

@@ -12,6 +12,7 @@ use pi_e2e::{History, KubeCluster, Load, US};
 use serde_json::{Value, json};
 
 use crate::guide;
+use crate::pulls::Pulls;
 
 /// How long a condition may take. Unoptimised programs share the machine with Kubernetes.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -98,14 +99,18 @@ impl<'a> Site<'a> {
 
     /// Runs commands that must succeed. Returns both their output streams.
     pub async fn output(&self, commands: &str) -> Result<String> {
-        let mut bash = Command::new("bash");
-        bash.args(["-e", "-o", "pipefail", "-c", &format!("exec 2>&1\n{commands}")]);
-        bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
-
+        let mut bash = self.shell(commands)?;
         let ran = tokio::task::spawn_blocking(move || bash.output()).await??;
         let output = String::from_utf8_lossy(&ran.stdout).into_owned();
         ensure!(ran.status.success(), "{} of\n{commands}\n{output}", ran.status);
         Ok(output)
+    }
+
+    fn shell(&self, commands: &str) -> Result<Command> {
+        let mut bash = Command::new("bash");
+        bash.args(["-e", "-o", "pipefail", "-c", &format!("exec 2>&1\n{commands}")]);
+        bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
+        Ok(bash)
     }
 
     fn environment(&self) -> Result<[(&str, String); 5]> {
@@ -149,8 +154,10 @@ impl<'a> Site<'a> {
         Ok(list["items"].as_array().into_iter().flatten().filter_map(entry).collect())
     }
 
-    /// Starts a writer in a tenant of its own. It reads each payload back, as a pull does.
-    pub async fn start_load(&self) -> Result<Load> {
+    /// Starts the pulls, and a writer in a tenant of its own that reads each payload back.
+    pub async fn start_load(&self) -> Result<(Load, Pulls)> {
+        let pulls = Pulls::start(|commands| self.shell(commands)).await?;
+
         let tenant = pi_e2e::tenant("load");
         self.output(&format!(
             "pi credential create writer --tenant {tenant} --role admin --output {tenant}.yaml
@@ -165,11 +172,11 @@ impl<'a> Site<'a> {
         let mut load = Load::without_writers(US);
         load.add_writer(client.connect_lazy()?, tenant, WRITER_PAUSE);
         load.progress(3).await?;
-        Ok(load)
+        Ok((load, pulls))
     }
 
-    /// Stops a writer, and keeps what it wrote for [`Self::verify`].
-    pub async fn stop_load(&mut self, load: Load) -> Result<()> {
+    /// Stops both, and keeps the writes for [`Self::verify`].
+    pub async fn stop_load(&mut self, (load, pulls): (Load, Pulls)) -> Result<()> {
         let progress = load.progress(3).await;
         let history = load.stop().await?;
         println!(
@@ -180,7 +187,7 @@ impl<'a> Site<'a> {
             history.longest_gap()
         );
         self.histories.push(history);
-        progress
+        progress.and(pulls.stop())
     }
 
     /// Checks that the region has exactly the file's nodes, and every write that it acknowledged.

@@ -87,10 +87,14 @@ async fn install(site: &Site<'_>) -> Result<()> {
 async fn upgrade_and_roll_back(site: &mut Site<'_>) -> Result<()> {
     let old = site.values["image"].clone();
     let new = site.use_new_image()?.into();
+    site.values["gateway"]["image"] = old.clone();
     site.follow(CHANGE, 0).await?;
     check_rolled(site, &new).await?;
+    let gateway = site.output("kubectl get deployment pi-gateway -n pi -o jsonpath='{..image}'").await?;
+    ensure!(gateway == old, "the gateway was upgraded before the nodes: {gateway}");
 
     site.values["image"] = old.clone();
+    site.values["gateway"]["image"] = "".into();
     site.follow("Roll back", 0).await?;
     check_rolled(site, &old).await
 }
