@@ -7,7 +7,7 @@ use pi_runtime::config::{Problem, Problems};
 use pi_types::{Namespace, RegionName};
 use serde::{Deserialize, Serialize};
 
-use crate::written::GATEWAY_MONITOR_PORT;
+use crate::ports::GATEWAY_MONITOR_PORT;
 use crate::{Cluster, Host, Region};
 
 /// The section `[regions.NAME.kubernetes]`.

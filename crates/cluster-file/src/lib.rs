@@ -16,6 +16,7 @@
 mod host;
 mod kubernetes;
 pub mod plan;
+mod ports;
 #[cfg(test)]
 mod tests;
 mod written;

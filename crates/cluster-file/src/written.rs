@@ -12,13 +12,8 @@ use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::Table;
 
+use crate::ports::{CLIENT_PORT, GATEWAY_MONITOR_PORT, GATEWAY_PORT, NODE_MONITOR_PORT, RAFT_PORT};
 use crate::{Cluster, Gateway, Host, Kubernetes, Node, Region, kubernetes};
-
-const GATEWAY_PORT: u16 = 7100;
-const CLIENT_PORT: u16 = 7101;
-const RAFT_PORT: u16 = 7102;
-const NODE_MONITOR_PORT: u16 = 7103;
-pub(crate) const GATEWAY_MONITOR_PORT: u16 = 7104;
 
 /// Five years. Certificates cannot be revoked, so a leaked key needs a new CA whatever its
 /// lifetime.
