@@ -19,14 +19,7 @@ const RELEASED_TEXT: &str = "the token begins in ";
 /// A fresh id for one mutation, for callers that want to know it before the call. It has this
 /// machine's time; [`crate::Client::new_request_id`] makes up for a wrong clock.
 pub fn new_request_id() -> RequestId {
-    request_id_at(now_ms())
-}
-
-fn request_id_at(time_ms: i64) -> RequestId {
-    // Not `now_v7`, which is monotonic: after a fast clock is corrected, its ids would stay in the
-    // future, and regions would refuse them.
-    let id = uuid::Builder::from_unix_timestamp_millis(time_ms.unsigned_abs(), &rand::random()).into_uuid();
-    RequestId::from_bytes(id.as_bytes()).expect("the builder returns a UUIDv7")
+    RequestId::at(now_ms(), rand::random())
 }
 
 /// How many milliseconds this machine's clock is ahead of each region that has reported it.
@@ -35,7 +28,7 @@ pub(crate) struct Clocks(Mutex<BTreeMap<String, i64>>);
 
 impl Clocks {
     pub(crate) fn new_request_id(&self, region: &str) -> RequestId {
-        request_id_at(now_ms() - self.0.lock().get(region).copied().unwrap_or_default())
+        RequestId::at(now_ms() - self.0.lock().get(region).copied().unwrap_or_default(), rand::random())
     }
 
     /// Learns from the refusal of a request id's time. Returns whether a new id would be accepted.

@@ -60,6 +60,20 @@ impl fmt::Debug for Uid {
 pub struct RequestId([u8; 16]);
 
 impl RequestId {
+    /// The UUIDv7 for a time in milliseconds since the Unix epoch. An earlier time counts as 0.
+    ///
+    /// Ids are not monotonic: after a fast clock is corrected, such ids would stay in the future,
+    /// and regions would refuse them.
+    pub fn at(time_ms: i64, random: [u8; 16]) -> Self {
+        let mut id = random;
+        id[..6].copy_from_slice(&time_ms.max(0).to_be_bytes()[2..]);
+
+        // The version and the variant, as RFC 9562 places them.
+        id[6] = 0x70 | (id[6] & 0x0f);
+        id[8] = 0x80 | (id[8] & 0x3f);
+        Self(id)
+    }
+
     /// Accepts only the 16 bytes of a UUIDv7.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Invalid> {
         let id: [u8; 16] =

@@ -23,7 +23,6 @@ use pi_raft::NodeId;
 use pi_transport::Network;
 use pi_types::RequestId;
 use tokio::time::sleep;
-use uuid::{NoContext, Timestamp, Uuid};
 
 use super::Core;
 
@@ -112,7 +111,7 @@ impl Clock {
 
     /// A request id for a caller that sent none.
     pub(crate) fn new_request_id(&self) -> RequestId {
-        request_id_at(self.cautious_ms())
+        RequestId::at(self.cautious_ms(), rand::random())
     }
 
     /// Updates the correction. `ahead_ms` is each other clock's offset from the system clock.
@@ -159,13 +158,6 @@ impl Clock {
         }
         *self.ahead_ms.lock() = ahead_ms;
     }
-}
-
-/// A new request id with the given timestamp, in milliseconds since the Unix epoch.
-pub(crate) fn request_id_at(time_ms: i64) -> RequestId {
-    let since = Duration::from_millis(u64::try_from(time_ms).unwrap_or_default());
-    let time = Timestamp::from_unix(NoContext, since.as_secs(), since.subsec_nanos());
-    RequestId::from_bytes(Uuid::new_v7(time).as_bytes()).expect("a UUIDv7 is a valid request id")
 }
 
 /// The median of clock offsets that include this node's 0. For an even count it is the middle value

@@ -5,9 +5,8 @@ use std::time::Instant;
 use pi_proto::problem::Kind;
 use pi_raft::ProposeError;
 use pi_state::{CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, Header, Outcome, Reject, Response, query};
-use pi_types::TenantId;
+use pi_types::{RequestId, TenantId};
 
-use super::clock::request_id_at;
 use super::{Call, Core};
 use crate::{Failure, Result};
 
@@ -60,7 +59,7 @@ impl Core {
         }
         let principal = format!("node-{}", self.node_id()).parse().expect("letters and digits are printable");
         let time_ms = self.own_time_ms();
-        let request_id = request_id_at(time_ms);
+        let request_id = RequestId::at(time_ms, rand::random());
         let command = Command { time_ms, tenant, principal, caller: Caller::Node, request_id, kind };
         Ok(self.replica.propose(command, deadline).await?.outcome)
     }

@@ -46,6 +46,13 @@ fn a_request_id_carries_the_clients_time() {
 }
 
 #[test]
+fn a_new_request_id_is_valid_whatever_its_random_bytes_are() {
+    let at = |time_ms, byte| RequestId::at(time_ms, [byte; 16]).to_string();
+    assert_eq!(at(0x0190_163d_8694, 0xff), "0190163d-8694-7fff-bfff-ffffffffffff");
+    assert_eq!(at(-1, 0), "00000000-0000-7000-8000-000000000000");
+}
+
+#[test]
 fn request_ids_of_another_version_or_variant_are_refused() {
     for (text, why) in [
         ("0190163d-8694-439b-aea5-966c26f8ad91", "a version 4 UUID"),

@@ -65,7 +65,7 @@ impl Crowd {
             let register = async |number: usize| {
                 let grant =
                     TenantGrant { tenant: format!("{prefix}-{number}"), roles: vec![Role::Admin.into()] };
-                let keys = register_grant(&operator, Grant::Tenant(grant), operators_options(count)?).await?;
+                let keys = register_grant(&operator, Grant::Tenant(grant), operators_options(count)).await?;
                 Ok((region.clone(), keys.credential()))
             };
             tenants.extend(concurrently(count, register).await.context("cannot create the credentials")?);
@@ -129,12 +129,11 @@ fn payload(password: &str) -> Vec<u8> {
 
 /// The options for one of `count` requests of the operator. If they could fill the region's table
 /// of requests, the id is dated back, so that the region soon forgets it.
-fn operators_options(count: usize) -> Result<CallOptions> {
+fn operators_options(count: usize) -> CallOptions {
     if count < REQUESTS_PER_TENANT_MAX as usize / 2 {
-        return Ok(CallOptions::default());
+        return CallOptions::default();
     }
     let time_ms = pi_runtime::time::now_ms() - REQUEST_AGE_MS_MAX + REMEMBERED.as_millis() as i64;
-    let mut id = uuid::Uuid::now_v7().into_bytes();
-    id[..6].copy_from_slice(&time_ms.to_be_bytes()[2..]);
-    Ok(CallOptions { request_id: Some(RequestId::from_bytes(&id)?), ..CallOptions::default() })
+    let id = RequestId::at(time_ms, uuid::Uuid::new_v4().into_bytes());
+    CallOptions { request_id: Some(id), ..CallOptions::default() }
 }
