@@ -15,7 +15,7 @@ use crate::harness::*;
 const FLOOD: usize = 20_000;
 /// The numbers in the records of each kind of request.
 const FLOODING: usize = 1;
-const REJECTION_OF_ZETA: usize = 2;
+const REJECTION_OF_OTHERS: usize = 2;
 const CHANGE: usize = 3;
 const LATER: usize = 4;
 
@@ -26,9 +26,11 @@ fn start_stepped(dir: &Path) -> (Audit, Stepper<Faulty>, Arc<Faults>) {
     (audit, writer, faults)
 }
 
-fn reject(audit: &Audit, tenant: &str, number: usize) {
-    let holder = Holder::for_namespace(tenant.parse().unwrap(), "dev".parse().unwrap());
-    let refusal = || Refusal { holder, principal: Some(tenant.to_owned()), outcome: "NOT_FOUND".to_owned() };
+/// `caller` is `TENANT/NAMESPACE`.
+fn reject(audit: &Audit, caller: &str, number: usize) {
+    let (tenant, namespace) = caller.split_once('/').unwrap();
+    let holder = Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
+    let refusal = || Refusal { holder, principal: Some(caller.to_owned()), outcome: "NOT_FOUND".to_owned() };
     audit.record_rejection(refusal, || body(number));
 }
 
@@ -37,15 +39,15 @@ async fn check_trail(dir: &Path, audit: &Audit, mut writer: Stepper<Faulty>) {
     for _ in 0..4 {
         writer = writer.step().unwrap();
     }
-    (0..100).for_each(|_| reject(audit, "acme", LATER));
+    (0..100).for_each(|_| reject(audit, "acme/dev", LATER));
     tokio::join!(biased; audit.stop(), async { assert!(writer.step().is_none()) });
 
     let lines = lines(dir);
     let recorded = |wanted| lines.iter().filter(|line| number(line) == Some(wanted)).count();
     let records = lines.iter().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let counts = records.filter(|record| record["principal"] == "acme");
+    let counts = records.filter(|record| record["principal"] == "acme/dev");
     let counted: u64 = counts.filter_map(|count| count["detail"]["outcomes"]["NOT_FOUND"].as_u64()).sum();
-    assert_eq!([REJECTION_OF_ZETA, CHANGE, LATER].map(recorded), [1, 1, 100]);
+    assert_eq!([REJECTION_OF_OTHERS, CHANGE, LATER].map(recorded), [2, 1, 100]);
     assert_eq!(recorded(FLOODING) as u64 + counted, FLOOD as u64);
     assert!(recorded(FLOODING) >= 8_192);
 }
@@ -55,8 +57,9 @@ async fn while_the_disk_stalls() {
     let dir = tempfile::tempdir().unwrap();
     let (audit, writer, _) = start_stepped(dir.path());
 
-    (0..FLOOD).for_each(|_| reject(&audit, "acme", FLOODING));
-    reject(&audit, "zeta", REJECTION_OF_ZETA);
+    (0..FLOOD).for_each(|_| reject(&audit, "acme/dev", FLOODING));
+    reject(&audit, "zeta/dev", REJECTION_OF_OTHERS);
+    reject(&audit, "acme/prod", REJECTION_OF_OTHERS);
     audit.record(body(CHANGE));
 
     check_trail(dir.path(), &audit, writer).await;
@@ -69,10 +72,11 @@ async fn while_the_disk_is_full() {
 
     faults.append.store(true, Ordering::SeqCst);
     for _ in 0..FLOOD / 1_000 {
-        (0..1_000).for_each(|_| reject(&audit, "acme", FLOODING));
+        (0..1_000).for_each(|_| reject(&audit, "acme/dev", FLOODING));
         writer = writer.step().unwrap();
     }
-    reject(&audit, "zeta", REJECTION_OF_ZETA);
+    reject(&audit, "zeta/dev", REJECTION_OF_OTHERS);
+    reject(&audit, "acme/prod", REJECTION_OF_OTHERS);
     audit.record(body(CHANGE));
     writer = writer.step().unwrap();
     faults.append.store(false, Ordering::SeqCst);

@@ -118,15 +118,34 @@ mod tests {
 
     use super::*;
 
+    async fn enter(queue: &Queue, tenant: &str, namespace: &str) -> Result<Turn, Busy> {
+        let holder = Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
+        queue.enter(holder, Instant::now() + Duration::from_secs(3_600)).await
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_computations_leaves_a_thread_to_other_tenants_and_turns_to_other_namespaces() {
+        let turns = Turns::new(16, Threads::Inline);
+        let enter = |tenant, namespace| Box::pin(enter(&turns.computations, tenant, namespace));
+        let running = enter("acme", "dev").await.unwrap();
+        let mut flood: Vec<_> = (1..16).map(|_| enter("acme", "dev")).collect();
+        assert!(flood.iter_mut().all(|it| it.now_or_never().is_none()));
+
+        assert!(matches!(enter("zeta", "dev").now_or_never(), Some(Ok(_))));
+
+        // zeta has displaced the flood's first request. Only the second runs before prod's.
+        let mut prod = enter("acme", "prod");
+        assert!((&mut prod).now_or_never().is_none());
+        drop(running);
+        assert!(matches!(flood.remove(1).now_or_never(), Some(Ok(_))));
+        assert!(matches!(prod.now_or_never(), Some(Ok(_))));
+    }
+
     #[tokio::test]
     async fn a_flood_of_new_tokens_leaves_permits_and_turns_to_other_callers() {
         const PERMITS: usize = 4_096;
         let turns = Turns::new(PERMITS, Threads::Inline);
-        let deadline = Instant::now() + Duration::from_secs(3_600);
-        let enter = |tenant: &str, namespace: &str| {
-            let holder = Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
-            Box::pin(turns.signatures.enter(holder, deadline))
-        };
+        let enter = |tenant, namespace| Box::pin(enter(&turns.signatures, tenant, namespace));
 
         let mut flood: Vec<_> = (0..PERMITS).map(|_| enter("acme", "dev")).collect();
         let answers: Vec<_> = flood.iter_mut().map(|it| it.now_or_never()).collect();

@@ -397,5 +397,7 @@ async fn a_rate_limited_credential_gets_a_retry_delay() {
     let retry_after = details.retry_after.expect("a retry delay");
     assert!(retry_after <= Duration::from_secs(1), "{retry_after:?}");
     node.secrets().list(bob.sign(list_request())).await.expect("another credential has its own rate");
+    let carol = holder(&node, &operator, "zeta", &[Role::Admin]).await;
+    node.secrets().list(carol.sign(list_request())).await.expect("so has another tenant");
     node.stop().await.unwrap();
 }

@@ -189,6 +189,11 @@ async fn a_busy_namespace_evicts_only_its_own_earlier_payloads() {
     user.update("db", "third").await;
     assert_eq!(stored(&node), 8);
     assert_eq!(user.versions("db").await.unwrap().len(), 3);
+
+    // Another tenant has a history of its own.
+    user.secrets().create(tenant("zeta", create_request("db"))).await.unwrap();
+    user.secrets().delete(tenant("zeta", delete("db"))).await.unwrap();
+    assert_eq!(stored(&node), 9);
     check::check(&*node.store.reader()).unwrap();
 }
 
