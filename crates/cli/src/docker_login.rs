@@ -366,7 +366,7 @@ fn canonical_key(name: &str) -> String {
     if name == HUB { DEFAULT_SERVER.to_owned() } else { name.to_owned() }
 }
 
-/// Whether the key holds Docker's own account token instead of a registry credential.
+/// Whether the key holds Docker's own account token instead of a registry login.
 fn is_account_token(key: &str) -> bool {
     key.strip_prefix(DEFAULT_SERVER).is_some_and(|rest| matches!(rest, "access-token" | "refresh-token"))
 }

@@ -261,7 +261,7 @@ impl Config {
     }
 
     /// The value of `pull.timeout_ms`, or its default for the program that pulls.
-    pub fn pull_timeout_ms(&self) -> u64 {
+    pub(crate) fn pull_timeout_ms(&self) -> u64 {
         let default = if self.cri.is_some() { RUNTIME_PULL_TIMEOUT_MS } else { OWN_PULL_TIMEOUT_MS };
         self.pull.timeout_ms.unwrap_or(default)
     }

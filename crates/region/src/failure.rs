@@ -168,7 +168,7 @@ impl Failure {
     }
 
     /// Whether the refusal depends on this node's record of the credential, which may be stale.
-    pub fn is_by_credential(&self) -> bool {
+    pub(crate) fn is_by_credential(&self) -> bool {
         match self {
             Self::Token(error) => error.depends_on_record(),
             Self::Denied { .. } | Self::OutOfScope { .. } => true,
@@ -177,7 +177,7 @@ impl Failure {
     }
 
     /// Whether the failure needs an operator's attention.
-    pub fn is_alarming(&self) -> bool {
+    pub(crate) fn is_alarming(&self) -> bool {
         matches!(self, Self::Fatal(_) | Self::DoesNotOpen(_) | Self::UnexpectedOutcome)
     }
 }

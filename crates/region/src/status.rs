@@ -74,13 +74,13 @@ pub fn overloaded(region: &str, requests_max: usize, leader: Option<NodeId>) -> 
 }
 
 /// The answer to a request that waited too long behind others, and was not started.
-pub fn backlogged(region: &str, only_reads: bool, leader: Option<NodeId>) -> Status {
+pub(crate) fn backlogged(region: &str, only_reads: bool, leader: Option<NodeId>) -> Status {
     let kind = if only_reads { Kind::TooManyReads(()) } else { Kind::TooManyProposals(()) };
     Problem::in_region(region, kind).into_details().not_proposed(leader).build()
 }
 
 /// The answer to a message that the gRPC layer refused.
-pub fn unreadable_message(region: &str, cause: String) -> Status {
+pub(crate) fn unreadable_message(region: &str, cause: String) -> Status {
     Problem::in_region(region, Kind::UnreadableMessage(cause)).into_details().build()
 }
 

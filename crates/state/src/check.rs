@@ -208,7 +208,7 @@ fn check_secrets(state: &dyn Read, header: &Header) -> Result<BTreeMap<SeedId, u
         ensure(
             (1..=PAYLOAD_BYTES_MAX).contains(&size),
             key,
-            "a secret's data is empty or exceeds the size limit",
+            "a secret's payload is empty or exceeds the size limit",
         )
     })?;
     Ok(payloads_by_seed)

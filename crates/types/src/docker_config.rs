@@ -1,4 +1,4 @@
-//! The payload format: a Docker configuration with registry credentials (`.dockerconfigjson`).
+//! The payload format: a Docker configuration with registry logins (`.dockerconfigjson`).
 //!
 //! - [`write()`] produces the same bytes as `kubectl create secret docker-registry`.
 //! - [`check`] validates a payload before it is stored. Kubernetes' kubelet drops *all* of a pod's

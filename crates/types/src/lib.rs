@@ -50,7 +50,7 @@ pub use name::{ClusterName, Namespace, PodName, PrincipalName, RegionName, Secre
 pub use payload::Payload;
 pub use selector::Selector;
 
-/// The only supported secret type: a Docker configuration with registry credentials.
+/// The only supported secret type: a Docker configuration with registry logins.
 pub const SECRET_TYPE: &str = "kubernetes.io/dockerconfigjson";
 
 /// The payload's key in a Kubernetes secret's `data`.

@@ -56,7 +56,7 @@ pub(super) async fn run(
     let options = same_credential(&args.credential, host);
     let work = async |region: &RegionName| {
         let advice = format!(
-            "To replace its data: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
+            "To replace its payload: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
              other registries, add --merge"
         );
         let mut created = create(&session, region, &secret, args.dry_run).await;

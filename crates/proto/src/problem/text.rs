@@ -66,7 +66,7 @@ fn secrets(kind: &Kind, region: &str) -> Option<String> {
         Kind::SecretQuota(it) => quota_reached("secret", it, region),
         Kind::PayloadUnreadable(Unreadable { namespace, name, cause }) => format!(
             "cannot decrypt the payload of secret \"{name}\" in region {region}, namespace {namespace}: \
-             {cause}. Notify an operator. To replace the data: `pi secret update {name} --from-file=FILE \
+             {cause}. Notify an operator. To replace the payload: `pi secret update {name} --from-file=FILE \
              -n {namespace} -r {region}`"
         ),
         Kind::NoCredentialForImage(it) => no_credential(it, region),

@@ -21,7 +21,7 @@ pub(super) fn check(
         let is_bounded = (1..=VERSIONS_PER_NAME_MAX).contains(&versions.len());
         ensure(is_bounded, key, "a secret's version history is empty or too long")?;
         let is_sorted = versions.is_sorted_by(|a, b| a.end_revision <= b.origin.revision);
-        ensure(is_sorted, key, "a secret's old versions are stored out of order")?;
+        ensure(is_sorted, key, "a secret's earlier payloads are stored out of order")?;
 
         let share = VERSION_SHARES.get(state, (&tenant, &namespace))?;
         let share = share

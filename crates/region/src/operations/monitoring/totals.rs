@@ -1,4 +1,4 @@
-//! Counts tenants, secrets, pods and expiring registry credentials in the background, for metrics.
+//! Counts tenants, secrets, pods and expiring registry logins in the background, for metrics.
 //!
 //! A region may have a million secrets. Their expiry times are therefore read once at the start,
 //! and after that only for tenants that changed something.
@@ -24,7 +24,7 @@ const EVERY_MAX: Duration = Duration::from_secs(60);
 /// or five weeks of a year. A timely renewal happens before that.
 const LAST_PART: i64 = 10;
 
-/// The numbers of secrets whose registry credentials expire soon or have expired.
+/// The numbers of secrets whose registry logins expire soon or have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Expiry {
     pub expiring: u64,
