@@ -26,6 +26,7 @@ use crate::host::Host;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long `--check` waits without progress. Helm waits five minutes for a hook.
 pub(crate) const CHECK_WAIT: Duration = Duration::from_secs(30);
+const NO_LEADER: &str = "the gateway does not reach the region's leader";
 const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
 
 /// The outcome of one look at the pods and the region.
@@ -66,27 +67,32 @@ pub(crate) async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
 async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -> Result<Step> {
     // This needs no answer from the region, so a release can repair one that is down.
     let pods = namespace.pods(target.region).await?;
-    if let Some(id) = order::idle(&pods, None) {
+    if let Some(id) = order::stopped(&pods) {
         return restart(id, &pods, namespace, host).await;
     }
 
     let Some(seen) = target.ask_leader().await? else {
-        return Ok(Step::Wait("the gateway does not reach the region's leader".to_owned()));
+        return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
     let change = match plan::next(target.region, &seen) {
         Ok(change) => change,
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
-    if let Some(id) = order::idle(&pods, Some(&seen)) {
+
+    let (client, region) = (&target.session.client, target.region.name.to_string());
+    let request = InspectRegionRequest { region: region.clone() };
+    let status = client.inspect_region(request, CallOptions::default()).await?;
+    if status.answered_by != status.leader_id {
+        return Ok(Step::Wait(NO_LEADER.to_owned()));
+    }
+    if let Some(id) = order::silent(&pods, &status) {
         return restart(id, &pods, namespace, host).await;
     }
     if change.is_some() {
         return target.converge(host).await.map(|()| Step::Changed);
     }
 
-    let (client, region) = (&target.session.client, target.region.name.to_string());
-    let request = InspectRegionRequest { region: region.clone() };
-    match order::next(&pods, &client.inspect_region(request, CallOptions::default()).await?) {
+    match order::next(&pods, &status) {
         Next::Done => Ok(Step::Done),
         Next::Wait(cause) => Ok(Step::Wait(cause)),
         Next::Restart(id) => restart(id, &pods, namespace, host).await,

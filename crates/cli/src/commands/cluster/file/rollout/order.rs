@@ -3,13 +3,14 @@
 //! **Invariant:** no pod is restarted while an updated one is down, so a broken release stops one
 //! node at most.
 
-use pi_client::admin::InspectRegionResponse;
-use pi_cluster_file::plan::Observed;
+use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
 
 use super::pods::{Pods, pod_name};
 
 /// Compares a node with the others, and can last. The drain decides whether it matters.
 const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
+/// A node has this alarm once for each issuer whose keys it lacks.
+const ISSUER_KEYS_MISSING: &str = "ISSUER_KEYS_MISSING";
 
 /// The next step of a rolling restart.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,17 +22,30 @@ pub(super) enum Next {
     Restart(u64),
 }
 
-/// An outdated pod that contributes nothing to the region, and can be restarted without a drain.
-/// `seen` is the leader's view, if there is one.
-pub(super) fn idle(pods: &Pods, seen: Option<&Observed>) -> Option<u64> {
-    let member = |id| seen.map(|seen| seen.members.get(id));
-    let is_down = |id| !pods[id].runs_node || member(id).flatten().is_some_and(|member| !member.is_up);
-    let is_outside = |id| member(id).is_some_and(|member| member.is_none());
-
-    if pods.iter().any(|(id, pod)| !pod.is_outdated && is_down(id)) {
+/// An outdated pod that does not run its node. No alarm delays its restart, so a rollback repairs
+/// a release that crashes.
+pub(super) fn stopped(pods: &Pods) -> Option<u64> {
+    let mut stopped = pods.iter().filter(|(_, pod)| !pod.runs_node);
+    if stopped.clone().any(|(_, pod)| !pod.is_outdated) {
         return None;
     }
-    pods.iter().find(|(id, pod)| pod.is_outdated && (is_down(id) || is_outside(id))).map(|(id, _)| *id)
+    stopped.next().map(|(id, _)| *id)
+}
+
+/// An outdated pod that the region does not need, and that cannot be drained because its node is no
+/// member or does not answer the leader.
+pub(super) fn silent(pods: &Pods, region: &InspectRegionResponse) -> Option<u64> {
+    let is_healthy = |id| problem(id, pods, region).is_none();
+    let waits_to_join = |id| pods[&id].runs_node && report(id, region).is_none();
+    if pods.iter().any(|(id, pod)| !pod.is_outdated && !is_healthy(*id) && !waits_to_join(*id)) {
+        return None;
+    }
+
+    // A voter that misses a status may only be slow, and still be part of the quorum.
+    let voters = || region.nodes.iter().filter(|node| node.voter).map(id_of);
+    let has_majority = voters().filter(|id| is_healthy(*id)).count() > voters().count() / 2;
+    let is_spare = |node: &NodeReport| node.status.is_none() && (has_majority || !node.voter);
+    pods.keys().copied().find(|id| pods[id].is_outdated && report(*id, region).is_none_or(is_spare))
 }
 
 /// The next step for a region whose members are the nodes of `pods`.
@@ -57,29 +71,47 @@ pub(super) fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
 
 /// Why a node is not healthy.
 fn problem(id: u64, pods: &Pods, region: &InspectRegionResponse) -> Option<String> {
-    if !pods[&id].runs_node {
+    if pods.get(&id).is_some_and(|pod| !pod.runs_node) {
         return Some(format!("the pod {} does not run its node", pod_name(id)));
     }
 
-    let mut failures = region.alarms.iter().filter(|alarm| !alarm.warning && alarm.name != UNFIT_TO_LEAD);
-    if let Some(alarm) = failures.find(|alarm| alarm.node_id == id) {
+    if let Some(alarm) = region.alarms.iter().find(|alarm| alarm.node_id == id && blocks(alarm, region)) {
         return Some(format!(
             "node {id} has the alarm {}: see `pi cluster status -r {}`",
             alarm.name, region.region
         ));
     }
 
-    let report = region.nodes.iter().find(|node| node.member.as_ref().is_some_and(|member| member.id == id));
-    let status = report.and_then(|report| report.status.as_ref());
+    let status = report(id, region).and_then(|report| report.status.as_ref());
     let has_started =
         status.is_some_and(|it| !it.just_started && !it.seal.as_ref().is_some_and(|it| it.loading));
     (!has_started).then(|| format!("node {id} is starting"))
 }
 
+/// Whether an alarm makes its node unhealthy.
+fn blocks(alarm: &Alarm, region: &InspectRegionResponse) -> bool {
+    let count = |id| region.alarms.iter().filter(|it| it.node_id == id && it.name == alarm.name).count();
+    let mut answering = region.nodes.iter().filter(|node| node.status.is_some()).map(id_of);
+    match alarm.name.as_str() {
+        UNFIT_TO_LEAD => false,
+        // Further restarts do harm only if another node still has the keys.
+        ISSUER_KEYS_MISSING => answering.any(|other| count(other) < count(alarm.node_id)),
+        _ => !alarm.warning,
+    }
+}
+
+/// `None` if the node is no member.
+fn report(id: u64, region: &InspectRegionResponse) -> Option<&NodeReport> {
+    region.nodes.iter().find(|node| id_of(node) == id)
+}
+
+fn id_of(node: &NodeReport) -> u64 {
+    node.member.as_ref().map_or(0, |member| member.id)
+}
+
 #[cfg(test)]
 mod tests {
-    use pi_client::admin::{Alarm, Member, NodeReport, StatusResponse};
-    use pi_cluster_file::plan;
+    use pi_client::admin::{Member, StatusResponse};
 
     use super::super::pods::Pod;
     use super::*;
@@ -98,6 +130,7 @@ mod tests {
     fn region(failures: &[(u64, &str)]) -> InspectRegionResponse {
         let report = |id| NodeReport {
             member: Some(Member { id, ..Member::default() }),
+            voter: true,
             status: Some(StatusResponse::default()),
             ..NodeReport::default()
         };
@@ -139,23 +172,44 @@ mod tests {
         }
 
         // Node 3 might recover by itself, but not with the release that stopped node 2.
-        assert_eq!(idle(&pods("oUO"), None), None);
+        assert_eq!(stopped(&pods("oUO")), None);
     }
 
     #[test]
-    fn only_a_pod_that_contributes_nothing_is_restarted_without_a_drain() {
-        assert_eq!(idle(&pods("ooo"), None), None);
-        assert_eq!(idle(&pods("uOO"), None), Some(2));
+    fn missing_issuer_keys_stop_a_rollout_only_if_another_node_has_them() {
+        let missing =
+            |ids: &[u64]| region(&ids.iter().map(|id| (*id, ISSUER_KEYS_MISSING)).collect::<Vec<_>>());
+        assert_eq!(next(&pods("ouo"), &missing(&[1, 2, 3])), Next::DrainAndRestart(3));
+        assert_eq!(next(&pods("uuu"), &missing(&[1, 2, 3])), Next::Done);
 
-        let seen = |up: &[bool]| {
-            let (raft_address, client_address) = Default::default();
-            let voter = plan::Member { raft_address, client_address, is_voter: true, is_up: true };
-            let members = up.iter().map(|&is_up| plan::Member { is_up, ..voter.clone() });
-            Observed { members: (1..).zip(members).collect(), ..Observed::default() }
+        assert!(matches!(next(&pods("ouo"), &missing(&[2])), Next::Wait(_)));
+        assert!(matches!(next(&pods("ouo"), &missing(&[1, 2, 2, 3])), Next::Wait(_)));
+    }
+
+    #[test]
+    fn only_a_pod_that_the_region_does_not_need_is_restarted_without_a_drain() {
+        assert_eq!(stopped(&pods("ooo")), None);
+        assert_eq!(stopped(&pods("uOO")), Some(2));
+
+        let choice = |states: &str, without_status: &[usize], failures: &[(u64, &str)]| {
+            let mut region = region(failures);
+            for id in without_status {
+                region.nodes[id - 1].status = None;
+            }
+            silent(&pods(states), &region)
         };
-        assert_eq!(idle(&pods("ooo"), Some(&seen(&[true, true, true]))), None);
-        assert_eq!(idle(&pods("ooo"), Some(&seen(&[true, true, false]))), Some(3));
-        assert_eq!(idle(&pods("oooo"), Some(&seen(&[true, true, true]))), Some(4));
-        assert_eq!(idle(&pods("ouoo"), Some(&seen(&[true, false, true]))), None);
+        assert_eq!(choice("ooo", &[], &[]), None);
+        assert_eq!(choice("ooou", &[3], &[]), Some(3));
+        assert_eq!(choice("oooo", &[], &[]), Some(4));
+        // A rollback of a release whose node hangs.
+        assert_eq!(choice("uou", &[2], &[(2, "NODE_SILENT")]), Some(2));
+
+        // The quorum may depend on node 2.
+        assert_eq!(choice("ooo", &[2, 3], &[]), None);
+        assert_eq!(choice("ooo", &[2], &[(3, "NODE_BEHIND")]), None);
+
+        // The release may have broken node 2.
+        assert_eq!(choice("ouoo", &[2], &[]), None);
+        assert_eq!(choice("ouoo", &[], &[(2, "SEAL_FAILS")]), None);
     }
 }
