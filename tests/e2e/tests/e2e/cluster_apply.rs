@@ -40,11 +40,27 @@ fn assert_has(text: &str, parts: &[&str]) {
     }
 }
 
-/// Checks that the file `region` is refused, and that the members stay.
-async fn assert_refused(cluster: &Generated, region: &str, conflicts: &[&str], members: &[u64]) {
+/// Runs the guide's three commands with the outdated file `region`, and checks that it is refused.
+/// Then returns to the latest file, and checks that the members stayed.
+async fn assert_refused(cluster: &mut Generated, region: &str, conflicts: &[&str], members: &[u64]) {
+    let latest = std::fs::read(cluster.file()).unwrap();
     cluster.write_file(region).unwrap();
+    assert_eq!(cluster.generate(&[]).await.unwrap().code, 0);
+    let machines: Vec<_> = (1..=GATEWAY).filter(|machine| cluster.bundle(*machine).exists()).collect();
+    for machine in machines {
+        let installed = cluster.install(machine, &cluster.bundle(machine), &[]).await.unwrap();
+        assert!(!installed.out.contains("formatted"), "{installed:#?}");
+        if installed.code == 0 {
+            cluster.start(machine).await.unwrap();
+        } else {
+            assert_has(&installed.err, &["nothing was changed", "cannot use the data"]);
+        }
+    }
     let refused = run(cluster, "apply", &[], 1).await;
     assert_has(&refused.err, &[conflicts, &["Nothing was changed"]].concat());
+
+    std::fs::write(cluster.file(), latest).unwrap();
+    cluster.roll_out(&[]).await.unwrap();
     healthy(&cluster.operator(), members).await;
 }
 
@@ -133,8 +149,13 @@ async fn apply_grows_and_shrinks_a_region_under_writes_and_refuses_outdated_file
     let grown = run(&cluster, "apply", &[], 0).await;
     assert_has(&grown.out, &["node/4 added\nnode/5 added\n", ": nodes 1, 2, 3, 4, 5\n"]);
     assert_has(&grown.err, &["node 4 joins as a learner", "node 5 becomes a voter"]);
-    assert_refused(&cluster, THREE_NODES, &["node 4 is a member", "node 5 is a member"], &[1, 2, 3, 4, 5])
-        .await;
+    assert_refused(
+        &mut cluster,
+        THREE_NODES,
+        &["node 4 is a member", "node 5 is a member"],
+        &[1, 2, 3, 4, 5],
+    )
+    .await;
 
     // The leader is among the removed nodes, and two runs work together.
     pi.transfer_leader(1).await;
@@ -142,7 +163,8 @@ async fn apply_grows_and_shrinks_a_region_under_writes_and_refuses_outdated_file
     for ran in <[_; 2]>::from(tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0))) {
         assert!(ran.out.ends_with(": nodes 3, 4, 5\n"), "{ran:?}");
     }
-    assert_refused(&cluster, FIVE_NODES, &["Move 1 to `removed`", "Move 2 to `removed`"], &[3, 4, 5]).await;
+    assert_refused(&mut cluster, FIVE_NODES, &["Move 1 to `removed`", "Move 2 to `removed`"], &[3, 4, 5])
+        .await;
     writes.finish().await;
 }
 
@@ -181,7 +203,7 @@ async fn apply_replaces_two_nodes_although_it_is_killed_after_each_step() {
     println!("killed after: {steps:#?}");
 
     let conflicts = ["node 4 is a member", "node 6 is a member", "Move 1 to `removed`"];
-    assert_refused(&cluster, THREE_NODES, &conflicts, &[3, 4, 6]).await;
+    assert_refused(&mut cluster, THREE_NODES, &conflicts, &[3, 4, 6]).await;
     writes.finish().await;
 }
 
@@ -207,7 +229,8 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
 
     edit(&mut cluster, replaced).await;
     tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0));
-    assert_refused(&cluster, THREE_NODES, &["node 4 is a member", "Move 2 to `removed`"], &[1, 3, 4]).await;
+    assert_refused(&mut cluster, THREE_NODES, &["node 4 is a member", "Move 2 to `removed`"], &[1, 3, 4])
+        .await;
     writes.finish().await;
 }
 
@@ -245,6 +268,30 @@ async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
     Pi::with_config(cluster.path("acme.yaml")).ok(&["secret", "list"]).await;
     let ignored = std::fs::read_to_string(cluster.path(".gitignore")).unwrap();
     assert_has(&ignored, &["/keys/\n", "\n/acme.yaml\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_commands_notice_what_an_interrupted_form_left_undone() {
+    let cluster = formed("nodes = { 1 = '@1' }").await;
+    let record = cluster.path("formed").join(US);
+    std::fs::remove_file(&record).unwrap();
+    run(&cluster, "apply", &["--dry-run"], 0).await;
+    assert!(!record.exists());
+    run(&cluster, "apply", &[], 0).await;
+    assert!(record.exists());
+
+    let pi = |line: &str, code| {
+        let args: Vec<_> = line.split(' ').collect();
+        let ran = cluster.operator().command(&args).unwrap().current_dir(cluster.path("")).output().unwrap();
+        assert_eq!(ran.status.code(), Some(code), "{ran:?}");
+        String::from_utf8(ran.stderr).unwrap()
+    };
+    let (form, resume) =
+        ("cluster form -f cluster.toml --tenant acme", "credential create --resume acme.yaml");
+    pi("credential create admin --tenant acme --role admin --offline --output acme.yaml", 0);
+    assert_has(&pi(form, 1), &[resume]);
+    pi(resume, 0);
+    assert_has(&pi(form, 0), &["no credential was created"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

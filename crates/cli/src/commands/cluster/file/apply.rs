@@ -14,7 +14,7 @@ use pi_client::{CallOptions, Client, reason};
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
-use super::{ClusterFile, Patience, RESTORE};
+use super::{ClusterFile, Patience, RESTORE, form};
 use crate::commands::cluster::members::REMOVED;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
@@ -46,6 +46,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> 
     }
 
     for (target, seen, changes) in checked {
+        // `pi cluster form` may have been interrupted before it wrote the record.
+        if matches!(mode, Mode::Change) {
+            form::record(file, target.region, host);
+        }
         let outcome = match mode {
             Mode::DryRun => target.print_plan(&changes, host),
             Mode::Change if changes.is_empty() => target.print_match(&seen, host),

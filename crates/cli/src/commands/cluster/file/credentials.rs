@@ -10,7 +10,8 @@ use pi_types::TenantId;
 
 use super::ClusterFile;
 use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
-use crate::commands::api_credential::create;
+use crate::commands::api_credential::{create, fetch};
+use crate::config;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 
@@ -31,6 +32,7 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, hos
     let Some(tenant) = tenant else { return Ok(()) };
     let path = PathBuf::from(format!("{tenant}.yaml"));
     if path.exists() {
+        check_registered(file, &tenant, &path, host).await?;
         host.warn(&format!("{} exists, so no credential was created for tenant {tenant}", path.display()));
         return Ok(());
     }
@@ -43,6 +45,25 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, hos
         ..Default::default()
     };
     create::run(&admin, &global, host).await
+}
+
+/// Fails if a region lacks the credential in `path`. Registering it could undo a revocation.
+async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path, host: &mut Host) -> Result {
+    let access_key = config::load_key_file(path, host)?.access_key.to_string();
+    for region in file.cluster.regions.values() {
+        let session = file.open(region, host).await?;
+        let stored = fetch::stored(&session, &region.name, Some(tenant)).await?;
+        if !stored.iter().any(|credential| credential.access_key_id == access_key) {
+            return Err(Failure::local(format!(
+                "{path} exists, but tenant {tenant} has no such credential in region {}. If an earlier run was \
+                 interrupted, register it: `pi credential create --resume {path}`. For a new credential, move \
+                 the file away and repeat the command",
+                region.name,
+                path = path.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Adds a file of the current directory to its `.gitignore`, if there is one. The directory of a

@@ -76,7 +76,8 @@ fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
     (!region.removed.is_empty()).then(|| format!("{} lists removed nodes", file.path.display()))
 }
 
-fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
+/// Records that a region is formed. Only warns if that fails.
+pub(super) fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
     let path = region.formed_record(file.path);
     if path.exists() {
         return;
