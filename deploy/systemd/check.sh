@@ -180,8 +180,12 @@ pids_before=$(pids)
 use_continuously &
 
 change scaling.md 'Add a node' 'nodes 1, 2, 3, 4, 5$'
+cp hosts/10.0.0.4 "$work/outdated"
 change scaling.md 'Remove a node' 'nodes 1, 2, 3$'
 for address in 10.0.0.4 10.0.0.5; do ssh -n "root@$address" 'systemctl disable --now pi-region'; done
+ssh root@10.0.0.4 pi-region install - <"$work/outdated"
+! ssh -n root@10.0.0.4 'systemctl is-active pi-region || systemctl is-enabled pi-region' ||
+    fail "an outdated file started or enabled a disabled node"
 ssh -n root@10.0.0.2 'kill -KILL $(systemctl show --property MainPID --value pi-region) &&
     systemctl stop pi-region && find /var/lib/pi-region -mindepth 1 -delete'
 change scaling.md 'Replace a node' 'node 6 of us-central1: formatted' 'nodes 1, 3, 6$'

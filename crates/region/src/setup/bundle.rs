@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -23,6 +24,8 @@ pub(crate) const CA_FILE: &str = "ca.crt";
 pub(crate) const SEAL_FILE: &str = "seal.keys";
 /// The key of the audit trail's names among a node's files.
 pub(crate) const NAMES_KEY_FILE: &str = "audit-names.key";
+/// The number among a server's files that rises whenever its machine's file changes.
+pub(crate) const SERIAL_FILE: &str = "serial";
 
 /// The servers of one machine.
 #[derive(Serialize, Deserialize)]
@@ -75,8 +78,21 @@ impl Program {
 }
 
 impl Bundle {
-    /// The text of the machine's file.
-    pub(crate) fn to_text(&self) -> Result<String> {
+    /// The text of the machine's file, which replaces the text `old`. A change raises the serial to
+    /// the current time, so the order also holds if the old file is lost.
+    pub(crate) fn into_text(mut self, old: &str) -> Result<String> {
+        let last = Self::parse(old).ok().and_then(|old| old.servers.first().map(Server::serial)).unwrap_or(0);
+        let text = self.text_with_serial(last)?;
+        if text == old {
+            return Ok(text);
+        }
+        self.text_with_serial(Timestamp::now().as_millisecond().max(last.saturating_add(1)))
+    }
+
+    fn text_with_serial(&mut self, serial: i64) -> Result<String> {
+        for server in &mut self.servers {
+            server.files.insert(SERIAL_FILE.to_owned(), format!("{serial}\n"));
+        }
         Ok(STAMP.on(&toml::to_string(self)?))
     }
 
@@ -97,6 +113,11 @@ impl Bundle {
 }
 
 impl Server {
+    /// The number in [`SERIAL_FILE`], or 0 without that file.
+    pub(crate) fn serial(&self) -> i64 {
+        self.files.get(SERIAL_FILE).and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
     /// The configuration for an installation below `root`.
     pub(crate) fn config_below(&self, root: &Path) -> Table {
         fn resolve(value: &mut Value, root: &Path) {

@@ -1,10 +1,11 @@
 //! `pi-region generate`: checks the cluster file, completes the directory `keys`, and writes each
 //! machine's file.
 //!
-//! The output depends only on the cluster file and on `keys`, so a second run changes no byte.
+//! Except for the serial of a changed machine's file, the output depends only on the cluster file
+//! and on `keys`. A second run changes no byte.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Component, Path};
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -81,15 +82,20 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let sealed_by_file = check_settings(file, &cluster)?;
     let formatted: Vec<_> = options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
     if let Some(from) = options.import {
+        ignore_in_git(&output.dir, &cluster)?;
         import::run(from, &cluster, &keys)?;
     }
     check_keys(file, &cluster, &sealed_by_file, &keys, options)?;
 
-    ignore_in_git(&output.dir)?;
+    ignore_in_git(&output.dir, &cluster)?;
     if options.creates_keys {
         keys.create_cluster(&cluster.name)?;
     }
     let certificates = Certificates::open(&cluster, &keys, options.ca_key, options.renews_all)?;
+    // A region gets no seal key once `keys` has a record of one of its nodes.
+    for region in sealed_by_file {
+        keys.seal_keys(region)?;
+    }
     for (region, id) in formatted {
         keys.allow_format(region, id)?;
     }
@@ -103,7 +109,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     if let Some(release) = &release {
         release.write(&mut output, &bundles, &certificates.trusted, &scraper)?;
     } else {
-        write_hosts(&mut output, &bundles)?;
+        write_hosts(&mut output, bundles)?;
         clients::write_prometheus(&mut output, &cluster, &certificates.trusted, &scraper)?;
     }
     clients::write_pi_config(&mut output, &cluster, &keys, &certificates.trusted)?;
@@ -214,7 +220,7 @@ fn check_keys(
         let path = keys.seal(region);
         let restore = format!("copy /etc/pi-region/seal.keys from one of its nodes to {}", path.display());
         ensure!(
-            !keys.has_nodes(region),
+            !keys.has_nodes(region) && !cluster.regions[*region].formed_record(file).exists(),
             "the seal key of region {region} is missing, and a new key could not decrypt its secrets. Restore \
              the file, or {restore}"
         );
@@ -307,14 +313,17 @@ impl Generator<'_> {
 
 /// Writes each machine's file, and deletes those of machines that left the cluster file. Their keys
 /// stay in the directory `keys`.
-fn write_hosts(output: &mut Output, bundles: &[Bundle]) -> Result<()> {
-    for bundle in bundles {
-        output.write(&format!("hosts/{}", bundle.host), &bundle.to_text()?)?;
-    }
+fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
     let dir = output.dir.join("hosts");
+    let hosts: Vec<_> = bundles.iter().map(|bundle| bundle.host.clone()).collect();
+    for (host, bundle) in hosts.iter().zip(bundles) {
+        let old = disk::read(&dir.join(host)).unwrap_or_default();
+        output.write(&format!("hosts/{host}"), &bundle.into_text(&old)?)?;
+    }
+
     for entry in dir.read_dir().with_context(|| format!("cannot list {}", dir.display()))? {
         let path = entry?.path();
-        let is_current = bundles.iter().any(|bundle| path.ends_with(&bundle.host));
+        let is_current = hosts.iter().any(|host| path.ends_with(host));
         if !is_current && disk::read(&path).is_ok_and(|text| bundle::STAMP.is_intact(&text)) {
             std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
             output.changes.push(format!("Deleted {}", path.display()));
@@ -324,11 +333,13 @@ fn write_hosts(output: &mut Output, bundles: &[Bundle]) -> Result<()> {
 }
 
 /// The cluster file belongs in Git, and the keys next to it do not.
-fn ignore_in_git(dir: &Path) -> Result<()> {
+fn ignore_in_git(dir: &Path, cluster: &Cluster) -> Result<()> {
     let path = dir.join(".gitignore");
     let mut text = disk::read_if_exists(&path)?.unwrap_or_default();
+    let named = servers::private_files(cluster).into_iter().filter_map(ignore_rule);
+    let rules = IGNORED.into_iter().map(str::to_owned).chain(named);
     let missing: Vec<_> =
-        IGNORED.into_iter().filter(|it| !text.lines().any(|line| [it, "*"].contains(&line))).collect();
+        rules.filter(|rule| !text.lines().any(|line| line == rule || line == "*")).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -336,4 +347,15 @@ fn ignore_in_git(dir: &Path) -> Result<()> {
         text.push('\n');
     }
     disk::write(&path, &(text + &missing.join("\n") + "\n")).map(drop)
+}
+
+/// The line of `.gitignore` that matches exactly `path`. `None` if the path leaves the directory.
+fn ignore_rule(path: &str) -> Option<String> {
+    let escape = |c: char| r"\*?[ ".contains(c).then_some('\\').into_iter().chain([c]);
+    let part = |component: Component<'_>| match component {
+        Component::CurDir => Some(String::new()),
+        Component::Normal(name) => Some(format!("/{}", name.display()).chars().flat_map(escape).collect()),
+        _ => None,
+    };
+    Path::new(path).components().map(part).collect()
 }

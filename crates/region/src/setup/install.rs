@@ -15,7 +15,7 @@ use pi_seal::kms::key_file::key_ids;
 use pi_storage::marker::Marker;
 use toml::{Table, Value};
 
-use super::bundle::{Bundle, CA_FILE, NAMES_KEY_FILE, Program, SEAL_FILE, Server, setting};
+use super::bundle::{Bundle, CA_FILE, NAMES_KEY_FILE, Program, SEAL_FILE, SERIAL_FILE, Server, setting};
 use super::certificates::date;
 use super::disk::{self, Stamp};
 use super::machine::{Activated, Machine, Process};
@@ -107,6 +107,7 @@ impl<'a> Plan<'a> {
             plan.keep_seal_keys(options)?;
             plan.keep_names_key()?;
         }
+        plan.check_serial()?;
         if !options.takes_over {
             plan.check_not_hand_written()?;
         }
@@ -173,6 +174,20 @@ impl<'a> Plan<'a> {
         let old = self.change_of(name)?.and_then(|(old, _)| Description::first(&old));
         let is_stale = old.is_some_and(|old| old.validity.not_before > new.not_before);
         ensure!(!is_stale, "the file's certificate is older than {path}. {RENEW}");
+        Ok(())
+    }
+
+    /// Refuses an earlier file, which could trust a retired CA or a removed issuer again.
+    fn check_serial(&self) -> Result<()> {
+        let path = self.key_dir.join(SERIAL_FILE);
+        let Some(text) = disk::read_if_exists(&path)? else { return Ok(()) };
+        let path = path.display();
+        let installed: i64 = text.trim().parse().with_context(|| format!("{path}: expected a number"))?;
+        ensure!(
+            self.server.serial() >= installed,
+            "the file is older than the installed one, and could trust a retired CA or a removed issuer again. \
+             Use the latest file. To install this one anyway, first delete {path}"
+        );
         Ok(())
     }
 
@@ -249,8 +264,28 @@ impl<'a> Plan<'a> {
         keys
     }
 
+    /// Whether this run sets the server up. Any other server may be disabled on purpose, such as a
+    /// node with the data from before a restore.
+    fn is_new(&self) -> bool {
+        match self.node {
+            Some((_, Data::ToFormat)) => true,
+            Some((_, Data::Lost)) => false,
+            Some((_, Data::Present)) | None => self.old_config.is_none() || self.had_other_id(),
+        }
+    }
+
+    fn had_other_id(&self) -> bool {
+        let old_id = self.old_config.as_ref().and_then(|old| old.get("node_id"));
+        old_id.is_some() && old_id != self.config.get("node_id")
+    }
+
     fn carry_out(&self, host: &str, machine: &dyn Machine) -> Result<()> {
         let program = self.server.program;
+        // Enabling comes first, because the server no longer looks new after an interruption.
+        if self.is_new() {
+            machine.enable(program)?;
+        }
+
         let hand_over = |path: &Path| machine.hand_over(program, path);
         let process = match &self.node {
             Some((config, data)) => self.prepare_data(config, *data, &hand_over)?,
@@ -284,6 +319,14 @@ impl<'a> Plan<'a> {
         ];
         println!("{host}: {server}: {}", steps.into_iter().flatten().collect::<Vec<_>>().join(", "));
 
+        if activated == Activated::Disabled {
+            eprintln!(
+                "warning: {host}: {server} is disabled, so it was not started. Unless it was removed or has \
+                 data from before a restore, start it: `systemctl enable --now {}`",
+                program.name()
+            );
+            return Ok(());
+        }
         if process == Process::Obsolete || activated == Activated::Started {
             return Ok(());
         }
@@ -325,9 +368,7 @@ impl<'a> Plan<'a> {
             disk::write_with(&record, &self.format_record(config), hand_over)?;
         }
 
-        let old_id = self.old_config.as_ref().and_then(|old| old.get("node_id"));
-        let had_other_id = old_id.is_some() && old_id != self.config.get("node_id");
-        Ok(if data == Data::ToFormat || had_other_id { Process::Obsolete } else { Process::Current })
+        Ok(if data == Data::ToFormat || self.had_other_id() { Process::Obsolete } else { Process::Current })
     }
 
     /// Returns whether a file changed.
@@ -419,18 +460,4 @@ fn lost_data(config: &Checked) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::record_pending;
-
-    #[test]
-    fn a_changed_setting_is_reported_until_the_server_restarts() {
-        let dir = tempfile::tempdir().unwrap();
-        let pending =
-            |run_id, changed: &[String]| record_pending(&dir.path().join("record"), run_id, changed).unwrap();
-        assert_eq!(pending("first", &["b".into()]), ["b"]);
-        assert_eq!(pending("first", &[]), ["b"]);
-        assert_eq!(pending("first", &["a".into(), "b".into()]), ["a", "b"]);
-        assert!(pending("second", &[]).is_empty());
-        assert_eq!(pending("second", &["c".into()]), ["c"]);
-    }
-}
+mod tests;

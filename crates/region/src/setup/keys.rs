@@ -76,10 +76,12 @@ impl Keys {
         Pair::new(&self.dir, "scraper")
     }
 
-    /// Whether a node of the region has been generated. Its seal key may then protect data.
+    /// Whether a node of the region was generated or imported. Its seal key may then protect data.
     pub(super) fn has_nodes(&self, region: &RegionName) -> bool {
         let entries = self.region(region).read_dir().into_iter().flatten().flatten();
-        entries.map(|entry| entry.path()).any(|path| path.extension().is_some_and(|it| it == "crt"))
+        entries
+            .map(|entry| entry.path())
+            .any(|path| path.extension().is_some_and(|it| it == "crt" || it == "format-until"))
     }
 
     /// Creates the CA and the first operator of a new cluster. Keeps those that exist.

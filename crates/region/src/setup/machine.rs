@@ -16,7 +16,12 @@ pub(crate) trait Machine {
     /// Gives a file or directory to the user that runs `program`. Follows no link.
     fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
 
-    /// Makes the server use the installed files. Returns what was done.
+    /// Lets the server start, at [`Self::activate`] and at every boot.
+    fn enable(&self, _: Program) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes the server use the installed files, but starts no disabled one. Returns what was done.
     fn activate(&self, program: Program, process: Process) -> Result<Activated>;
 
     /// An id that changes whenever the server starts. `None` if it is unknown.
@@ -39,6 +44,8 @@ pub(crate) enum Process {
 pub(crate) enum Activated {
     Started,
     Reloaded,
+    /// The server stays stopped.
+    Disabled,
     /// The caller starts or reloads the server.
     No,
 }
@@ -98,19 +105,19 @@ impl Machine for Systemd {
         users.try_for_each(|(_, uid, gid)| lchown(path, Some(*uid), Some(*gid)))
     }
 
+    fn enable(&self, program: Program) -> Result<()> {
+        change_unit("enable", program.name())
+    }
+
     fn activate(&self, program: Program, process: Process) -> Result<Activated> {
         let unit = program.name();
         let (verb, done) = match process {
             Process::Obsolete => ("restart", Activated::Started),
             Process::Current if systemctl("is-active", unit)? => ("reload", Activated::Reloaded),
-            Process::Current => ("start", Activated::Started),
+            Process::Current if systemctl("is-enabled", unit)? => ("start", Activated::Started),
+            Process::Current => return Ok(Activated::Disabled),
         };
-        for verb in ["enable", verb] {
-            ensure!(
-                systemctl(verb, unit)?,
-                "`systemctl {verb} {unit}` failed. For the cause: `journalctl -u {unit}`"
-            );
-        }
+        change_unit(verb, unit)?;
         Ok(done)
     }
 
@@ -119,6 +126,14 @@ impl Machine for Systemd {
         let output = Command::new("systemctl").args(show).output().ok()?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
     }
+}
+
+fn change_unit(verb: &str, unit: &str) -> Result<()> {
+    ensure!(
+        systemctl(verb, unit)?,
+        "`systemctl {verb} {unit}` failed. For the cause: `journalctl -u {unit}`"
+    );
+    Ok(())
 }
 
 /// Returns whether the command succeeded.

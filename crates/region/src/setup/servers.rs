@@ -1,7 +1,7 @@
 //! The configuration of each node and gateway of a cluster file, with the files that its settings
 //! name. Keys and certificates are added by `generate.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -38,6 +38,20 @@ const SHIPPED: [(&str, &[&str]); 2] =
     [("tls", &["user_certificate", "user_key"]), ("monitor", &["token_file"])];
 /// The settings of an issuer that name a file.
 const SHIPPED_OF_ISSUER: &[&str] = &["ca", "keys_file", "token_file"];
+/// The settings of a server or an issuer whose file is secret.
+const PRIVATE: [&str; 3] = ["tls.user_key", "monitor.token_file", "token_file"];
+
+/// The paths of the keys and tokens that the cluster file names.
+pub(super) fn private_files(cluster: &Cluster) -> BTreeSet<&str> {
+    let mut tables = vec![&cluster.gateway_settings];
+    tables.extend(cluster.gateways.iter().map(|gateway| &gateway.settings));
+    for region in cluster.regions.values() {
+        tables.push(&region.settings);
+        tables.extend(region.nodes.values().map(|node| &node.settings));
+        tables.extend(&region.issuers);
+    }
+    tables.into_iter().flat_map(|table| PRIVATE.map(|key| setting(table, key)?.as_str())).flatten().collect()
+}
 
 /// The name of a node's certificate and key, without the extension.
 pub(super) fn node_stem(region: &Region, id: u64) -> String {

@@ -128,10 +128,6 @@ async fn an_old_file_does_not_undo_the_rotation_of_a_seal_key() {
     cluster.form().await.unwrap();
     let alice = cluster.tenant("alice").await;
     create(&alice, "first").await;
-    let old_bundles = NODES.map(|machine| cluster.path(&format!("old-{machine}")));
-    for (machine, copy) in NODES.iter().zip(&old_bundles) {
-        fs::copy(cluster.bundle(*machine), copy).unwrap();
-    }
 
     // The three steps of a rotation.
     let path = cluster.path(&format!("keys/regions/{US}/seal.keys"));
@@ -151,9 +147,12 @@ async fn an_old_file_does_not_undo_the_rotation_of_a_seal_key() {
         }
     }
 
-    for (machine, old) in NODES.into_iter().zip(&old_bundles) {
-        assert_ends(&cluster.install(machine, old, &[]).await.unwrap(), 0, "which has other keys");
-        assert_ends(&cluster.install(machine, old, &["--replace-seal-keys"]).await.unwrap(), 1, NEW_ID);
+    // The files come from an outdated copy of `keys`.
+    fs::write(&path, format!("pi-secrets-keys-v1\n{old_key}\n")).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+    for machine in NODES {
+        assert_ends(&install(&cluster, machine, &[]).await, 0, "which has other keys");
+        assert_ends(&install(&cluster, machine, &["--replace-seal-keys"]).await, 1, NEW_ID);
         cluster.stop(machine);
     }
     for machine in NODES {

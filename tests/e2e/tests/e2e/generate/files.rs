@@ -100,6 +100,60 @@ async fn a_missing_key_is_created_only_for_a_new_cluster_or_region() {
 }
 
 #[tokio::test]
+async fn an_incomplete_import_is_ignored_by_git_and_gets_no_new_seal_key() {
+    let cluster = Generated::empty().unwrap();
+    cluster.write_file(THREE_NODES).unwrap();
+    pki::create_ca(&cluster.path("old/ca"), &"pi".parse().unwrap(), SystemTime::now()).unwrap();
+
+    let refusal = "a new key could not decrypt its secrets";
+    assert_ends(&cluster.generate(&["--import", "old"]).await.unwrap(), 1, refusal);
+    assert!(cluster.path("keys/ca/ca.key").exists());
+    assert!(fs::read_to_string(cluster.path(".gitignore")).unwrap().contains("/keys/\n"));
+    assert_refused(&cluster, &["--new"], refusal).await;
+}
+
+#[tokio::test]
+async fn git_ignores_the_keys_and_tokens_that_the_cluster_file_names() {
+    let cluster = generated(THREE_NODES).await;
+    let ignored = || fs::read_to_string(cluster.path(".gitignore")).unwrap();
+    let before = ignored();
+    for name in ["token[1]", "user.crt", "user.key"] {
+        fs::write(cluster.path(name), "text").unwrap();
+    }
+
+    let settings = "issuers = [{ name = 'k', kind = 'kubernetes', url = 'https://k', token_file = './token[1]' }]\n\
+         [gateway_settings]\ntls = { user_certificate = 'user.crt', user_key = 'user.key' }";
+    cluster.write_file(&format!("{THREE_NODES}\n{settings}")).unwrap();
+    for output in ["Wrote hosts/", "Nothing changed"] {
+        assert_ends(&cluster.generate(&[]).await.unwrap(), 0, output);
+        assert_eq!(ignored(), format!("{before}/token\\[1]\n/user.key\n"));
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_file_does_not_bring_a_removed_issuer_back() {
+    let trusting =
+        format!("{THREE_NODES}\nissuers = [{{ name = 'k', kind = 'kubernetes', url = 'https://k' }}]");
+    let cluster = generated(&trusting).await;
+    let old = cluster.path("old");
+    fs::copy(cluster.bundle(1), &old).unwrap();
+
+    // The operator can still return to the earlier settings, with a new file.
+    for region in [THREE_NODES, &trusting] {
+        cluster.write_file(region).unwrap();
+        assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+        assert_ends(&install(&cluster, 1, &[]).await, 0, "installed");
+
+        let before = snapshot(&cluster.root(1));
+        assert_ends(&cluster.install(1, &old, &[]).await.unwrap(), 1, "older than the installed one");
+        assert!(snapshot(&cluster.root(1)) == before);
+    }
+
+    fs::remove_file(cluster.root(1).join("etc/pi-region/serial")).unwrap();
+    assert_ends(&cluster.install(1, &old, &[]).await.unwrap(), 0, "installed");
+}
+
+#[tokio::test]
 async fn a_mistake_in_the_settings_is_found_before_anything_is_written() {
     let cluster = Generated::empty().unwrap();
     let issuer = "[[regions.us-central1.issuers]]\nname = 'ci'\nkind = 'other'";
