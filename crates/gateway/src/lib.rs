@@ -4,8 +4,9 @@
 //! region's leader, and retries after failures. It remembers only members and leaders, opens no
 //! payload, and leaves authentication to the nodes.
 //!
-//! A request passes `server.rs` (sockets), `service.rs` (admission), `callers.rs` (floods),
-//! `forward/` (retries), `region.rs` (choice of node) and `node.rs` (connections).
+//! A request passes `server.rs` (sockets), `portion.rs` (turns of connections), `service.rs`
+//! (admission), `callers.rs` (floods), `forward/` (retries), `region.rs` (choice of node) and
+//! `node.rs` (connections).
 //!
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
@@ -27,6 +28,7 @@ mod leader;
 mod local;
 mod metrics;
 mod node;
+mod portion;
 mod refusal;
 mod region;
 mod regions;

@@ -23,6 +23,7 @@ use tonic::Status;
 
 use crate::body::status_response;
 use crate::config::Limits;
+use crate::portion::Portion;
 use crate::refusal;
 use crate::service::Gateway;
 use crate::source::{Admission, SourceAddress};
@@ -165,13 +166,15 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
         }
     });
 
-    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let result = match draining.run(connection.as_mut()).await {
+    let portion = Portion::default();
+    let stream = TokioIo::new(portion.limit(stream));
+    let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
+    let result = match draining.run(portion.serve(connection.as_mut())).await {
         Some(result) => result,
         None => {
             // Sends GOAWAY and lets the open requests finish.
             connection.as_mut().graceful_shutdown();
-            connection.await
+            portion.serve(connection).await
         }
     };
     if let Err(error) = result {
