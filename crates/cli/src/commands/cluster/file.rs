@@ -83,12 +83,12 @@ impl<'a> ClusterFile<'a> {
     async fn open(&self, region: &Region, host: &mut Host) -> Result<Session> {
         let global =
             GlobalArgs { region: vec![region.name.to_string()], all_regions: false, ..self.global.clone() };
-        let mut patience = Patience::new(self.wait);
+        let mut retry = RetryDeadline::new(self.wait);
         let session = loop {
             match Session::open_as(Side::Operator, &global, host).await {
                 Ok(session) => break session,
                 Err(Failure::Local(text)) => return Err(Failure::Local(text + &self.config_hint(host))),
-                Err(failure) => patience.wait_after(failure, host).await?,
+                Err(failure) => retry.wait_after(failure, host).await?,
             }
         };
 
@@ -106,14 +106,14 @@ impl<'a> ClusterFile<'a> {
 }
 
 /// Limits the time without progress, and reports what the command waits for.
-struct Patience {
+struct RetryDeadline {
     limit: Duration,
     since: Instant,
     /// The last cause that was printed.
     noted: String,
 }
 
-impl Patience {
+impl RetryDeadline {
     fn new(limit: Duration) -> Self {
         Self { limit, since: Instant::now(), noted: String::new() }
     }

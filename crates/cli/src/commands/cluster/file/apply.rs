@@ -14,7 +14,7 @@ use pi_client::{CallOptions, Client, reason};
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
-use super::{ClusterFile, Patience, RESTORE, form};
+use super::{ClusterFile, RESTORE, RetryDeadline, form};
 use crate::commands::cluster::members::REMOVED;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
@@ -35,7 +35,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> 
     let mut checked = Vec::new();
     for region in file.cluster.regions.values() {
         let target = FileRegion { file, region, session: file.open(region, host).await? };
-        match target.observe(&mut Patience::new(file.wait), host).await {
+        match target.observe(&mut RetryDeadline::new(file.wait), host).await {
             Ok(seen) => {
                 let refused = |refusal| Failure::local(target.refused(&refusal) + "\nNothing was changed");
                 let changes = plan::all(region, &seen).map_err(refused)?;
@@ -70,8 +70,8 @@ pub(super) struct FileRegion<'a> {
 impl FileRegion<'_> {
     /// Takes steps until the region matches the file.
     pub(super) async fn converge(&self, host: &mut Host) -> Result {
-        let mut patience = Patience::new(self.file.wait);
-        let mut seen = self.observe(&mut patience, host).await?;
+        let mut retry = RetryDeadline::new(self.file.wait);
+        let mut seen = self.observe(&mut retry, host).await?;
         let mut last_step = String::new();
         let first = seen.clone();
 
@@ -82,23 +82,23 @@ impl FileRegion<'_> {
                 if is_new {
                     host.note(&self.labelled(step));
                     last_step.clone_from(step);
-                    patience.restart();
+                    retry.restart();
                 }
                 // The leader reports 1 if the node waits for something other than the log.
                 if *behind > 1 {
-                    patience.pause_for_catch_up(step).await?;
+                    retry.pause_for_catch_up(step).await?;
                 } else if *behind > 0 || !is_new {
-                    patience.pause(step).await?;
+                    retry.pause(step).await?;
                 }
             }
 
-            let before = std::mem::replace(&mut seen, self.observe(&mut patience, host).await?);
+            let before = std::mem::replace(&mut seen, self.observe(&mut retry, host).await?);
             self.print_difference(&before, &seen, host)?;
             // If the members have changed, a refusal may only mean that another run was faster.
             if roles(&before) != roles(&seen) {
-                patience.restart();
+                retry.restart();
             } else if let Err(failure) = answer {
-                patience.wait_after(failure, host).await?;
+                retry.wait_after(failure, host).await?;
             }
         }
 
@@ -148,13 +148,13 @@ impl FileRegion<'_> {
     }
 
     /// Reads the region's members, and waits for a leader if necessary.
-    pub(super) async fn observe(&self, patience: &mut Patience, host: &mut Host) -> Result<Observed> {
+    pub(super) async fn observe(&self, retry: &mut RetryDeadline, host: &mut Host) -> Result<Observed> {
         loop {
             match self.ask_leader().await {
                 Ok(Some(seen)) => return Ok(seen),
-                Ok(None) => patience.pause("the gateway does not reach the region's leader").await?,
+                Ok(None) => retry.pause("the gateway does not reach the region's leader").await?,
                 Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => return Err(self.without_data()),
-                Err(failure) => patience.wait_after(failure, host).await?,
+                Err(failure) => retry.wait_after(failure, host).await?,
             }
         }
     }

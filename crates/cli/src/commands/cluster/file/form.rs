@@ -13,7 +13,7 @@ use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResp
 use pi_client::{CallOptions, Client, reason};
 use pi_cluster_file::Region;
 
-use super::{ClusterFile, POLL_EVERY, Patience, RESTORE};
+use super::{ClusterFile, POLL_EVERY, RESTORE, RetryDeadline};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::wait_for;
 use crate::host::Host;
@@ -104,12 +104,12 @@ async fn confirm(
     session: &Session,
     host: &mut Host,
 ) -> Result<Outcome> {
-    let mut patience = Patience::new(file.wait);
+    let mut retry = RetryDeadline::new(file.wait);
     loop {
         match inspect(region, session).await {
             Ok(_) => return Ok(Outcome::AlreadyFormed),
             Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => break,
-            Err(failure) => patience.wait_after(failure, host).await?,
+            Err(failure) => retry.wait_after(failure, host).await?,
         }
     }
 
@@ -137,7 +137,7 @@ async fn form(
     let request = BootstrapRequest { region: region.name.to_string(), members: members.collect() };
 
     let servers = format!("the nodes of {}", region.name);
-    let mut patience = Patience::new(file.wait);
+    let mut retry = RetryDeadline::new(file.wait);
     let mut may_have_formed = false;
     loop {
         let sent = session.client.bootstrap(request.clone(), CallOptions::default());
@@ -147,7 +147,7 @@ async fn form(
             true => return Ok(Outcome::AlreadyFormed),
             false => may_have_formed |= failure.may_have_happened(),
         }
-        patience.wait_after(failure, host).await?;
+        retry.wait_after(failure, host).await?;
     }
 
     Ok(Outcome::Formed)

@@ -19,7 +19,7 @@ use pi_cluster_file::{Kubernetes, Region};
 use self::order::Next;
 use self::pods::{Namespace, Pods};
 use super::apply::FileRegion;
-use super::{ClusterFile, Patience, cause_of};
+use super::{ClusterFile, RetryDeadline, cause_of};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 
@@ -43,7 +43,7 @@ enum Step {
 /// cluster file, because no person is there to run the command again.
 pub(crate) async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
-    let namespace = Namespace::of_this_pod(kubernetes)?;
+    let namespace = Namespace::in_cluster(kubernetes)?;
     let target = FileRegion { file, region, session: file.open(region, host).await? };
 
     let mut noted = String::new();
@@ -116,14 +116,14 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, host: &mut Host) -
 /// the region whose pods would be deleted.
 pub(crate) async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
-    let deployed = Namespace::of_this_pod(kubernetes)?.nodes().await?;
+    let deployed = Namespace::in_cluster(kubernetes)?.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
     if deployed.is_empty() || deployed == wanted {
         return host.line("no node is added or removed".to_owned());
     }
 
     let target = FileRegion { file, region, session: file.open(region, host).await? };
-    let seen = match target.observe(&mut Patience::new(file.wait), host).await {
+    let seen = match target.observe(&mut RetryDeadline::new(file.wait), host).await {
         Ok(seen) => seen,
         // The release may bring back the pods whose absence stops the region.
         Err(_) if deployed.is_subset(&wanted) => {

@@ -33,7 +33,7 @@ pub(super) struct Namespace {
 
 impl Namespace {
     /// Connects with the service account of the pod that runs this command.
-    pub(super) fn of_this_pod(kubernetes: &Kubernetes) -> Result<Self> {
+    pub(super) fn in_cluster(kubernetes: &Kubernetes) -> Result<Self> {
         let config = kube::Config::incluster().map_err(|cause| {
             Failure::usage(format!(
                 "this command runs only in a Job of the Helm chart: {cause}. To change a region's nodes from \
