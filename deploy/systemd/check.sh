@@ -1,8 +1,8 @@
 #!/bin/bash
 # Runs the commands of the guides on eleven machines: Debian containers with systemd, in an isolated
 # network. It follows production.md, and then scaling.md and the renewal of certificates while a
-# client pulls and writes. Last, it reloads, stops, upgrades and removes the servers. It takes about
-# ten minutes, and removes its containers afterwards.
+# client pulls and writes. It then reloads, stops, upgrades and removes the servers. Last, it restores
+# and recovers the region as in backups.md. It takes about ten minutes, and removes its containers.
 #
 # Usage: check.sh DIRECTORY_OF_PACKAGES     (as root; needs Docker and mmdebstrap)
 set -euo pipefail
@@ -95,10 +95,13 @@ fail() {
 # new cluster.toml. The gateway's name, which this machine does not know, is replaced by an address.
 commands() {
     awk -v heading="## $2" '
+        { sub(/^   ```/, "```"); if (block == "console") sub(/^ +/, "") }
         /^## / { chosen = index($0, heading) == 1 }
         /^```/ && block { if (block == "toml") print "END_OF_FILE"; block = ""; next }
         chosen && /^```toml$/ { block = "toml"; print "cat >cluster.toml <<\047END_OF_FILE\047"; next }
         chosen && /^```sh/ { block = "sh"; next }
+        chosen && /^```console/ { block = "console"; next }
+        block == "console" { if (sub(/^\$ /, "")) print; next }
         block' "$guides/$1" | sed 's/pi\.example\.com/10.0.0.10/g'
 }
 
@@ -231,3 +234,25 @@ END
 done
 pi --config "$HOME/alice.yaml" secret get regcred --reveal | grep password-number >/dev/null
 echo "ok: servers reload, restart, survive an upgrade, and keep their data after removal"
+
+on() { # COMMAND ADDRESS…
+    for address in "${@:2}"; do ssh -n "root@$address" "set -e; cd /tmp; $1"; done
+}
+has_secret() {
+    timeout 120 sh -c 'until pi --config "$HOME/alice.yaml" secret get regcred --reveal | grep -q password-number; do sleep 1; done'
+}
+nodes=(10.0.0.{1..3})
+
+pi cluster backup -r us-central1 --output "$work/us.pibackup"
+scp "$work/us.pibackup" root@10.0.0.1:/tmp/
+pi --config "$HOME/alice.yaml" secret delete regcred
+on 'systemctl disable --now pi-region; find /var/lib/pi-region -mindepth 1 -delete' "${nodes[@]}"
+on "$(commands backups.md 'Restore a region')" 10.0.0.1
+on 'runuser -u pi-region -- pi-region init --config /etc/pi-region.toml' "${nodes[@]:1}"
+on 'systemctl enable --now pi-region' "${nodes[@]}"
+has_secret
+
+on 'systemctl disable --now pi-region' "${nodes[@]}"
+on "$(commands backups.md 'A majority is lost')" 10.0.0.1
+has_secret
+echo "ok: a restore brings a deleted secret back, and one node recovers the region"
