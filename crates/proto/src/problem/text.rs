@@ -55,7 +55,7 @@ fn secrets(kind: &Kind, region: &str) -> Option<String> {
     Some(match kind {
         Kind::SecretExists(Object { namespace, name }) => format!(
             "secret \"{name}\" already exists in region {region}, namespace {namespace}. To replace its \
-             data: `pi secret update {name} --from-file=FILE -n {namespace} -r {region}`"
+             payload: `pi secret update {name} --from-file=FILE -n {namespace} -r {region}`"
         ),
         Kind::SecretNotFound(it) => not_found("secret", it, region),
         Kind::SecretChanged(it) => changed("secret", it, region),
