@@ -214,8 +214,11 @@ async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys(
     let files = release.mount_node().await;
     let (config, marker) = (files.join("pi-region.toml"), release.path("volume/pi-region/marker.json"));
     let run = |command: &[&str]| {
-        let mut pi_region = pi_region();
-        let ran = pi_region
+        // `restore` probes the backup's ports, which another test's cluster may be using.
+        let mut isolated = Command::new("unshare");
+        let ran = isolated
+            .arg("--net")
+            .arg(pi_region().get_program())
             .args(command)
             .arg("--config")
             .arg(&config)
