@@ -48,6 +48,14 @@ impl NodeFrames {
         )
     }
 
+    /// How much of the connection's receive window this answer occupies.
+    pub(crate) fn unread_bytes(&mut self) -> usize {
+        match self {
+            Self::Stream(stream) => stream.flow_control().used_capacity(),
+            Self::Relayed(..) => 0,
+        }
+    }
+
     pub(crate) async fn next(&mut self) -> Result<Frame<Bytes>, String> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }

@@ -6,7 +6,7 @@
 //!
 //! A request passes `server.rs` (sockets), `portion.rs` (turns of connections), `service.rs`
 //! (admission), `callers.rs` (floods), `forward/` (retries), `region.rs` (choice of node) and
-//! `node.rs` (connections).
+//! `node.rs` (connections). A long answer returns through `streams.rs`.
 //!
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
@@ -38,6 +38,7 @@ mod seeds;
 mod server;
 mod service;
 mod source;
+mod streams;
 mod view;
 
 use std::net::SocketAddr;

@@ -24,9 +24,10 @@ use crate::frames::{NodeAnswer, NodeFrames, SendError};
 use crate::headers;
 use crate::relay::{self, Relay};
 
-/// Receive windows, large enough that a full page of a list needs no window update.
+/// The receive window, large enough that a full page of a list needs no window update.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Clients that do not read may keep half of it (`streams.rs`).
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 /// Far more than a working node sends.
 const ANSWER_HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// How many cancelled streams h2 remembers. They are cheap, and a late response on a forgotten

@@ -21,6 +21,7 @@ use pi_proto::frame;
 use pi_proto::metadata::REQUEST_ID;
 use pi_proto::methods::unknown_method;
 use pi_proto::regions::v1 as regions;
+use pi_runtime::permits::{Permit, Permits};
 use pi_runtime::shutdown::Shutdown;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -67,6 +68,22 @@ pub(crate) struct Gateway {
     pub(crate) draining: Shutdown,
 }
 
+/// What a large request holds.
+struct LargePermits<'a> {
+    until_answered: SemaphorePermit<'a>,
+    _until_complete: Permit<SourceAddress>,
+}
+
+/// Keeps a client that never finishes its requests from taking all of a limit.
+fn admit_incomplete(
+    permits: &Permits<SourceAddress>,
+    what: &str,
+    source: SourceAddress,
+) -> Result<Permit<SourceAddress>, Status> {
+    let too_many = || refusal::gateway_overloaded(&format!("incomplete {what} from {source}"), permits.max());
+    permits.take(source).ok_or_else(too_many)
+}
+
 impl Gateway {
     pub(crate) async fn answer(
         &self,
@@ -83,7 +100,7 @@ impl Gateway {
         if !has_credential {
             self.limit_public(source)?;
         }
-        let answer = self.forward(request, connection).await;
+        let answer = self.forward(request, source, connection).await;
         // No node has checked the credential of a request that the gateway refuses as invalid.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
@@ -129,7 +146,7 @@ impl Gateway {
             .map(|body| Body { rest: tonic::body::Body::new(body.map_frame(hold)), ..Body::default() }))
     }
 
-    async fn forward(&self, request: Request, connection: Connection) -> Answer {
+    async fn forward(&self, request: Request, source: SourceAddress, connection: Connection) -> Answer {
         let Config { limits, nodes, .. } = &*self.config;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
@@ -142,8 +159,7 @@ impl Gateway {
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
         let headers = headers::for_node(headers);
         let size = headers::size(&headers).map_err(|rule| refusal::invalid("metadata", &rule))?;
-        let large_permit = (size == headers::Size::Large).then(|| self.large_permit()).transpose()?;
-        let body = timeout_at(deadline, self.read_body(body, large_permit)).await;
+        let body = timeout_at(deadline, self.read_body(body, size, source)).await;
         let (body, large_permit) = body.map_err(|_| refusal::not_arrived())??;
         let region = self.region(&body)?;
         let mut call = Call {
@@ -172,19 +188,26 @@ impl Gateway {
         Ok(answer)
     }
 
-    fn large_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+    fn admit_large(&self, source: SourceAddress) -> Result<LargePermits<'_>, Status> {
         let too_many =
             |_| refusal::gateway_overloaded("large requests", self.config.limits.large_requests_max);
-        self.large_requests.try_acquire().map_err(too_many)
+        Ok(LargePermits {
+            until_answered: self.large_requests.try_acquire().map_err(too_many)?,
+            _until_complete: admit_incomplete(&self.sources.incomplete_large, "large requests", source)?,
+        })
     }
 
-    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, unless
-    /// the request has one already.
-    async fn read_body<'a>(
-        &'a self,
+    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, and so do
+    /// large headers.
+    async fn read_body(
+        &self,
         mut body: Incoming,
-        mut permit: Option<SemaphorePermit<'a>>,
-    ) -> Result<(Bytes, Option<SemaphorePermit<'a>>), Status> {
+        headers: headers::Size,
+        source: SourceAddress,
+    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Status> {
+        let _until_complete = admit_incomplete(&self.sources.incomplete, "requests", source)?;
+        let mut large = (headers == headers::Size::Large).then(|| self.admit_large(source)).transpose()?;
+
         let (mut first, mut all) = (Bytes::new(), BytesMut::new());
         while let Some(frame) = body.frame().await {
             let frame =
@@ -198,13 +221,13 @@ impl Gateway {
                 first = data;
                 continue;
             }
-            if permit.is_none() {
-                permit = Some(self.large_permit()?);
+            if large.is_none() {
+                large = Some(self.admit_large(source)?);
             }
             all.extend_from_slice(&std::mem::take(&mut first));
             all.extend_from_slice(&data);
         }
-        Ok((if all.is_empty() { first } else { all.freeze() }, permit))
+        Ok((if all.is_empty() { first } else { all.freeze() }, large.map(|large| large.until_answered)))
     }
 
     /// The region that a request's field 1 names.

@@ -1,7 +1,7 @@
 //! Limits per source address, for work that happens before a client is authenticated.
 //!
-//! They apply to connections, to requests without a credential, and to the gateway's own answers:
-//! the list of regions, health, reflection, and errors about invalid requests.
+//! They apply to connections, to requests that are incomplete or have no credential, and to the
+//! gateway's own answers: the list of regions, health, reflection, and errors about invalid requests.
 //!
 //! Nodes limit the requests that have a credential. The gateway does not block an address for bad
 //! credentials, because that would also block other users behind the same proxy or machine.
@@ -78,6 +78,9 @@ pub(crate) struct Sources {
     /// Answers that need no credential.
     public: RateLimit<SourceAddress>,
     pub(crate) local_streams: Permits<SourceAddress>,
+    /// Requests whose message has not arrived whole.
+    pub(crate) incomplete: Permits<SourceAddress>,
+    pub(crate) incomplete_large: Permits<SourceAddress>,
     explaining: Permits<()>,
     explanations: RateLimit<()>,
     pub(crate) refusals: Refusals,
@@ -100,12 +103,18 @@ impl Sources {
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
+        // Behind a proxy, one address stands for all clients and needs the whole of each limit.
+        let is_behind_proxy = limits.connections_per_address_max == 0;
+        let half_of = |limit: usize| Permits::new(if is_behind_proxy { 0 } else { limit.div_ceil(2) });
+
         Self {
             all_connections: Permits::new(limits.connections_max),
             connections: Permits::new(limits.connections_per_address_max),
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
             local_streams: Permits::new(LOCAL_STREAMS_MAX),
+            incomplete: half_of(limits.requests_max),
+            incomplete_large: half_of(limits.large_requests_max),
             explaining: Permits::new(EXPLAINED_MAX as usize),
             explanations: RateLimit::new(EXPLAINED_MAX, EXPLAINED_MAX, 1),
             refusals,

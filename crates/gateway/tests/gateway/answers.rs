@@ -2,6 +2,8 @@
 //!
 //! The mock node uses h2 directly, so that a test controls when each frame is sent.
 
+mod stalled;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -178,17 +180,24 @@ fn not_proposed(reason: &'static str, leader: Option<u64>) -> Vec<Part> {
 
 /// Starts a gateway for these nodes and waits until it has found the leader.
 async fn gateway(nodes: &[Node], settings: &[(&str, &str)]) -> SecretsClient<Channel> {
+    gateway_and_address(nodes, settings).await.1
+}
+
+async fn gateway_and_address(
+    nodes: &[Node],
+    settings: &[(&str, &str)],
+) -> (SocketAddr, SecretsClient<Channel>) {
     let regions = [("eu", nodes.iter().map(|node| node.address).collect())];
     let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 60000", &regions, settings);
     let server = Server::bind(config).await.unwrap();
-    let address = format!("http://{}", server.local_address());
+    let address = server.local_address();
     tokio::spawn(server.run(Shutdown::new()));
-    let channel = Channel::from_shared(address).unwrap().connect().await.unwrap();
+    let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
     let mut regions = RegionsClient::new(channel.clone());
     for _ in 0..3_000 {
         let known = regions.list_regions(ListRegionsRequest {}).await.unwrap().into_inner();
         if known.regions.iter().all(|region| region.available) {
-            return SecretsClient::new(channel);
+            return (address, SecretsClient::new(channel));
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
