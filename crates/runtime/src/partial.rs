@@ -1,9 +1,9 @@
 //! Atomic file replacement for configurations, backups and cached keys: write a temporary file of
 //! mode 0600 in the same directory, sync it, rename it, then sync the directory.
 
-use std::fs::{File, OpenOptions, remove_file, rename};
+use std::fs::{File, OpenOptions, Permissions, remove_file, rename};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// A temporary file that is removed on drop, unless [`Partial::persist`] has renamed it.
@@ -28,6 +28,9 @@ impl Partial {
         // An earlier process may have left this file behind.
         let _ = remove_file(&temporary);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+
+        // An unusual umask also removes the owner's permissions. Some file systems have no modes.
+        let _ = file.set_permissions(Permissions::from_mode(0o600));
         Ok(Self { file, temporary, path: path.to_owned() })
     }
 

@@ -1,12 +1,13 @@
 //! Reads and writes the small, private text files of `generate` and `install`.
 
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use pi_runtime::files;
+use pi_runtime::partial::Partial;
 
 /// Reads a text file, whatever its owner and mode. `None` if it does not exist.
 pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>> {
@@ -51,14 +52,16 @@ pub(super) fn write_with(path: &Path, text: &str, prepare: impl Fn(&Path) -> io:
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(false);
     }
+
     let name = path.file_name().unwrap_or_default().display();
     let temporary = path.with_file_name(format!(".{name}.new"));
-    _ = fs::remove_file(&temporary);
-    files::create_private(&temporary, text.as_bytes())
-        .and_then(|()| prepare(&temporary))
-        .and_then(|()| fs::rename(&temporary, path))
-        .and_then(|()| files::sync_parent(path))
-        .with_context(|| format!("cannot write {}", path.display()))?;
+    let replace = || {
+        let mut partial = Partial::create_at(temporary.clone(), path)?;
+        partial.file.write_all(text.as_bytes())?;
+        prepare(&temporary)?;
+        partial.persist()
+    };
+    replace().with_context(|| format!("cannot write {}", path.display()))?;
     Ok(true)
 }
 

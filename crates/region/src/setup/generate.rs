@@ -92,7 +92,8 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
         keys.create_cluster(&cluster.name)?;
     }
     let certificates = Certificates::open(&cluster, &keys, options.ca_key, options.renews_all)?;
-    // A region gets no seal key once `keys` has a record of one of its nodes.
+
+    // Seal keys come first. After an interruption, a region with a recorded node would get none.
     for region in sealed_by_file {
         keys.seal_keys(region)?;
     }
