@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_client::admin::{
-    AddNodeRequest, InspectRegionRequest, MemberChange, NodeReport, RemoveNodeRequest, ReserveNodeRequest,
+    AddNodeRequest, InspectRegionRequest, InspectRegionResponse, MemberChange, NodeReport, RemoveNodeRequest,
+    ReserveNodeRequest,
 };
 use pi_client::{CallOptions, Client, reason};
 use pi_cluster_file::Region;
@@ -189,11 +190,16 @@ impl FileRegion<'_> {
     }
 
     async fn inspect(&self, next_id: u64) -> Result<Option<Observed>> {
+        let Some(status) = self.leader_status().await? else { return Ok(None) };
+        let members = status.nodes.into_iter().map(member).collect();
+        Ok(Some(Observed { members, leader: status.leader_id, next_id, used: BTreeSet::new() }))
+    }
+
+    /// The region's status; `None` if a node other than the leader answered.
+    pub(super) async fn leader_status(&self) -> Result<Option<InspectRegionResponse>> {
         let request = InspectRegionRequest { region: self.region.name.to_string() };
         let status = self.session.client.inspect_region(request, CallOptions::default()).await?;
-        let members = status.nodes.into_iter().map(member).collect();
-        let seen = Observed { members, leader: status.leader_id, next_id, used: BTreeSet::new() };
-        Ok((status.answered_by == status.leader_id).then_some(seen))
+        Ok((status.answered_by == status.leader_id).then_some(status))
     }
 
     /// Whether an id that was given out can no longer join. Only a dry run of adding it shows that.

@@ -11,7 +11,7 @@ mod pods;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pi_client::admin::{DrainNodeRequest, InspectRegionRequest};
+use pi_client::admin::DrainNodeRequest;
 use pi_client::{CallOptions, reason};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
@@ -79,12 +79,9 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
 
-    let (client, region) = (&target.session.client, target.region.name.to_string());
-    let request = InspectRegionRequest { region: region.clone() };
-    let status = client.inspect_region(request, CallOptions::default()).await?;
-    if status.answered_by != status.leader_id {
+    let Some(status) = target.leader_status().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
-    }
+    };
     if let Some(id) = order::silent(&pods, &status) {
         return restart(id, &pods, namespace, host).await;
     }
@@ -97,6 +94,7 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -
         Next::Wait(cause) => Ok(Step::Wait(cause)),
         Next::Restart(id) => restart(id, &pods, namespace, host).await,
         Next::DrainAndRestart(node_id) => {
+            let (client, region) = (&target.session.client, target.region.name.to_string());
             let request = DrainNodeRequest { region, node_id, validate_only: false };
             let leader = client.drain_node(request, CallOptions::default()).await?.leader_id;
             let role = if node_id == seen.leader { " as the leader" } else { "" };
