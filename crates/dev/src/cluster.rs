@@ -15,8 +15,9 @@ use serde::Serialize;
 use crate::credentials::{self, Keys};
 use crate::files::{State, TENANT};
 use crate::pki;
+use crate::ports::{ReservedPorts, is_free};
 use crate::process::{Lock, Process, Role, run_offline};
-use crate::spec::{Spec, is_free};
+use crate::spec::Spec;
 use crate::wait::pause;
 
 /// Startup timeout. It is generous, because the machine may be busy compiling.
@@ -30,6 +31,8 @@ pub struct Cluster {
     state: State,
     /// `None` for a cluster that an older version created, until `up` adds the keys.
     operator: Option<Keys>,
+    /// The ports that `up` chose for a new cluster.
+    _ports: Option<ReservedPorts>,
 }
 
 /// One process in the output of `pi-dev status -o json`.
@@ -59,13 +62,15 @@ impl Cluster {
         spec.dir = spec.dir.canonicalize()?;
         let _lock = Lock::take(&spec.dir)?;
 
-        let state = match State::load(&spec.dir)? {
+        let stored = State::load(&spec.dir)?;
+        let ports = if stored.is_none() && spec.base_port == 0 { Some(spec.reserve_ports()?) } else { None };
+        let state = match stored {
             Some(state) => resume(state, &spec, progress)?,
             None => create(spec, progress)?,
         };
 
         let operator = credentials::operator(&state.spec.dir)?;
-        let mut cluster = Self { state, operator };
+        let mut cluster = Self { state, operator, _ports: ports };
 
         // Each of the following steps is recorded, so that an interrupted `up` can continue.
         cluster.start_stopped(&[Role::Region, Role::Gateway], progress)?;
@@ -129,7 +134,7 @@ impl Cluster {
         let missing = || anyhow!("no cluster in {}. To start one: `pi-dev up --dir {0}`", dir.display());
         let dir = dir.canonicalize().map_err(|_| missing())?;
         let operator = credentials::operator(&dir)?;
-        Ok(Self { state: State::load(&dir)?.ok_or_else(missing)?, operator })
+        Ok(Self { state: State::load(&dir)?.ok_or_else(missing)?, operator, _ports: None })
     }
 
     /// The cluster's size and settings.
@@ -490,11 +495,9 @@ fn resume(mut state: State, spec: &Spec, progress: OnStep<'_>) -> Result<State> 
 }
 
 /// Writes the files of a new cluster and formats its nodes.
-fn create(mut spec: Spec, progress: OnStep<'_>) -> Result<State> {
+fn create(spec: Spec, progress: OnStep<'_>) -> Result<State> {
     check_unused(&spec)?;
-    if spec.base_port == 0 {
-        spec.choose_base_port()?;
-    } else if let Some(port) = spec.ports().into_iter().find(|port| !is_free(*port)) {
+    if let Some(port) = spec.ports().into_iter().find(|port| !is_free(*port)) {
         bail!("port {port} is in use. Choose another range with --port, or use --port 0 to find a free one");
     }
 

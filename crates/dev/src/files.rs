@@ -8,8 +8,9 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::ports::is_free;
 use crate::process::{Process, Role, run_offline};
-use crate::spec::{CLUSTER, NODE_PORTS_MAX, Spec, is_free};
+use crate::spec::{CLUSTER, NODE_PORTS_MAX, Spec};
 use crate::{credentials, pki};
 
 /// The tenant of the context that `pi` uses.

@@ -20,6 +20,7 @@ mod credentials;
 mod demo;
 mod files;
 mod pki;
+mod ports;
 mod process;
 mod registry;
 mod sample;
@@ -28,6 +29,7 @@ mod wait;
 
 pub use cluster::{Cluster, ProcessStatus};
 pub use credentials::Keys;
+pub use ports::{ReservedPorts, reserve_address};
 pub use process::{Process, Role, bin_dir};
 pub use registry::{Answer, Index, Registry, Request};
 pub use spec::Spec;

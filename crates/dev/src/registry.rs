@@ -13,7 +13,6 @@ use std::io::{BufRead, BufReader, Write as _};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
@@ -116,7 +115,7 @@ impl Registry {
     /// Uses the CA in `pki`, or creates a new one.
     async fn start_with(pki: Option<PathBuf>, users: &[(&str, &str)]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-dev-registry-").tempdir()?.keep();
-        let address = format!("127.0.0.1:{}", free_port()?);
+        let address = crate::ports::reserve_address()?;
         let pki = pki.unwrap_or_else(|| dir.join("pki"));
         let ca = pki::issue_for_registry(&pki)?;
         let client = Outbound::new(&Policy {
@@ -408,14 +407,6 @@ fn has_ended(pid: Pid) -> bool {
 fn state_of(task: &Path) -> Option<char> {
     let stat = fs::read_to_string(task.join("stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
-}
-
-/// A port below those of clusters and the ephemeral range, so that it stays free during a restart.
-fn free_port() -> Result<u16> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let next = |_| 19_000 + ((std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000) as u16;
-    let free = (0..1_000).map(next).find(|port| crate::spec::is_free(*port));
-    free.context("no free port between 19000 and 20000")
 }
 
 #[cfg(test)]

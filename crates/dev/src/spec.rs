@@ -1,13 +1,14 @@
 //! A cluster's size, settings and ports. The first `up` in a directory stores them in
 //! `cluster.json`.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use pi_types::RegionName;
 use serde::{Deserialize, Serialize};
+
+use crate::ports::ReservedPorts;
 
 /// The cluster's name in every configuration.
 pub(crate) const CLUSTER: &str = "pi-dev";
@@ -25,10 +26,6 @@ const KUBELETS_MAX: u64 = 10;
 /// Default number of kubelets per region. A cluster of an older version gets them at its next `up`.
 const fn kubelets_default() -> u64 {
     1
-}
-
-pub(crate) fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
 /// A cluster's size and settings.
@@ -133,21 +130,11 @@ impl Spec {
         Ok(SocketAddr::new(known.ip(), known.port() + self.behind))
     }
 
-    /// Finds a base port at which all listening and advertised ports are free. They are below the
-    /// ephemeral range (from 32768), so no outgoing connection can take one before its server
-    /// starts.
-    pub fn choose_base_port(&mut self) -> Result<()> {
-        // Concurrent tests in one process must not try the same block.
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        for _ in 0..200 {
-            // A block of 300 ports fits 10 gateways and 18 regions. More regions take two blocks.
-            let block = (std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 40;
-            self.base_port = 20_000 + u16::try_from(block).unwrap_or(0) * 300;
-            let known = Self { behind: 0, ..self.clone() };
-            if self.ports().into_iter().chain(known.ports()).all(is_free) {
-                return Ok(());
-            }
-        }
-        bail!("no free range of ports between 20000 and 32000")
+    /// Reserves the cluster's ports, also those of nodes that join later, and sets the base port.
+    pub fn reserve_ports(&mut self) -> Result<ReservedPorts> {
+        let (end, _) = self.node_ports(self.regions.len(), 1);
+        let reserved = ReservedPorts::for_cluster(end - self.base_port + self.behind)?;
+        self.base_port = reserved.first();
+        Ok(reserved)
     }
 }

@@ -65,10 +65,9 @@ impl Network {
     /// Starts the proxy and changes `spec` to put the nodes behind it. Requires a tokio runtime.
     ///
     /// # Errors
-    /// There are no free ports.
+    /// A port of `spec` is in use.
     pub fn install(spec: &mut Spec) -> Result<Self> {
         spec.behind = PORT_OFFSET;
-        spec.choose_base_port()?;
         let (rules, mut listeners) = (watch::Sender::new(Rules::default()), JoinSet::new());
         for region in 0..spec.regions.len() {
             for node in 1..=NODES_MAX {

@@ -16,7 +16,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use pi_dev::{Cluster, Spec, bin_dir};
+use pi_dev::{Cluster, ReservedPorts, Spec, bin_dir};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::canary::PASSWORDS;
@@ -38,6 +38,7 @@ pub struct TestCluster {
     cluster: Cluster,
     dir: PathBuf,
     watchdog: Child,
+    _ports: ReservedPorts,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -59,13 +60,16 @@ impl TestCluster {
         {
             spec.gateway_settings.push((format!("limits.{setting}"), "0".to_owned()));
         }
+        // `shape` may need the ports. Their block has room for its further regions, or a proxy.
+        let ports = spec.reserve_ports()?;
         shape(&mut spec);
+
         let watchdog = watch_over(&dir)?;
         let mut progress = |_: &str| {};
         match Cluster::up(spec, &mut progress).await {
             Ok(cluster) => {
                 println!("{name}: cluster in {} serves after {:.1?}", dir.display(), started.elapsed());
-                Ok(Self { cluster, dir, watchdog, _slot: slot })
+                Ok(Self { cluster, dir, watchdog, _ports: ports, _slot: slot })
             }
             Err(error) => {
                 // The watchdog stops the processes that did start.
@@ -83,9 +87,8 @@ impl TestCluster {
     pub async fn start_by(name: &str, pi_dev: &Path, programs: &Path, gateways: usize) -> Result<Self> {
         let slot = Arc::clone(&SLOTS).acquire_owned().await.context("the semaphore is never closed")?;
         let dir = tempfile::Builder::new().prefix(&format!("pi-e2e-{name}-")).tempdir()?.keep();
-        // Only this process knows which ports its other clusters are about to take.
         let mut spec = Spec { gateways, ..Spec::new(&dir) };
-        spec.choose_base_port()?;
+        let ports = spec.reserve_ports()?;
         let watchdog = watch_over(&dir)?;
 
         let mut up = Command::new(pi_dev);
@@ -96,7 +99,7 @@ impl TestCluster {
             std::fs::write(dir.join("keep"), "")?;
             anyhow::bail!("{name}: the cluster did not come up; see {}: {}", dir.display(), ran.err);
         }
-        Ok(Self { cluster: Cluster::open(&dir)?, dir, watchdog, _slot: slot })
+        Ok(Self { cluster: Cluster::open(&dir)?, dir, watchdog, _ports: ports, _slot: slot })
     }
 
     /// The directory with all of the cluster's files.
@@ -151,7 +154,7 @@ impl Drop for TestCluster {
 /// A slot and ports for a cluster that a test starts with `pi-dev up`. If the cluster still runs,
 /// dropping this stops it.
 pub struct Reservation {
-    base_port: u16,
+    ports: ReservedPorts,
     watchdog: Child,
     _slot: OwnedSemaphorePermit,
 }
@@ -163,16 +166,14 @@ impl Reservation {
     /// No range of ports is free.
     pub async fn new(dir: &Path) -> Result<Self> {
         let slot = Arc::clone(&SLOTS).acquire_owned().await.context("the semaphore is never closed")?;
-        let mut spec = Spec::new(dir);
-        spec.choose_base_port()?;
-        Ok(Self { base_port: spec.base_port, watchdog: watch_over(dir)?, _slot: slot })
+        let ports = Spec::new(dir).reserve_ports()?;
+        Ok(Self { ports, watchdog: watch_over(dir)?, _slot: slot })
     }
 
-    /// The value for `--port`. With 0, `pi-dev` could take the ports of another test's stopped
-    /// nodes.
+    /// The value for `--port`. With 0, the ports would be reserved only until `pi-dev` exits.
     #[must_use]
     pub fn base_port(&self) -> u16 {
-        self.base_port
+        self.ports.first()
     }
 }
 

@@ -9,10 +9,9 @@ mod sandbox;
 mod workloads;
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -21,6 +20,7 @@ use http::Method;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use parking_lot::{Mutex, MutexGuard};
 use pi_auth::pki;
+use pi_dev::reserve_address;
 use serde_json::{Value, json};
 
 pub use self::node::{CredentialProvider, KubeNode};
@@ -334,13 +334,13 @@ impl Servers {
     /// Writes keys and configuration, and starts etcd.
     fn prepare(address: &str, more_flags: &[&str]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-kubernetes-").tempdir()?;
-        let port = free_port()?;
+        let port = reserve_address()?.parse::<SocketAddr>()?.port();
         let url = format!("https://{address}:{port}");
         write_files(dir.path(), address, &url)?;
 
         let at = dir.path().display();
-        let etcd_url = format!("http://127.0.0.1:{}", free_port()?);
-        let peer_url = format!("http://127.0.0.1:{}", free_port()?);
+        let etcd_url = format!("http://{}", reserve_address()?);
+        let peer_url = format!("http://{}", reserve_address()?);
         let etcd_flags = [
             format!("--data-dir={at}/etcd"),
             format!("--listen-client-urls={etcd_url}"),
@@ -433,14 +433,6 @@ fn run(command: &mut Command) -> Result<()> {
     let output = command.output().with_context(|| format!("cannot start {:?}", command.get_program()))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
-}
-
-/// A port below the ephemeral range, so that it stays free during a restart.
-fn free_port() -> Result<u16> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let next = |_| 18_000 + ((std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000) as u16;
-    let free = (0..1_000).map(next).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
-    free.context("no free port between 18000 and 19000")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

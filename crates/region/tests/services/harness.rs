@@ -344,9 +344,8 @@ fn seal() -> pi_seal::Config {
     pi_seal::Config::key_file(&KEYS.1)
 }
 
-fn free_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+pub fn free_address() -> String {
+    pi_dev::reserve_address().unwrap()
 }
 
 pub async fn retry<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(

@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::binary::{command, free_address, run, write_config};
+use crate::binary::{command, run, write_config};
 use crate::harness::*;
 use crate::{history, restrictions};
 

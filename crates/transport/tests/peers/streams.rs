@@ -220,7 +220,7 @@ async fn single_appends_get_their_own_answers_after_a_timeout() {
 /// would be retried in a busy loop while the peer is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_to_an_unreachable_peer_takes_a_request_before_failing() {
-    let closed_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_socket, closed_port) = crate::support::closed_port();
     let mut client = network(1).new_client(2, &member(&closed_port)).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&taken);

@@ -148,7 +148,7 @@ async fn a_node_that_calls_itself_in_plaintext_gets_no_vote() {
 
 #[tokio::test]
 async fn an_unreachable_peer_grants_nothing() {
-    let closed_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_socket, closed_port) = crate::support::closed_port();
     let mut client = network(1).new_client(2, &member(&closed_port)).await;
     let request = || VoteRequest::new(Vote::new(1, 1), None);
     assert!(matches!(

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use self::pb::auth_client::AuthClient;
 use self::pb::kv_client::KvClient;
 use self::pb::maintenance_client::MaintenanceClient;
-use super::process::{Process, free_address, wait_for};
+use super::process::{Process, wait_for};
 use super::programs::{ETCD, Programs};
 use super::{ATTEMPT_TIMEOUT, CONCURRENT_TENANTS, Certificates};
 use crate::args::{Api, Service};
@@ -139,13 +139,13 @@ impl Etcd {
 fn start_members(program: &Path, dir: &Path, tls: Option<&Certificates>) -> Result<Vec<Process>> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let name = |number| format!("member{number}");
-    let peers = (0..NODES).map(|_| Ok(format!("{scheme}://{}", free_address()?)));
+    let peers = (0..NODES).map(|_| Ok(format!("{scheme}://{}", pi_dev::reserve_address()?)));
     let peers = peers.collect::<Result<Vec<String>>>()?;
     let cluster: Vec<String> =
         (0..NODES).map(|number| format!("{}={}", name(number), peers[number])).collect();
 
     let start = |number: usize| {
-        let address = free_address()?;
+        let address = pi_dev::reserve_address()?;
         let mut flags = vec![
             format!("--name={}", name(number)),
             format!("--initial-cluster={}", cluster.join(",")),

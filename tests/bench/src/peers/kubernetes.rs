@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use uuid::Uuid;
 
 use super::etcd::{Etcd, Protection};
-use super::process::{Process, free_address, wait_for};
+use super::process::{Process, wait_for};
 use super::programs::{API_SERVER, Programs};
 use super::rest::{self, Caller};
 use super::{ATTEMPT_TIMEOUT, CONCURRENT_TENANTS, Certificates};
@@ -58,7 +58,7 @@ impl Kubernetes {
 
         let home = dir.join("api-server");
         write_files(&home, &admin_token, &tokens)?;
-        let address = free_address()?;
+        let address = pi_dev::reserve_address()?;
         let flags = flags(&address, &etcd.service().endpoints, tls);
         let api_server = Process::start(programs.path(&API_SERVER)?, flags, home, address)?;
 

@@ -1,10 +1,8 @@
 //! Runs one server of a peer, with its files and its log in a directory of its own.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -105,18 +103,6 @@ pub async fn wait_for<T>(what: &str, processes: &[Process], probe: impl AsyncFn(
         ensure!(Instant::now() < until, "timed out after {PATIENCE:?} waiting for {what}: {error:#}");
         tokio::time::sleep(POLL_EVERY).await;
     }
-}
-
-/// A free loopback address. Its port is below the ephemeral range, so that it stays free while its
-/// server restarts.
-pub fn free_address() -> Result<String> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let next = |_| {
-        let number = std::process::id() * 61 + NEXT.fetch_add(1, Ordering::Relaxed);
-        format!("127.0.0.1:{}", 17_000 + number % 1_000)
-    };
-    let free = (0..1_000).map(next).find(|address| TcpListener::bind(address).is_ok());
-    free.context("no free port between 17000 and 18000")
 }
 
 #[cfg(test)]

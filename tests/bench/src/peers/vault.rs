@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::process::{Process, free_address, wait_for};
+use super::process::{Process, wait_for};
 use super::programs::{Programs, VAULT};
 use super::rest::{self, Caller};
 use super::{ATTEMPT_TIMEOUT, Certificates};
@@ -206,8 +206,8 @@ impl Vault {
 fn start_node(program: &Path, dir: &Path, number: usize, tls: &Certificates) -> Result<Process> {
     let name = format!("node{number}");
     let dir = dir.join(&name);
-    let address = free_address()?;
-    let cluster_address = free_address()?;
+    let address = pi_dev::reserve_address()?;
+    let cluster_address = pi_dev::reserve_address()?;
     let config = json!({
         "api_addr": format!("https://{address}"),
         "cluster_addr": format!("https://{cluster_address}"),

@@ -95,7 +95,6 @@ impl Fixture {
     /// Starts the nodes and the gateway. Kubelets would change the pods, so none is started.
     pub async fn start(&self) -> TestCluster {
         let install = |spec: &mut Spec| {
-            spec.choose_base_port().unwrap();
             self.unpack(&spec.dir);
             relocate(&spec.dir.canonicalize().unwrap(), spec.base_port);
         };

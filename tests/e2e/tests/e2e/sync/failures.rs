@@ -1,13 +1,12 @@
 //! `pi sync` while Pi or Kubernetes is down, refuses it, or has been restored or replaced.
 
-use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::KeyFile;
-use pi_dev::Role;
+use pi_dev::{Role, reserve_address};
 use pi_e2e::{ControlPlane, Pi, TestCluster, US, eventually, get, one_region, pi_region, tenant};
 use serde_json::json;
 
@@ -18,10 +17,6 @@ use crate::monitoring::assert_matches_reference;
 async fn await_monitored(address: &str, path: &str, text: &str) -> String {
     let look = || async { get(address, path).await.map(|(_, body)| body).filter(|body| body.contains(text)) };
     eventually(&format!("{path} has {text:?}"), look).await.unwrap()
-}
-
-fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +32,7 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
     site.create("regcred", "old").await;
     site.create("removed", "old").await;
 
-    let monitor = free_address();
+    let monitor = reserve_address().unwrap();
     let [first, second] = [0, 1].map(|it| format!("--server={}", cluster.gateways()[it]));
     let cut_off = site.sync(&[&prod], &[&second, "--service-accounts=default", "--monitor-listen", &monitor]);
     await_logged(&cut_off, "in sync with us-central1 (2 secrets)").await;
@@ -138,7 +133,7 @@ async fn another_installation_with_the_same_names_keeps_the_copies_until_they_ar
     let create = ["credential", "create", "sync", "--tenant", &site.name, "--role=admin", "-r", US];
     Pi::configured(empty.dir()).ok(&[&create[..], &["--output", &credential]].concat()).await;
 
-    let monitor = free_address();
+    let monitor = reserve_address().unwrap();
     let sync =
         site.sync_with("empty", &[&prod], &["--service-accounts=default", "--monitor-listen", &monitor]);
     await_logged(&sync, "has nothing to copy").await;
@@ -195,7 +190,7 @@ async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
     let prod = site.namespace("prod").await;
     site.create("a", "first").await;
     site.create("b", "first").await;
-    let monitor = free_address();
+    let monitor = reserve_address().unwrap();
     let sync = site.sync(&[&prod], &["--monitor-listen", &monitor]);
     await_logged(&sync, "in sync with us-central1 (2 secrets)").await;
 
