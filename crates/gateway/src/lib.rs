@@ -6,7 +6,7 @@
 //!
 //! A request passes `server.rs` (sockets), `portion.rs` (turns of connections), `service.rs`
 //! (admission), `callers.rs` (floods), `forward/` (retries), `region.rs` (choice of node) and
-//! `node.rs` (connections). A long answer returns through `streams.rs`.
+//! `node.rs` (connections). `backlog.rs` bounds the answers that clients do not read.
 //!
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
@@ -16,6 +16,7 @@
 
 #![warn(unreachable_pub)]
 
+mod backlog;
 mod body;
 mod callers;
 pub mod config;
@@ -38,7 +39,6 @@ mod seeds;
 mod server;
 mod service;
 mod source;
-mod streams;
 mod view;
 
 use std::net::SocketAddr;
@@ -121,6 +121,7 @@ impl Server {
             requests: Semaphore::new(config.limits.requests_max),
             large_requests: Semaphore::new(config.limits.large_requests_max),
             sources,
+            clients: Arc::default(),
             local,
             health: Arc::clone(&health),
             counts: Arc::clone(&page.requests),
@@ -130,6 +131,9 @@ impl Server {
 
         let mut supervisor = Supervisor::new(shutdown.clone());
         supervisor.spawn("regions", regions::follow_all(regions, draining.clone()));
+        let stalled_max = config.limits.streams_per_region_max.div_ceil(2);
+        supervisor
+            .spawn("backlogs", Arc::clone(&gateway.clients).limit_backlogs(stalled_max, draining.clone()));
         supervisor.spawn("server", server::serve(listener, users, gateway));
         supervisor.spawn("monitoring", monitor::serve(monitor_listener, page, draining.clone()));
         for security in certificates.all() {

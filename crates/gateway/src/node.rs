@@ -26,8 +26,8 @@ use crate::relay::{self, Relay};
 
 /// The receive window, large enough that a full page of a list needs no window update.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// Clients that do not read may keep half of it (`streams.rs`).
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
+/// All tenants share this window, so the answers that some do not read must not fill it.
+const CONNECTION_WINDOW_BYTES: u32 = 2 * crate::backlog::BYTES_MAX as u32;
 /// Far more than a working node sends.
 const ANSWER_HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// How many cancelled streams h2 remembers. They are cheap, and a late response on a forgotten

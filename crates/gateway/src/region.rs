@@ -24,7 +24,6 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::refusal;
 use crate::secure::Certificates;
-use crate::streams::Streams;
 
 /// A member that has not answered for this long is reported to the others, because it may be a
 /// leader that no client can reach.
@@ -74,7 +73,8 @@ pub(crate) struct Region {
     pub(crate) region_full: Refusal,
     /// The answer when `callers` refuses a request.
     pub(crate) caller_full: Refusal,
-    pub(crate) streams: Arc<Streams>,
+    /// A permit for each open stream.
+    pub(crate) streams: Arc<Semaphore>,
     /// The metrics of the region's requests. The first request creates them.
     pub(crate) counts: OnceLock<Arc<Requests>>,
 }
@@ -107,7 +107,7 @@ impl Region {
             callers: Callers::new(limits.requests_per_token),
             region_full: full("requests", limits.requests_per_region_max),
             caller_full: full("requests with the same auth token", limits.requests_per_token),
-            streams: Arc::new(Streams::new(name.clone(), limits.streams_per_region_max)),
+            streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),
             counts: OnceLock::new(),
         };
         region.nodes.store(Arc::new(region.other_seeds(&[])));

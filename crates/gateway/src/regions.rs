@@ -84,7 +84,6 @@ pub(crate) async fn follow_all(regions: Arc<Regions>, shutdown: Shutdown) -> any
             if followed.insert(name.clone()) {
                 tasks.spawn(seeds::check(Arc::clone(region), shutdown.clone()));
                 tasks.spawn(follow::follow(Arc::clone(region), shutdown.clone()));
-                tasks.spawn(Arc::clone(&region.streams).limit_stalled(shutdown.clone()));
             }
         }
 

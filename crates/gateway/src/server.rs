@@ -155,29 +155,34 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
     let remote = peer.map(|remote| remote.ip().to_canonical());
     let (outside, source) = (outside_address(remote), SourceAddress::of(remote));
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
+    let client = gateway.clients.add(source, peer);
+    let closing = client.closing.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(address) = &outside {
             request.headers_mut().insert(CLIENT_ADDRESS, address.clone());
         }
-        let (gateway, request) = (Arc::clone(&gateway), Box::new(request));
+        let (gateway, client, request) = (Arc::clone(&gateway), Arc::clone(&client), Box::new(request));
         async move {
-            let answer = gateway.answer(request, source, peer).await;
-            Ok::<_, Infallible>(answer.unwrap_or_else(|status| status_response(&status)))
+            let answer =
+                gateway.answer(request, &client).await.unwrap_or_else(|status| status_response(&status));
+            Ok::<_, Infallible>(answer.map(|body| client.track_body(body)))
         }
     });
 
     let portion = Portion::default();
     let stream = TokioIo::new(portion.limit(stream));
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
-    let result = match draining.run(portion.serve(connection.as_mut())).await {
-        Some(result) => result,
-        None => {
-            // Sends GOAWAY and lets the open requests finish.
-            connection.as_mut().graceful_shutdown();
-            portion.serve(connection).await
+    let serving = async {
+        match draining.run(portion.serve(connection.as_mut())).await {
+            Some(result) => result,
+            None => {
+                // Sends GOAWAY and lets the open requests finish.
+                connection.as_mut().graceful_shutdown();
+                portion.serve(connection).await
+            }
         }
     };
-    if let Err(error) = result {
+    if let Some(Err(error)) = closing.run(serving).await {
         tracing::debug!(%error, "client connection closed");
     }
 }

@@ -4,7 +4,6 @@
 //!
 //! **Invariant:** only field 1 of a forwarded request is decoded, so a new RPC needs no change.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +29,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
+use crate::backlog::{Client, Clients};
 use crate::body::{Body, grpc_response, status_response, status_trailers};
 use crate::config::Config;
 use crate::forward::{Call, forward};
@@ -46,8 +46,6 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// Boxed, because it passes through several futures, and each would reserve room for it twice.
 type Request = Box<http::Request<Incoming>>;
-/// The client's address and port, which identify its connection.
-type Connection = Option<SocketAddr>;
 type Answer = Result<Response<Body>, Status>;
 
 /// The state that all requests share.
@@ -59,6 +57,7 @@ pub(crate) struct Gateway {
     pub(crate) requests: Semaphore,
     pub(crate) large_requests: Semaphore,
     pub(crate) sources: Sources,
+    pub(crate) clients: Arc<Clients>,
     /// Health and reflection.
     pub(crate) local: Routes,
     pub(crate) health: Arc<local::Health>,
@@ -85,12 +84,8 @@ fn admit_incomplete(
 }
 
 impl Gateway {
-    pub(crate) async fn answer(
-        &self,
-        request: Request,
-        source: SourceAddress,
-        connection: Connection,
-    ) -> Answer {
+    pub(crate) async fn answer(&self, request: Request, client: &Client) -> Answer {
+        let source = client.source;
         if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
             self.limit_public(source)?;
             // Boxed, because it is rare and would enlarge every request's future.
@@ -100,7 +95,7 @@ impl Gateway {
         if !has_credential {
             self.limit_public(source)?;
         }
-        let answer = self.forward(request, source, connection).await;
+        let answer = self.forward(request, client).await;
         // No node has checked the credential of a request that the gateway refuses as invalid.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
@@ -146,7 +141,7 @@ impl Gateway {
             .map(|body| Body { rest: tonic::body::Body::new(body.map_frame(hold)), ..Body::default() }))
     }
 
-    async fn forward(&self, request: Request, source: SourceAddress, connection: Connection) -> Answer {
+    async fn forward(&self, request: Request, client: &Client) -> Answer {
         let Config { limits, nodes, .. } = &*self.config;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
@@ -159,10 +154,11 @@ impl Gateway {
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
         let headers = headers::for_node(headers);
         let size = headers::size(&headers).map_err(|rule| refusal::invalid("metadata", &rule))?;
-        let body = timeout_at(deadline, self.read_body(body, size, source)).await;
+        let body = timeout_at(deadline, self.read_body(body, size, client.source)).await;
         let (body, large_permit) = body.map_err(|_| refusal::not_arrived())??;
         let region = self.region(&body)?;
         let mut call = Call {
+            client,
             region: &region,
             path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
             headers,
@@ -179,7 +175,7 @@ impl Gateway {
         let large_spare =
             large_permit.as_ref().map_or(usize::MAX, |_| self.large_requests.available_permits());
         let retry_for = Duration::from_millis(nodes.unavailable_after_ms);
-        let answer = admit_and_forward(&call, connection, large_spare, retry_for).await;
+        let answer = admit_and_forward(&call, large_spare, retry_for).await;
         let code = code_of(&answer);
         running.end(code);
         if let Some(traced) = traced {
@@ -197,8 +193,8 @@ impl Gateway {
         })
     }
 
-    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, and so do
-    /// large headers.
+    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, and so
+    /// do large headers.
     async fn read_body(
         &self,
         mut body: Incoming,
@@ -262,12 +258,7 @@ impl Gateway {
 
 /// Forwards a request within the limits of its region, its token and its connection. The token
 /// cannot queue more than `spare_max` requests.
-async fn admit_and_forward(
-    call: &Call<'_>,
-    connection: Connection,
-    spare_max: usize,
-    retry_for: Duration,
-) -> Response<Body> {
+async fn admit_and_forward(call: &Call<'_>, spare_max: usize, retry_for: Duration) -> Response<Body> {
     let region = call.region;
     let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
 
@@ -282,7 +273,7 @@ async fn admit_and_forward(
     };
 
     // A flood with a new token for each request passes the windows, and would fill the region.
-    let Some(sent) = region.callers.count(connection, region.requests.available_permits()) else {
+    let Some(sent) = region.callers.count(call.client.remote, region.requests.available_permits()) else {
         return region.region_full.response();
     };
 

@@ -1,7 +1,7 @@
 //! Limits per source address, for work that happens before a client is authenticated.
 //!
 //! They apply to connections, to requests that are incomplete or have no credential, and to the
-//! gateway's own answers: the list of regions, health, reflection, and errors about invalid requests.
+//! gateway's own answers: the list of regions, health, reflection, and errors about bad requests.
 //!
 //! Nodes limit the requests that have a credential. The gateway does not block an address for bad
 //! credentials, because that would also block other users behind the same proxy or machine.
@@ -35,7 +35,7 @@ const PUBLIC: &str = "public_per_address_per_s";
 pub(crate) type Refusals = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// The unit of limiting: an IPv4 address, or an IPv6 /64, the smallest network that a client gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SourceAddress {
     V4(Ipv4Addr),
     /// The first four groups.

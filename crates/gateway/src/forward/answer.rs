@@ -18,7 +18,7 @@ use http::response::Parts;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use pi_runtime::shutdown::Shutdown;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
@@ -28,7 +28,6 @@ use crate::frames::NodeFrames;
 use crate::headers::take_markers;
 use crate::node::Node;
 use crate::refusal;
-use crate::streams::Stream;
 
 /// How long an answer is buffered. A node sends a unary answer's trailers with its message, and an
 /// idle stream should not count as a pending request for long.
@@ -62,12 +61,12 @@ pub(super) fn pass_on<'a>(
     };
 
     // The answer may be a stream. Without a free permit, it passes only if it proves to be unary.
-    match call.region.streams.permit() {
-        Some(permit) => {
-            let rest = stream(call, node, Stream::new(frames, permit));
+    match call.region.streams.clone().try_acquire_owned() {
+        Ok(permit) => {
+            let rest = stream(call, node, frames, permit);
             Delivery::Ready(Response::from_parts(head, Body { ready, rest }))
         }
-        None => Delivery::Buffering(buffer(call, head, ready, frames).boxed()),
+        Err(_) => Delivery::Buffering(buffer(call, head, ready, frames).boxed()),
     }
 }
 
@@ -77,12 +76,13 @@ fn unary(head: Parts, message: Frame<Bytes>, mut trailers: Frame<Bytes>) -> Resp
 }
 
 /// Reads from the node only as fast as the client does, so flow control works end to end.
-fn stream(call: &Call<'_>, node: &Node, frames: Stream) -> tonic::body::Body {
-    // No tenant can start a backup, and a flood must not keep an operator from finishing one.
-    if call.path != BACKUP {
-        call.region.streams.track(&frames);
-    }
-
+fn stream(
+    call: &Call<'_>,
+    node: &Node,
+    frames: NodeFrames,
+    permit: OwnedSemaphorePermit,
+) -> tonic::body::Body {
+    let frames = call.client.track_stream(frames);
     let only_reads = call.only_reads();
     let shutdown = call.shutdown.clone();
     // A watch resumes at the new leader. A backup cannot, and stays valid when its node is deposed.
@@ -90,7 +90,8 @@ fn stream(call: &Call<'_>, node: &Node, frames: Stream) -> tonic::body::Body {
     // Allocated only once the stream is idle.
     let mut ending = None;
     tonic::body::Body::new(StreamBody::new(futures::stream::poll_fn(move |cx| {
-        let frame = match frames.poll(cx) {
+        let _held_while_the_stream_lasts = &permit;
+        let frame = match frames.lock().poll(cx) {
             Poll::Ready(frame) => frame.unwrap_or_else(|cause| broken_off(&cause, only_reads)),
             Poll::Pending => {
                 let ending =

@@ -8,12 +8,14 @@ use pi_runtime::shutdown::Shutdown;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use crate::backlog::Client;
 use crate::body::{Body, status_response};
 use crate::headers::REQUEST_ID;
 use crate::refusal;
 use crate::region::Region;
 
 pub(crate) struct Call<'a> {
+    pub(crate) client: &'a Client,
     pub(crate) region: &'a Region,
     pub(crate) path: PathAndQuery,
     /// For the node, without `grpc-timeout`.

@@ -93,7 +93,8 @@ impl Node {
         let parts = self.parts_for(&request);
         let mut response = Response::new(());
         response.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
-        let mut stream = respond.send_response(response, false).unwrap();
+        // The gateway may cancel the stream at any point.
+        let Ok(mut stream) = respond.send_response(response, false) else { return };
         for part in parts {
             match part {
                 Part::Data(data) => stream.send_data(data, false).unwrap(),
@@ -101,7 +102,6 @@ impl Node {
                 Part::Ended(status) => {
                     let mut trailers = HeaderMap::new();
                     status.add_header(&mut trailers).unwrap();
-                    // The gateway may have cancelled the stream.
                     drop(stream.send_trailers(trailers));
                     return;
                 }

@@ -1,22 +1,25 @@
 //! Clients that stop in the middle of a request, or of its answer, must not block other clients.
 
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use tokio::net::TcpSocket;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
 
 const WATCH: &str = "/pi.secrets.v1.Secrets/Watch";
-const BACKUP: &str = "/pi.admin.v1.Admin/Backup";
 const HANG_GUARD: Duration = Duration::from_secs(60);
 /// More than a client's receive window.
-const LONG_BYTES: usize = 1024 * 1024;
+static LONG: [u8; 1 << 20] = [0; _];
 
 /// A client at an address of its own, which sends and reads only what a test asks for.
-struct SlowClient(SendRequest<Bytes>);
+struct SlowClient {
+    sender: SendRequest<Bytes>,
+    connection: JoinHandle<Result<(), h2::Error>>,
+}
 
 impl SlowClient {
     async fn connect(gateway: SocketAddr) -> Self {
@@ -28,39 +31,50 @@ impl SlowClient {
         let mut builder = h2::client::Builder::new();
         let handshake = builder.initial_connection_window_size(1 << 30).handshake(socket);
         let (sender, connection) = handshake.await.unwrap();
-        tokio::spawn(connection);
-        Self(sender)
+        Self { sender, connection: tokio::spawn(connection) }
     }
 
     /// Sends only the headers of a request.
-    async fn begin(&self, path: &str) -> (ResponseFuture, SendStream<Bytes>) {
-        let request = http::Request::post(format!("http://gateway{path}"))
+    async fn begin(&self) -> Result<(ResponseFuture, SendStream<Bytes>), h2::Error> {
+        let request = http::Request::post(format!("http://gateway{WATCH}"))
             .header("content-type", "application/grpc")
             .header("grpc-timeout", "1H");
-        self.0.clone().ready().await.unwrap().send_request(request.body(()).unwrap(), false).unwrap()
+        self.sender.clone().ready().await?.send_request(request.body(()).unwrap(), false)
     }
 
     /// Asks for a long answer, and reads only its headers.
-    async fn leave_unread(&self, node: &Node, path: &str) -> RecvStream {
-        node.script([vec![Part::Data(vec![0; LONG_BYTES].into()), ended()]]);
-        let (answer, mut request) = self.begin(path).await;
-        request.send_data(frame::encode(&watch()), true).unwrap();
+    async fn leave_unread(&self, node: &Node) -> Result<RecvStream, h2::Error> {
+        node.script([vec![Part::Data(Bytes::from_static(&LONG)), ended()]]);
+        let (answer, mut request) = self.begin().await?;
+        request.send_data(frame::encode(&watch()), true)?;
 
-        let answer = answer.await.unwrap();
+        let answer = answer.await?;
         assert!(Status::from_header_map(answer.headers()).is_none(), "{:?}", answer.headers());
-        answer.into_body()
+        Ok(answer.into_body())
+    }
+
+    /// Leaves `count` answers unread, and waits until the gateway closes the connection for it.
+    async fn stall_until_closed(self, node: &Node, count: usize) {
+        let mut unread = Vec::new();
+        while unread.len() < count
+            && let Ok(answer) = self.leave_unread(node).await
+        {
+            unread.push(answer);
+        }
+        _ = timeout(HANG_GUARD, self.connection).await.expect("the connection is closed");
     }
 }
 
-/// The length and the status of an answer.
-async fn read_to_end(mut answer: RecvStream) -> (usize, Status) {
+async fn assert_whole(mut answer: RecvStream) {
     let mut length = 0;
     while let Some(data) = answer.data().await {
         let received = data.unwrap().len();
         answer.flow_control().release_capacity(received).unwrap();
         length += received;
     }
-    (length, Status::from_header_map(&answer.trailers().await.unwrap().unwrap()).unwrap())
+
+    let status = Status::from_header_map(&answer.trailers().await.unwrap().unwrap()).unwrap();
+    assert_eq!((length, status.code()), (LONG.len(), Code::Ok));
 }
 
 #[tokio::test]
@@ -69,21 +83,25 @@ async fn unread_answers_do_not_block_the_connection_to_a_node() {
     let (address, mut other) = gateway_and_address(std::slice::from_ref(&node), &[]).await;
     let slow = SlowClient::connect(address).await;
 
-    // Together they exceed the connection's window.
-    let backup = slow.leave_unread(&node, BACKUP).await;
     let mut unread = Vec::new();
     for _ in 0..100 {
-        unread.push(slow.leave_unread(&node, WATCH).await);
+        unread.push(slow.leave_unread(&node).await.unwrap());
     }
     other.create(create()).await.unwrap();
 
-    let (_, oldest) = read_to_end(unread.remove(0)).await;
-    assert_eq!(kind(&oldest), is(Code::Unavailable, reason::REGION_UNAVAILABLE));
-    assert!(oldest.message().contains("did not read"), "{oldest}");
-    for kept in [unread.pop().unwrap(), backup] {
-        let (length, status) = read_to_end(kept).await;
-        assert_eq!((length, status.code()), (LONG_BYTES, Code::Ok));
-    }
+    assert_whole(unread.remove(0)).await;
+}
+
+#[tokio::test]
+async fn too_much_unread_data_closes_only_the_connection_with_the_most() {
+    let [node] = nodes().await;
+    let (address, _) = gateway_and_address(std::slice::from_ref(&node), &[]).await;
+    let paused = SlowClient::connect(address).await;
+    let oldest = paused.leave_unread(&node).await.unwrap();
+
+    SlowClient::connect(address).await.stall_until_closed(&node, 300).await;
+
+    assert_whole(oldest).await;
 }
 
 #[tokio::test]
@@ -95,30 +113,11 @@ async fn unread_answers_leave_streams_to_clients_that_read() {
     let mut idle = other.watch(watch()).await.unwrap().into_inner();
     idle.message().await.unwrap();
 
-    let slow = SlowClient::connect(address).await;
-    let mut unread = Vec::new();
-    for _ in 0..3 {
-        unread.push(slow.leave_unread(&node, WATCH).await);
-    }
+    SlowClient::connect(address).await.stall_until_closed(&node, 3).await;
 
-    let admitted = async {
-        loop {
-            node.script([vec![watch_event(1), watch_event(2), Part::Hang]]);
-            if other.watch(watch()).await.is_ok() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(HANG_GUARD, admitted).await.expect("another client gets a stream");
-
-    // The idle watch is older, but it waits for its node and not for its client.
-    let mut codes = Vec::new();
-    for answer in unread {
-        codes.push(read_to_end(answer).await.1.code());
-    }
-    codes.retain(|code| *code != Code::Ok);
-    assert_eq!(codes, [Code::Unavailable]);
+    node.script([vec![watch_event(1), watch_event(2), Part::Hang]]);
+    other.watch(watch()).await.expect("the closed connection's permits are free");
+    assert!(idle.message().now_or_never().is_none(), "the idle watch is still open");
 }
 
 #[tokio::test]
@@ -130,7 +129,7 @@ async fn incomplete_requests_of_one_address_take_half_of_a_limit() {
 
         let (mut answers, mut requests) = (FuturesUnordered::new(), Vec::new());
         for _ in 0..4 {
-            let (answer, mut request) = slow.begin(WATCH).await;
+            let (answer, mut request) = slow.begin().await.unwrap();
             request.send_data(vec![0; bytes].into(), false).unwrap();
             answers.push(answer);
             requests.push(request);
