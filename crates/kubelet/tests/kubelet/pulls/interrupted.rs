@@ -35,12 +35,12 @@ async fn an_interrupted_layer_download_resumes() {
 #[tokio::test]
 async fn a_pull_survives_a_registry_restart() {
     let (image, whole) = (Image::new(&[&LAYER]), Image::new(&[&LAYER]));
-    let first = Server::start(move |_, request| {
+    let address = pi_dev::reserve_address().unwrap();
+    let first = Server::start_at(&address, None, move |_, request| {
         let answer = image.answer(request);
         if is_layer(request, &answer) { answer.cut(20_000) } else { answer }
     })
     .await;
-    let address = first.address.clone();
     let restart = async {
         while !first.requests().iter().any(|it| it.path.contains("/blobs/")) {
             tokio::time::sleep(Duration::from_millis(5)).await;
