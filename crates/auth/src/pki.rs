@@ -252,6 +252,8 @@ fn sign(
         params.subject_alt_names.push(subject_alt_name(name)?);
     }
 
+    // By default the serial number derives from the key, which a renewal keeps.
+    params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = purposes.to_vec();

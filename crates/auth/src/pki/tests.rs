@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use x509_cert::der::Decode as _;
+
 use super::*;
 use crate::tls::{Material, Paths};
 
@@ -33,6 +35,20 @@ fn issued_files_are_private_and_can_be_loaded() {
     let material = Material::load(paths).unwrap();
     assert_eq!(material.identity(), Some(node_1()));
     assert!(material.ca_expiry().map(|expiry| expiry.end_ms) > material.not_after_ms());
+}
+
+#[test]
+fn a_renewal_with_the_same_key_has_another_serial_number() {
+    let directory = tempfile::tempdir().unwrap();
+    let (ca, subject) = (ca(directory.path()).unwrap(), Subject::Scraper("prometheus"));
+    let first = subject.issue(&ca, None, days(30)).unwrap();
+    let renewed = subject.issue(&ca, Some(&first.key_pem), days(60)).unwrap();
+
+    let serial = |issued: &Issued| {
+        let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
+        x509_cert::Certificate::from_der(&der).unwrap().tbs_certificate().serial_number().clone()
+    };
+    assert_ne!(serial(&first), serial(&renewed));
 }
 
 #[test]
