@@ -151,7 +151,12 @@ impl Issue {
 
     fn open(&self) -> anyhow::Result<Ca> {
         Ca::open(&self.ca).with_context(|| {
-            format!("cannot open the CA in {} (to create one: `pi-region cert ca`)", self.ca.display())
+            let remedy = if self.ca.join(pki::CA_CERTIFICATE_FILE).exists() {
+                "if its key is offline, use --ca with a directory that has both ca.crt and ca.key"
+            } else {
+                "to create one: `pi-region cert ca`"
+            };
+            format!("cannot open the CA in {} ({remedy})", self.ca.display())
         })
     }
 

@@ -22,7 +22,7 @@ use super::output::Output;
 use super::{clients, disk, import, kubernetes, servers};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
-const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "/prometheus/*.key", "/*/secrets.yaml"];
+const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml"];
 /// Keeps a gateway's name within the limit of its identity.
 const GATEWAY_NAME_BYTES_MAX: usize = 128;
 

@@ -47,8 +47,9 @@ pub(crate) struct Options<'a> {
 pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
     let host = &bundle.host;
     let plans = bundle.servers.iter().map(|server| Plan::new(server, options));
-    let plans: Vec<_> =
-        plans.collect::<Result<_>>().with_context(|| format!("nothing was changed on {host}"))?;
+    let plans: Vec<_> = plans
+        .collect::<Result<_>>()
+        .with_context(|| format!("cannot install the file of {host}, and nothing was changed"))?;
 
     // A node without data must not keep the machine's gateway from being installed.
     let results: Vec<_> = plans.iter().map(|plan| plan.carry_out(host, machine)).collect();
@@ -196,8 +197,9 @@ impl<'a> Plan<'a> {
         if dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))? {
             Marker::check(dir, &config.expected_marker()).with_context(|| {
                 format!(
-                    "the file is for node {}, which cannot use the data in {}. If the file is outdated, generate \
-                     it again. If the old node was removed from its region, stop it and empty the directory",
+                    "the file is for node {}, which cannot use the data in {}. Check that it is this \
+                     machine's file. If it is outdated, generate it again. Only if the old node is being \
+                     replaced, stop it and empty the directory",
                     config.identity.node_id,
                     dir.display()
                 )

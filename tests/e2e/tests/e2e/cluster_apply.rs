@@ -165,6 +165,9 @@ async fn apply_grows_and_shrinks_a_region_under_writes_and_refuses_outdated_file
     }
     assert_refused(&mut cluster, FIVE_NODES, &["Move 1 to `removed`", "Move 2 to `removed`"], &[3, 4, 5])
         .await;
+
+    cluster.write_file("nodes = { 3 = '@3' }\nremoved = [1, 2, 4, 5]").unwrap();
+    assert_has(&run(&cluster, "apply", &["--dry-run"], 0).await.err, &["one failure will stop it"]);
     writes.finish().await;
 }
 
@@ -228,7 +231,9 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
     assert_eq!(voters(&cluster.operator()).await, 3);
 
     edit(&mut cluster, replaced).await;
-    tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0));
+    for ran in <[_; 2]>::from(tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0))) {
+        assert!(!ran.err.contains("stop the removed node"), "node 4 runs in its place: {ran:?}");
+    }
     assert_refused(&mut cluster, THREE_NODES, &["node 4 is a member", "Move 2 to `removed`"], &[1, 3, 4])
         .await;
     writes.finish().await;

@@ -166,7 +166,8 @@ impl Members<'_> {
         host.line(format!("node/{id} given out"))?;
         let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
         host.note(&format!(
-            "Next steps:\n\
+            "With a cluster file, add node {id} there instead: /usr/share/doc/pi-secrets/operating/scaling.md\n\
+             Next steps without one:\n\
              1. On the machine that has the cluster's CA, create the node's certificate:\n   \
              pi-region cert node --region {region} --node-id {id} --ca DIR --out DIR\n\
              2. Copy the certificate and its key to the new machine. From another node, copy \
@@ -180,8 +181,7 @@ impl Members<'_> {
              systemctl enable --now pi-region\n\
              4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
              pi cluster {command} {id} --address ADDRESS -r {region}\n\
-             5. Add the node's client address to `seeds` of every gateway, and reload the gateways.\n\
-             With a cluster file, this is shorter: /usr/share/doc/pi-secrets/operating/scaling.md"
+             5. Add the node's client address to `seeds` of every gateway, and reload the gateways."
         ));
         Ok(())
     }

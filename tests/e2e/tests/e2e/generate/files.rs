@@ -117,6 +117,7 @@ async fn git_ignores_the_keys_and_tokens_that_the_cluster_file_names() {
     let cluster = generated(THREE_NODES).await;
     let ignored = || fs::read_to_string(cluster.path(".gitignore")).unwrap();
     let before = ignored();
+    assert!(before.contains("\n*.key\n"), "`pi-region cert` writes keys to any directory: {before}");
     for name in ["token[1]", "user.crt", "user.key"] {
         fs::write(cluster.path(name), "text").unwrap();
     }

@@ -51,6 +51,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> 
         if matches!(mode, Mode::Change) {
             form::record(file, target.region, host);
         }
+        target.warn_if_redundancy_ends(&seen, host);
         let outcome = match mode {
             Mode::DryRun => target.print_plan(&changes, host),
             Mode::Change if changes.is_empty() => target.print_match(&seen, host),
@@ -103,10 +104,19 @@ impl FileRegion<'_> {
             }
         }
 
-        if first.members.keys().any(|id| !seen.members.contains_key(id)) {
+        // A node that took over an address also has the removed node's service and directory.
+        let is_unused = |old: &Member| seen.members.values().all(|it| it.raft_address != old.raft_address);
+        if first.members.values().any(is_unused) {
             host.note(REMOVED);
         }
         self.print_match(&seen, host)
+    }
+
+    fn warn_if_redundancy_ends(&self, seen: &Observed, host: &mut Host) {
+        let (name, wanted) = (&self.region.name, self.region.nodes.len());
+        if wanted < 3 && wanted < seen.voters().len() {
+            host.warn(&format!("region {name} shrinks to fewer than 3 nodes, so one failure will stop it"));
+        }
     }
 
     fn next(&self, seen: &Observed) -> Result<Option<Change>> {
