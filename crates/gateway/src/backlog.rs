@@ -175,11 +175,11 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns the open connections, and forgets the others.
+    /// Returns the connections that stay open, and forgets those that have ended.
     fn open(&self) -> Vec<Arc<Client>> {
         let mut all = self.0.lock();
         all.retain(|client| client.strong_count() > 0);
-        all.iter().filter_map(Weak::upgrade).collect()
+        all.iter().filter_map(Weak::upgrade).filter(|client| !client.closing.is_requested()).collect()
     }
 }
 

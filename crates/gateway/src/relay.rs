@@ -201,7 +201,10 @@ fn next_message(received: &mut BytesMut) -> anyhow::Result<Option<Bytes>> {
 fn read(answer: RelayAnswer) -> NodeAnswer {
     let trailers = from_wire(answer.trailers)
         .ok_or_else(|| SendError::Broken("the node's response has malformed gRPC trailers".to_owned()))?;
-    Ok(grpc_response(NodeFrames::Relayed(answer.body, Some(trailers))))
+
+    // Without a copy, a client that does not read would keep the whole batch in memory.
+    let body = Bytes::copy_from_slice(&answer.body);
+    Ok(grpc_response(NodeFrames::Relayed(body, Some(trailers))))
 }
 
 #[cfg(test)]
