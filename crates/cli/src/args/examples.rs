@@ -283,8 +283,8 @@ note: 9 pods from the deleted machine are waiting to be rescheduled"#,
         r"
 $ pi machine list
 NAME   STATUS           PODS     VERSION   AGE   LABELS
-m1     Ready            12/110   0.4.0     40d   disk=ssd
-m2     Silent for 17m   9/110    0.4.0     40d   <none>",
+m1     Ready            12/110   0.5.0     40d   disk=ssd
+m2     Silent for 17m   9/110    0.5.0     40d   <none>",
     ),
     ("cluster", "$ pi cluster status --all-regions"),
     (
@@ -495,9 +495,9 @@ $ pi sync --kubeconfig ~/.kube/config --namespaces 'shared:*' \
         "version",
         r"
 $ pi version
-pi 0.4.0
-gateway 0.4.0
-region us-central1 0.4.0
+pi 0.5.0
+gateway 0.5.0
+region us-central1 0.5.0
 All versions are compatible.",
     ),
     ("options", "$ pi options"),
