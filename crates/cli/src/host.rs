@@ -83,6 +83,11 @@ impl Host {
         self.stdin_is_terminal
     }
 
+    /// Whether stdout is a terminal, and not a pipe or a file that a program will read.
+    pub(crate) fn prints_to_terminal(&self) -> bool {
+        self.out_is_terminal
+    }
+
     /// Prompts on the terminal. Returns true for `y` or `yes`.
     pub(crate) fn confirm(&mut self, question: &str) -> bool {
         let _ = write!(self.err, "{} [y/N] ", escaped(question));

@@ -152,8 +152,8 @@ impl Query {
         Ok(found)
     }
 
-    /// Prints rows without waiting for slow regions, whose rows follow later. The returned flag is
-    /// true if no row was printed.
+    /// A terminal gets rows without waiting for slow regions. A program always gets them in the
+    /// order of the regions. The returned flag is true if no row was printed.
     async fn print_table(&self, style: Style, host: &mut Host) -> Result<(Tally, bool)> {
         let columns = Columns {
             region: self.session.targets.named,
@@ -176,7 +176,8 @@ impl Query {
             })
         };
 
-        let (rest, tally) = self.find(host, Some(&mut show)).await?;
+        let early = host.prints_to_terminal().then_some::<Show<'_, Resource>>(&mut show);
+        let (rest, tally) = self.find(host, early).await?;
         show(rest, host)?;
         Ok((tally, widths.is_empty()))
     }

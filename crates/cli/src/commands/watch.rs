@@ -6,8 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
-use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pi_client::secrets::watch_response::Kind as Event;
 use pi_client::{CallOptions, Error, Link, Watch, Watched, pods, reason, secrets};
 use pi_types::RegionName;
@@ -42,6 +41,9 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host:
     input::check_selector(&args.select)?;
     args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
     let session = Session::open(global, host).await?;
+
+    // A program gets a listing in the order of the regions.
+    let concurrent = (args.once && !host.prints_to_terminal()).then_some(1);
     let watcher = Watcher {
         kind,
         args,
@@ -50,8 +52,8 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host:
         tally: RefCell::default(),
         has_header: Cell::new(false),
     };
-    let watches = watcher.session.targets.regions.iter().map(|region| watcher.watch(region));
-    FuturesUnordered::from_iter(watches).try_collect::<()>().await?;
+    let regions = stream::iter(&watcher.session.targets.regions).map(Ok);
+    regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)).await?;
     watcher.tally.take().outcome()
 }
 

@@ -39,6 +39,8 @@ pub struct Fake {
     pub forgets_changes: Arc<AtomicBool>,
     /// Set when a request to create the secret `hangs` arrives. That request never completes.
     pub hanging: Arc<AtomicBool>,
+    /// While a test holds this lock, the first region answers no list request.
+    pub first_region: Arc<tokio::sync::Mutex<()>>,
     /// The versions that the gateway and the regions report.
     pub versions: Arc<Mutex<(&'static str, &'static str)>>,
     /// How many payloads were returned.
@@ -68,6 +70,7 @@ impl Fake {
             history_off: Arc::default(),
             forgets_changes: Arc::default(),
             hanging: Arc::default(),
+            first_region: Arc::default(),
             versions: Arc::default(),
             accesses: Arc::default(),
             gets: Arc::default(),
@@ -273,6 +276,9 @@ impl Secrets for Fake {
         request: Request<secrets::ListRequest>,
     ) -> Result<Response<secrets::ListResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
+        if request.region == self.names[0] {
+            drop(self.first_region.lock().await);
+        }
         self.with(&metadata, &request.region, |stored| {
             let wanted = request.label_selector.strip_prefix("team=");
             let mut matching = stored.values().map(|it| it.0.clone()).filter(|it| {

@@ -307,3 +307,21 @@ fn a_server_dry_run_counts_all_its_objects_against_the_quota_of_each_region() {
         assert!(ran.err.contains("set-quota acme --secrets 9 -r us-central1`"), "{}", ran.err);
     }
 }
+
+#[test]
+fn a_pipe_gets_the_rows_of_a_slow_region_in_their_place() {
+    let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
+    let home = home_of(&fake);
+    assert_eq!(create(&home, "app", &["--all-regions"]).code, 0);
+
+    let slow = fake.first_region.blocking_lock();
+    let args = ["get", "secrets", "--all-regions", "--no-headers", "--request-timeout=0"];
+    let mut pi = home.start(&args, home.directory.path());
+    let mut notes = BufReader::new(pi.stderr.take().unwrap()).lines();
+    assert!(notes.any(|note| note.unwrap().starts_with("waiting for region")));
+    drop(slow);
+
+    let table = String::from_utf8(pi.wait_with_output().unwrap().stdout).unwrap();
+    let regions = Vec::from_iter(table.lines().filter_map(|row| row.split(' ').next()));
+    assert_eq!(regions, ["eu-west1", "us-central1"]);
+}
