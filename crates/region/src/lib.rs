@@ -1,7 +1,7 @@
 //! A node of a region: its services, its background tasks and its command line.
 //!
 //! `core` admits requests, reads and proposes. Three parts build on it and do not use each other:
-//! `tenants` serves secrets, `machines` serves pods and kubelets, and `operations` serves operators
+//! `secrets` serves secrets, `pods` serves pods and kubelets, and `operations` serves operators
 //! and keeps the region running. [`node`] connects them.
 //!
 //! - **Invariant:** the credential alone determines whose secrets a request is about.
@@ -21,27 +21,27 @@ mod core;
 mod disk;
 pub mod failure;
 mod listing;
-mod machines;
 mod metrics;
 pub mod node;
 mod operations;
+mod pods;
 mod quorum;
 mod sealing;
+mod secrets;
 pub mod server;
 mod setup;
 pub mod status;
-mod tenants;
 mod validate;
 
 /// Everything that parses requests or stored bytes, for the fuzzer and the simulation.
 pub mod parsers {
     pub use crate::listing::{List, Watch, tokens};
-    pub use crate::machines::requests as machines;
     pub use crate::operations::backup::file as backup;
     pub use crate::operations::bootstrap::read_members;
     pub use crate::operations::credentials::requests as credentials;
+    pub use crate::pods::requests as pods;
     pub use crate::sealing::wrapped;
-    pub use crate::tenants::requests as secrets;
+    pub use crate::secrets::requests as secrets;
     pub use crate::validate::{Freshness, Target};
 }
 

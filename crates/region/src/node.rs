@@ -1,4 +1,4 @@
-//! Starts and stops a node: builds the core, `tenants`, `machines` and `operations`, and spawns
+//! Starts and stops a node: builds the core, `secrets`, `pods` and `operations`, and spawns
 //! their tasks.
 //!
 //! Start: open the store and read the certificates, which must both name this cluster, region and
@@ -30,14 +30,14 @@ use crate::config::{Checked, Config, Identity, Raft};
 use crate::core::{Core, clock, issuers, operator};
 use crate::disk::Disk;
 use crate::listing::Watches;
-use crate::machines::{Machines, scheduler};
 use crate::metrics::Metrics;
 use crate::operations::keys::{Keys, keeper, reseal};
 use crate::operations::monitoring::{Monitoring, health, survey, totals};
 use crate::operations::{Local, Operations, anchor, backup, disk, history, members, readers, speed};
+use crate::pods::{PodService, scheduler};
 use crate::sealing::Sealing;
+use crate::secrets::SecretService;
 use crate::server::{self, Services};
-use crate::tenants::Tenants;
 
 /// How much longer than its own drain time a task may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
@@ -186,8 +186,8 @@ fn services(
     let grace = Duration::from_millis(config.plain.limits.machine_grace_ms);
 
     Services {
-        tenants: Arc::new(Tenants::new(core.clone(), local.sealing.clone(), watches.clone())),
-        machines: Arc::new(Machines::new(core.clone(), watches, grace)),
+        secrets: Arc::new(SecretService::new(core.clone(), local.sealing.clone(), watches.clone())),
+        pods: Arc::new(PodService::new(core.clone(), watches, grace)),
         operations: Arc::new(Operations::new(core.clone(), network.clone(), local.clone(), config, shutdown)),
         keys: Arc::new(Keys::new(core.clone(), local.sealing.clone(), local.disk.clone())),
         core,
@@ -199,7 +199,7 @@ fn services(
 /// cancellation.
 fn background_tasks(
     config: &Checked,
-    Services { core, machines, operations, keys, .. }: &Services,
+    Services { core, pods, operations, keys, .. }: &Services,
     monitoring: &Arc<Monitoring>,
     network: Network,
     audit_heads: mpsc::Receiver<ReportedHead>,
@@ -221,7 +221,7 @@ fn background_tasks(
         ("disk", disk::run(operations.clone(), config.threads).boxed()),
         ("speed", speed::run(operations.clone(), config.threads, config.cpu_wait).boxed()),
         ("readers", readers::follow_members(core.clone()).boxed()),
-        ("scheduling", scheduler::run(machines.clone()).boxed()),
+        ("scheduling", scheduler::run(pods.clone()).boxed()),
         ("fatal", await_fatal(core.clone()).boxed()),
     ]
 }

@@ -36,12 +36,12 @@ use self::relay::Dispatcher;
 use self::routing::RoutingService;
 use crate::config::Checked;
 use crate::core::Core;
-use crate::machines::Machines;
 use crate::metrics::Metrics;
 use crate::operations::Operations;
 use crate::operations::credentials::Credentials;
 use crate::operations::keys::Keys;
-use crate::tenants::Tenants;
+use crate::pods::PodService;
+use crate::secrets::SecretService;
 
 /// The largest response: a full page of a list, with a margin.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -57,8 +57,8 @@ const BODY_GRACE: Duration = Duration::from_secs(1);
 /// The contexts that implement the gRPC services.
 pub(crate) struct Services {
     pub core: Arc<Core>,
-    pub tenants: Arc<Tenants>,
-    pub machines: Arc<Machines>,
+    pub secrets: Arc<SecretService>,
+    pub pods: Arc<PodService>,
     pub operations: Arc<Operations>,
     pub keys: Arc<Keys>,
 }
@@ -72,7 +72,7 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<Listener> {
 /// Adds all services to `routes`, which has the health service.
 pub(crate) fn routes(
     mut routes: Routes,
-    Services { core, tenants, machines, operations, keys }: &Services,
+    Services { core, secrets, pods, operations, keys }: &Services,
     config: &Checked,
     metrics: &Arc<Metrics>,
     traces: Option<Traces>,
@@ -93,11 +93,11 @@ pub(crate) fn routes(
             relayed.extend($methods($service));
         };
     }
-    add!(SecretsServer, unary::secrets, tenants);
-    add!(HistoryServer, unary::history, tenants);
-    add!(RegionsServer, unary::regions, tenants);
-    add!(PodsServer, unary::pods, machines);
-    add!(NodesServer, unary::nodes, machines);
+    add!(SecretsServer, unary::secrets, secrets);
+    add!(HistoryServer, unary::history, secrets);
+    add!(RegionsServer, unary::regions, secrets);
+    add!(PodsServer, unary::pods, pods);
+    add!(NodesServer, unary::nodes, pods);
     add!(AdminServer, unary::admin, operations);
     add!(MembersServer, unary::members, operations);
     add!(CredentialsServer, unary::credentials, credentials);

@@ -79,29 +79,29 @@ async fn assert_stops(core: Arc<Core>) {
 
 #[tokio::test]
 async fn an_unreadable_state_in_a_handler_stops_the_node() {
-    let Services { core, tenants, .. } = corrupt_leader().await;
+    let Services { core, secrets, .. } = corrupt_leader().await;
     let get = GetRequest { region: "eu".into(), name: "db".into(), ..Default::default() };
-    assert!(tenants.get(request(get)).await.is_err());
+    assert!(secrets.get(request(get)).await.is_err());
     assert_stops(core).await;
 
-    let Services { core, tenants, .. } = corrupt_leader().await;
+    let Services { core, secrets, .. } = corrupt_leader().await;
     let access = AccessRequest { region: "eu".into(), name: "db".into(), ..Default::default() };
-    assert!(tenants.access(request(access)).await.is_err());
+    assert!(secrets.access(request(access)).await.is_err());
     assert_stops(core).await;
 }
 
 #[tokio::test]
 async fn an_unreadable_state_in_a_running_watch_stops_the_node() {
-    let Services { core, tenants, .. } = corrupt_leader().await;
+    let Services { core, secrets, .. } = corrupt_leader().await;
     let watch = WatchRequest { region: "eu".into(), ..Default::default() };
-    let mut stream = tenants.watch(request(watch)).await.unwrap().into_inner();
+    let mut stream = secrets.watch(request(watch)).await.unwrap().into_inner();
     assert!(stream.next().await.unwrap().is_err());
     assert_stops(core).await;
 }
 
 #[tokio::test]
 async fn an_unreadable_state_in_the_scheduler_stops_the_node() {
-    let Services { core, machines, .. } = corrupt_leader().await;
-    tokio::spawn(scheduler::run(machines));
+    let Services { core, pods, .. } = corrupt_leader().await;
+    tokio::spawn(scheduler::run(pods));
     assert_stops(core).await;
 }

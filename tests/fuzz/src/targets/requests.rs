@@ -7,7 +7,7 @@ use pi_region::failure::Failure;
 use pi_region::parsers::secrets::{self, AccessImage, Create, Update};
 use pi_region::parsers::tokens::{Fingerprint, PageToken, ResumeToken};
 use pi_region::parsers::{
-    Freshness, List, Target as Secret, Watch, credentials as validate, machines, read_members,
+    Freshness, List, Target as Secret, Watch, credentials as validate, pods, read_members,
 };
 use pi_types::SecretName;
 use prost::Message;
@@ -218,7 +218,7 @@ fn pods() -> Vec<Vec<u8>> {
 fn pod(input: &[u8]) -> String {
     let manifest = String::from_utf8_lossy(input).into_owned();
     let request = pi_proto::pods::v1::CreateRequest { manifest, ..Default::default() };
-    outcome(machines::create_pod(&request), |(_, manifest)| {
+    outcome(pods::create_pod(&request), |(_, manifest)| {
         let json = manifest.json();
         assert!(json.len() <= pi_types::limits::POD_MANIFEST_BYTES_MAX);
         let again =
@@ -321,7 +321,7 @@ fn some_kubelets() -> Vec<Vec<u8>> {
 /// Decodes the input as a kubelet's `RegisterRequest` and `ReportPodRequest`.
 fn kubelets(input: &[u8]) -> String {
     let register = decoded(input, |request: nodes::RegisterRequest| {
-        outcome(machines::Register::read(request), |register| {
+        outcome(pods::Register::read(request), |register| {
             assert!(
                 !register.kubelet.place.contains(char::is_control),
                 "operators see it on their terminals"
@@ -330,7 +330,7 @@ fn kubelets(input: &[u8]) -> String {
         })
     });
     let report = decoded(input, |request: nodes::ReportPodRequest| {
-        outcome(machines::report_pod(request), |_| "valid".to_owned())
+        outcome(pods::report_pod(request), |_| "valid".to_owned())
     });
     format!("{register}, {report}")
 }

@@ -1,13 +1,13 @@
-//! Machines and pods: the API for tenants' pods (`pods`), the API for kubelets (`kubelets`,
+//! Machines and pods: the API for tenants' pods (`service`), the API for kubelets (`kubelets`,
 //! `watch`), and the leader's `scheduler`. No code here can open a payload.
 
 mod heartbeats;
 mod kubelets;
 mod plan;
 mod pod;
-mod pods;
 pub mod requests;
 pub(crate) mod scheduler;
+mod service;
 mod watch;
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::listing::Watches;
 
 /// The context of the handlers in this directory and of the scheduler.
 #[derive(Clone)]
-pub(crate) struct Machines {
+pub(crate) struct PodService {
     core: Arc<Core>,
     watches: Arc<Watches>,
     heartbeats: Arc<Heartbeats>,
@@ -27,7 +27,7 @@ pub(crate) struct Machines {
     grace: Duration,
 }
 
-impl Machines {
+impl PodService {
     pub(crate) fn new(core: Arc<Core>, watches: Arc<Watches>, grace: Duration) -> Self {
         Self { core, watches, heartbeats: Arc::default(), grace }
     }

@@ -11,7 +11,7 @@ use pi_state::{Header, Reject, SecretMeta, query};
 use pi_types::authorize::{Caller, Resource};
 use pi_types::{TenantId, Uid};
 
-use super::Tenants;
+use super::SecretService;
 use crate::core::{Call, View};
 use crate::listing::{List, Listed, Messages, Object as _, Watch};
 use crate::validate::{Freshness, Target, validated};
@@ -25,7 +25,7 @@ struct Access {
     pod_uid: Option<Uid>,
 }
 
-impl Tenants {
+impl SecretService {
     pub(crate) async fn get_secret(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {
         let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
         let freshness = Freshness::read(request.consistency)?;

@@ -16,7 +16,7 @@ use pi_types::limits::MACHINES_MAX;
 use pi_types::pod::Phase;
 use tokio::time::sleep;
 
-use super::Machines;
+use super::PodService;
 use super::plan::{Candidate, Decision, plan};
 use crate::Result;
 use crate::core::{Core, View};
@@ -39,7 +39,7 @@ struct Inputs {
     lost: HashSet<NodeName>,
 }
 
-pub(crate) async fn run(machines: Arc<Machines>) -> anyhow::Result<()> {
+pub(crate) async fn run(machines: Arc<PodService>) -> anyhow::Result<()> {
     let mut changed = machines.core.replica().pods_changed();
     let mut settled = None;
     loop {
@@ -58,7 +58,7 @@ pub(crate) async fn run(machines: Arc<Machines>) -> anyhow::Result<()> {
 }
 
 /// Decides and proposes. Returns its inputs, or `None` if a proposal failed and must be retried.
-async fn round(context: &Machines, settled: Option<Inputs>) -> Result<Option<Inputs>> {
+async fn round(context: &PodService, settled: Option<Inputs>) -> Result<Option<Inputs>> {
     let heartbeats = context.heartbeats();
     let view = context.core.replica().read_stale();
     let machines = query::machines(&*view, None, MACHINES_MAX)?;

@@ -12,7 +12,7 @@ use pi_types::authorize::Action;
 use tonic::Request;
 use uuid::Uuid;
 
-use super::{Machines, requests};
+use super::{PodService, requests};
 use crate::core::{Call, Reply, View, check_retry, check_scope, serve};
 use crate::listing::{List, Listed, Messages, Object as _, Watch};
 use crate::validate::{Fields, Freshness, Target};
@@ -22,7 +22,7 @@ use crate::{Failure, Result};
 const SMALL_MANIFEST_BYTES_MAX: usize = 8 * 1024;
 
 #[tonic::async_trait]
-impl Pods for Machines {
+impl Pods for PodService {
     type WatchStream = Messages<WatchResponse>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Reply<CreateResponse> {
@@ -46,7 +46,7 @@ impl Pods for Machines {
     }
 }
 
-impl Machines {
+impl PodService {
     async fn create_pod(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
         let (validate_only, bytes) = (request.validate_only, request.manifest.len());
         let parse = move || requests::create_pod(&request);

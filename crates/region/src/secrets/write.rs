@@ -24,7 +24,7 @@ use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use super::requests::{Create, Update};
-use super::{Stored, Tenants, requests};
+use super::{SecretService, Stored, requests};
 use crate::core::{Call, check_retry};
 use crate::listing::Object as _;
 use crate::validate::Target;
@@ -37,7 +37,7 @@ const OVERLAP_WARNINGS_MAX: usize = 3;
 /// A secret's uid and the generation of its payload.
 type Version = (Uid, u64);
 
-impl Tenants {
+impl SecretService {
     pub(crate) async fn create_secret(
         &self,
         call: &mut Call,

@@ -15,14 +15,14 @@ use pi_types::credential::NodeName;
 use tonic::Request;
 
 use super::requests::Register;
-use super::{Machines, requests};
+use super::{PodService, requests};
 use crate::core::{Call, Reply, View, serve};
 use crate::listing::Messages;
 use crate::validate::{Target, validated};
 use crate::{Failure, Result};
 
 #[tonic::async_trait]
-impl Nodes for Machines {
+impl Nodes for PodService {
     type WatchStream = Messages<WatchResponse>;
 
     async fn register(&self, request: Request<RegisterRequest>) -> Reply<RegisterResponse> {
@@ -50,7 +50,7 @@ impl Nodes for Machines {
     }
 }
 
-impl Machines {
+impl PodService {
     async fn register_machine(&self, call: &mut Call, request: RegisterRequest) -> Result<RegisterResponse> {
         let Register { node_name, labels, pods_max, kubelet, ended } = Register::read(request)?;
         call.about_machine(&node_name);

@@ -11,13 +11,13 @@ use pi_types::authorize::{Action, Caller};
 use pi_types::credential::Role;
 use tonic::{Request, Response};
 
-use super::Tenants;
+use super::SecretService;
 use crate::Result;
 use crate::core::{Call, Reply, serve};
 use crate::validate::Freshness;
 
 #[tonic::async_trait]
-impl Regions for Tenants {
+impl Regions for SecretService {
     /// Needs no credential: it reveals no more than connecting does.
     async fn list_regions(&self, _: Request<ListRegionsRequest>) -> Reply<ListRegionsResponse> {
         let available = self.core.replica().members().leader.is_some();
@@ -31,7 +31,7 @@ impl Regions for Tenants {
     }
 }
 
-impl Tenants {
+impl SecretService {
     async fn describe_region(&self, call: &mut Call, request: GetRegionRequest) -> Result<GetRegionResponse> {
         let freshness = Freshness::read(request.consistency)?;
         let view = self.core.view_with(call, freshness).await?;

@@ -34,14 +34,14 @@ use crate::sealing::{self, Sealing};
 use crate::validate::Target;
 
 /// The context of the handlers in this directory.
-pub(crate) struct Tenants {
+pub(crate) struct SecretService {
     core: Arc<Core>,
     sealing: Arc<Sealing>,
     watches: Arc<Watches>,
     catalogs: Catalogs,
 }
 
-impl Tenants {
+impl SecretService {
     pub(crate) fn new(core: Arc<Core>, sealing: Arc<Sealing>, watches: Arc<Watches>) -> Self {
         Self { core, sealing, watches, catalogs: Catalogs::default() }
     }
@@ -83,7 +83,7 @@ impl Tenants {
 type Stored = (SecretMeta, SealedPayload);
 
 #[tonic::async_trait]
-impl Secrets for Tenants {
+impl Secrets for SecretService {
     type WatchStream = Messages<WatchResponse>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Reply<CreateResponse> {

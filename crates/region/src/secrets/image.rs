@@ -10,7 +10,7 @@ use pi_types::SecretName;
 use pi_types::docker_config::{Catalog, Offer, PERSONAL_LOGINS, Rank};
 use serde_json::json;
 
-use super::Tenants;
+use super::SecretService;
 use super::catalogs::age_of;
 use super::requests::AccessImage;
 use crate::core::{Call, View};
@@ -34,7 +34,7 @@ struct Search {
     missing: Vec<SecretName>,
 }
 
-impl Tenants {
+impl SecretService {
     /// Always linearizable, because a stale login must never be served.
     pub(crate) async fn image_login(
         &self,

@@ -23,14 +23,14 @@ use serde_json::json;
 use tonic::Request;
 
 use super::write::new_version;
-use super::{Tenants, named};
+use super::{SecretService, named};
 use crate::core::{Call, Reply, check_retry, serve};
 use crate::listing::Object as _;
 use crate::validate::Target;
 use crate::{Failure, Result};
 
 #[tonic::async_trait]
-impl History for Tenants {
+impl History for SecretService {
     async fn list_versions(&self, request: Request<ListVersionsRequest>) -> Reply<ListVersionsResponse> {
         serve!(self, request, Action::ListVersions, versions, |it| named(&it.namespace, &it.name))
     }
@@ -48,7 +48,7 @@ impl History for Tenants {
     }
 }
 
-impl Tenants {
+impl SecretService {
     async fn versions(&self, call: &mut Call, request: ListVersionsRequest) -> Result<ListVersionsResponse> {
         let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
         call.about_secret(&namespace, &name);

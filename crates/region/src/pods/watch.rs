@@ -27,7 +27,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{sleep, timeout};
 
-use super::Machines;
+use super::PodService;
 use super::requests::instance_of;
 use crate::core::{Call, View};
 use crate::listing::{End, Messages, Object as _, Outlet};
@@ -38,7 +38,7 @@ const DEBOUNCE: Duration = Duration::from_millis(10);
 /// How long sending one set of differences may take. It pins a view of the store.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Machines {
+impl PodService {
     /// Runs every check that can refuse the watch, then starts its task.
     pub(crate) async fn watch_machine(
         &self,
@@ -56,7 +56,7 @@ impl Machines {
         let (outlet, messages) = Outlet::new(Arc::clone(&self.core), call.clone(), permit);
         let pods = HashMap::new();
         let secrets = BTreeMap::new();
-        let mut task = Task { machines: self.clone(), machine, instance, outlet, pods, secrets };
+        let mut task = Task { service: self.clone(), machine, instance, outlet, pods, secrets };
         tokio::spawn(async move {
             let ended = task.follow(view, touched).await;
             task.outlet.close(ended);
@@ -69,7 +69,7 @@ impl Machines {
 type Secret = (TenantId, Namespace, SecretName);
 
 struct Task {
-    machines: Machines,
+    service: PodService,
     machine: NodeName,
     /// The kubelet process that is watching.
     instance: Uid,
@@ -95,7 +95,7 @@ impl Task {
             if matters {
                 sleep(DEBOUNCE).await;
                 while let Ok(_) | Err(TryRecvError::Lagged(_)) = touched.try_recv() {}
-                let view = self.machines.core.replica().read_stale();
+                let view = self.service.core.replica().read_stale();
                 timeout(SEND_TIMEOUT, self.send_differences(view)).await??;
             }
             if Instant::now() >= progress_at {
@@ -117,7 +117,7 @@ impl Task {
 
     /// Reads each manifest only when it is sent, because together they may be large.
     async fn send_differences(&mut self, view: View) -> Result<(), End> {
-        match self.machines.check_acting(&view, &self.machine, self.instance) {
+        match self.service.check_acting(&view, &self.machine, self.instance) {
             // A deleted machine loses its pods one by one, and its kubelet must see that.
             Err(Failure::Problem(kind)) if matches!(*kind, Kind::MachineNotRegistered(())) => {}
             Ok(()) => {}
@@ -135,7 +135,7 @@ impl Task {
             }
             if self.pods.insert(key, pod.revision) != Some(pod.revision) {
                 let manifest = query::pod_manifest(&*view, &place.tenant, &pod)?;
-                let pod = Some(Pod { manifest, ..pod.into_wire(self.machines.core.region()) });
+                let pod = Some(Pod { manifest, ..pod.into_wire(self.service.core.region()) });
                 self.send(Event::Pod(wire::BoundPod { tenant: place.tenant.to_string(), pod })).await?;
             }
         }
