@@ -10,6 +10,8 @@ mod setup;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use pi_node::config::{Config, ENV_PREFIX, RELOADED, check_changed_files};
+use pi_node::node;
 use pi_runtime::config::Source;
 use pi_runtime::{config, process, reload, server};
 
@@ -18,9 +20,6 @@ use self::cert::Cert;
 use self::pod::Pod;
 use self::seal::Seal;
 use self::setup::{Generate, Install};
-use crate::config::{Config, ENV_PREFIX, RELOADED};
-use crate::core::issuers::check_changed_files;
-use crate::node;
 
 /// A node of a Pi Secrets region.
 #[derive(Debug, Parser)]

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Subcommand;
 use pi_audit::{Anchor, Report};
+use pi_node::config::Checked;
+use pi_node::parsers::anchors;
 use pi_storage::rocks::RocksStore;
 use pi_types::{Namespace, SecretName, TenantId};
-
-use crate::config::Checked;
-use crate::operations::anchor::anchors;
 
 /// What can be done with a trail.
 #[derive(Debug, Subcommand)]
@@ -83,7 +82,7 @@ impl Command {
                 )? + "\n")
             }
             Self::NamesKey { path } => {
-                crate::audit::config::make_key(path)?;
+                pi_node::config::make_audit_key(path)?;
                 Ok(format!(
                     "Next steps:\n\
                      1. Copy the key file to every node of the region.\n\

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use pi_node::config::Checked;
 use tempfile::NamedTempFile;
 
-use crate::config::Checked;
-use crate::operations::backup::contents::Contents;
-use crate::operations::backup::recover::{Mode, Survivor};
-use crate::operations::backup::restore::{Members, Options};
-use crate::operations::backup::{key, recover, restore};
+use crate::backup::contents::Contents;
+use crate::backup::recover::{Mode, Survivor};
+use crate::backup::restore::{Members, Options};
+use crate::backup::{key, recover, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]

@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use pi_auth::pki::Description;
+use pi_node::config::{Checked, RELOADED};
 use pi_seal::kms::key_file::key_ids;
 use pi_storage::marker::Marker;
 use toml::{Table, Value};
@@ -20,7 +21,6 @@ use super::certificates::date;
 use super::disk::{self, Stamp};
 use super::machine::{Activated, Machine, Process};
 use super::servers::load_node_config;
-use crate::config::{Checked, RELOADED};
 
 /// The first line of an installed configuration.
 const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster file instead.");

@@ -127,7 +127,7 @@ impl Keys {
         let path = self.names_key(region);
         if !path.exists() {
             disk::create_dir(&self.region(region))?;
-            crate::audit::config::make_key(&path)?;
+            pi_node::config::make_audit_key(&path)?;
         }
         disk::read_key(&path)
     }

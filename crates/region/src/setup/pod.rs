@@ -8,11 +8,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
+use pi_node::config::Checked;
 use pi_runtime::files;
 
 use super::disk;
 use super::install::MARKER_FILE;
-use crate::config::Checked;
 
 /// The file beside the configuration that says until when the volume may be formatted, in seconds
 /// since the Unix epoch.

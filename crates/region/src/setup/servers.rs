@@ -9,12 +9,12 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::{Cluster, Gateway, Node, Region};
+use pi_node::config::Config;
 use pi_runtime::{config, files};
 use toml::{Table, Value, toml};
 
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, Program, ROOT, SEAL_FILE, Server, setting};
 use super::disk;
-use crate::config::Config;
 
 /// The settings that follow from the cluster file and the keys.
 const GENERATED: [&str; 14] = [

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use pi_node::config::Limits;
+use pi_node::parsers::backup as file;
 use pi_proto::admin::v1::{BackupRequest, StatusRequest};
 use pi_proto::reason;
-use pi_region::config::Limits;
-use pi_region::parsers::backup as file;
 use tonic::Code;
 
 use crate::harness::*;
@@ -59,7 +59,7 @@ async fn only_an_operator_can_stream_a_backup() {
 async fn scheduled_backups_are_taken_pruned_and_reported() {
     let node = Harness::start_with(Limits::default()).await;
     let dir = node.dir.path().join("backups");
-    let config = pi_region::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
+    let config = pi_node::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
     let node = node.restart_after(|it, _| it.backup = config).await;
     let first =
         retry("take a backup", || async { files(&dir).first().cloned().ok_or("no backup yet") }).await;

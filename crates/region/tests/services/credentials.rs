@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pi_node::config::Limits;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{
     CreateCredentialRequest, Credential, DeleteCredentialRequest, KubeletGrant, ListCredentialsRequest,
@@ -13,7 +14,6 @@ use pi_proto::secrets::v1::{
     AccessImageRequest, AccessRequest, Consistency, DeleteRequest, GetRequest, ListRequest, UpdateRequest,
     WatchRequest, WatchResponse,
 };
-use pi_region::config::Limits;
 use tonic::{Code, Status, Streaming};
 
 use crate::audit::wait_for_record;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use pi_node::config::Limits;
 use pi_proto::admin::v1::{StatusRequest, StatusResponse};
 use pi_proto::raft::v1::raft_client::RaftClient;
 use pi_proto::raft::v1::routing_client::RoutingClient;
 use pi_proto::raft::v1::{GetMembersRequest, Peer, TransferLeaderRequest, Vote};
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{Consistency, ListRequest, StringMap, UpdateRequest, WatchRequest};
-use pi_region::config::Limits;
 use tonic::Code;
 
 use crate::harness::*;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, InsecurePolicy, PublicKey};
+use pi_node::config::{Audit, Checked, Config, Limits, OperatorKey, Raft};
+use pi_node::node;
 use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::credentials_client::CredentialsClient;
 use pi_proto::admin::v1::keys_client::KeysClient;
@@ -18,8 +20,6 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, CreateResponse, Secret};
 use pi_proto::status::{Details, decode};
 use pi_raft::StoreId;
-use pi_region::config::{Audit, Checked, Config, Limits, OperatorKey, Raft};
-use pi_region::node;
 use pi_runtime::shutdown::Shutdown;
 use pi_seal::kms::key_file::create_key_file;
 use pi_storage::memory::MemoryStore;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use pi_node::config::Limits;
 use pi_proto::nodes::v1::{
     DeleteRequest, DeleteResponse, HeartbeatRequest, ListRequest, Node, RegisterRequest, RegisterResponse,
     ReportPodRequest, WatchRequest,
 };
 use pi_proto::pods::v1::{Phase, PodStatus};
 use pi_proto::regions::v1::GetRegionRequest;
-use pi_region::config::Limits;
 use tonic::{Code, Status};
 
 use crate::harness::*;

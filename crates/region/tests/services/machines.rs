@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use pi_node::config::Limits;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{CreateCredentialRequest, KubeletGrant};
 use pi_proto::nodes::v1::nodes_client::NodesClient;
@@ -12,7 +13,6 @@ use pi_proto::nodes::v1::{
 use pi_proto::pods::v1::pods_client::PodsClient;
 use pi_proto::pods::v1::{CreateRequest, DeleteRequest, GetRequest, Phase, Pod, PodStatus};
 use pi_proto::secrets::v1::{AccessImageRequest, AccessRequest, UpdateRequest};
-use pi_region::config::Limits;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 

@@ -2,8 +2,8 @@
 //! survives.
 
 use bytes::Bytes;
+use pi_node::config::Limits;
 use pi_proto::raw::Raw;
-use pi_region::config::Limits;
 use prost::Message as _;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};

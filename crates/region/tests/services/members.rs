@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use pi_node::config::Limits;
 use pi_proto::admin::v1::*;
 use pi_proto::raft::v1::raft_client::RaftClient;
 use pi_proto::raft::v1::{IdentifyRequest, Peer};
-use pi_region::config::Limits;
 use tonic::{Code, Status};
 
 use crate::harness::*;

@@ -1,7 +1,7 @@
 //! Health checks, reflection and shutdown.
 
+use pi_node::config::Limits;
 use pi_proto::secrets::v1::WatchRequest;
-use pi_region::config::Limits;
 use prost::Message as _;
 use prost_types::FileDescriptorProto;
 use tonic::Code;
@@ -59,7 +59,7 @@ async fn a_stopping_node_ends_its_watches_first() {
 async fn a_bind_error_names_the_address_and_its_setting() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let error = pi_region::server::bind(address).await.unwrap_err().to_string();
+    let error = pi_node::server::bind(address).await.unwrap_err().to_string();
     assert!(error.contains(&address.to_string()) && error.contains("client_listen"), "{error}");
 }
 

@@ -1,5 +1,6 @@
 //! The code, reason and fields of the refusals of a healthy node.
 
+use pi_node::config::Limits;
 use pi_proto::admin::v1::{BootstrapRequest, Member, SetQuotaRequest, StatusRequest};
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_proto::raft::v1::routing_client::RoutingClient;
@@ -7,7 +8,6 @@ use pi_proto::regions::v1::GetRegionRequest;
 use pi_proto::secrets::v1::{
     AccessRequest, CreateRequest, DeleteRequest, GetRequest, StringMap, UpdateRequest, WatchRequest,
 };
-use pi_region::config::Limits;
 use tonic::{Code, Request};
 
 use crate::harness::*;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use pi_node::config::Limits;
 use pi_proto::admin::v1::Role;
 use pi_proto::pods::v1::{self as pods, pods_client::PodsClient};
 use pi_proto::secrets::v1::{
     AccessImageRequest, AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest,
 };
-use pi_region::config::Limits;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -68,7 +68,7 @@ async fn a_caller_with_all_watches_loses_one_to_each_newcomer() {
 async fn stalled_leader(requests_max: usize) -> (Harness, Holder, Holder) {
     let mut nodes = Vec::new();
     for id in 1..=3 {
-        let limit = |config: &mut pi_region::config::Config, _: &_| {
+        let limit = |config: &mut pi_node::config::Config, _: &_| {
             config.limits.requests_max = requests_max;
             config.limits.deadline_default_ms = 60_000;
             // The leader accepts changes for this long after it has lost its majority.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use pi_node::config::Limits;
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{DeleteRequest, StringMap, UpdateRequest, WatchRequest, WatchResponse};
-use pi_region::config::Limits;
 use tonic::{Code, Status, Streaming};
 
 use crate::harness::*;

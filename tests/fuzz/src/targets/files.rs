@@ -6,10 +6,10 @@ use pi_audit::chain::Link;
 use pi_audit::{Anchor, Event, Head, Resource};
 use pi_cli::manifest::Manifests;
 use pi_cli::manifest::access::Declared;
+use pi_node::config::Identity;
+use pi_node::parsers::backup::{Backup, Origin, write};
 use pi_raft::GroupId;
 use pi_raft::store::Store as _;
-use pi_region::config::Identity;
-use pi_region::parsers::backup::{Backup, Origin, write};
 use pi_storage::memory::MemoryStore;
 use pi_types::Payload;
 use pi_types::docker_config::{Keyring, Summary, check};
@@ -207,7 +207,7 @@ fn toml<T: pi_runtime::config::Settings>(input: &[u8], prefix: &str) -> Result<T
 }
 
 fn region_config(input: &[u8]) -> String {
-    match toml::<pi_region::config::Config>(input, "PI_REGION") {
+    match toml::<pi_node::config::Config>(input, "PI_REGION") {
         Ok(config) => config.check().map_or_else(|error| gist(&error.to_string()), |_| "valid".to_owned()),
         Err(error) => error,
     }

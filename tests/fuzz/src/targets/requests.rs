@@ -1,14 +1,14 @@
 //! Fuzz targets for the region's request parsers, from bytes to domain values.
 
+use pi_node::failure::Failure;
+use pi_node::parsers::secrets::{self, AccessImage, Create, Update};
+use pi_node::parsers::tokens::{Fingerprint, PageToken, ResumeToken};
+use pi_node::parsers::{
+    Freshness, List, Target as Secret, Watch, credentials as validate, pods, read_members,
+};
 use pi_proto::admin::v1::{self as admin, BootstrapRequest, Member};
 use pi_proto::nodes::v1 as nodes;
 use pi_proto::secrets::v1 as wire;
-use pi_region::failure::Failure;
-use pi_region::parsers::secrets::{self, AccessImage, Create, Update};
-use pi_region::parsers::tokens::{Fingerprint, PageToken, ResumeToken};
-use pi_region::parsers::{
-    Freshness, List, Target as Secret, Watch, credentials as validate, pods, read_members,
-};
 use pi_types::SecretName;
 use prost::Message;
 
@@ -115,7 +115,7 @@ fn bootstraps() -> Vec<Vec<u8>> {
 
 /// Checks that a failure converts to a status, and summarizes it without quoted input.
 fn refused(failure: &Failure) -> String {
-    let status = pi_region::status::to_status(failure, &pi_region::failure::RequestInfo::default());
+    let status = pi_node::status::to_status(failure, &pi_node::failure::RequestInfo::default());
     assert!(!status.message().is_empty() && status.metadata().len() < 16);
     match failure {
         Failure::Invalid(violations) => {

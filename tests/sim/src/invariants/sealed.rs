@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use futures::FutureExt as _;
-use pi_region::parsers::wrapped;
+use pi_node::parsers::wrapped;
 use pi_seal::{Keyring, Kms, SealContext, kms};
 use pi_state::{Read, query};
 use pi_types::{ClusterName, RegionName, SecretName, SeedId};

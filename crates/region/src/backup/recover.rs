@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
+use pi_node::config::Checked;
+use pi_node::quorum::QuorumState;
 use pi_raft::store::Store as _;
 use pi_raft::types::{LogId, Membership};
 use pi_raft::{Member, NodeId, rebootstrap};
@@ -20,8 +22,6 @@ use serde::{Deserialize, Serialize};
 
 use super::check_owner;
 use super::restore::new_group;
-use crate::config::Checked;
-use crate::quorum::QuorumState;
 
 /// A summary of a surviving node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

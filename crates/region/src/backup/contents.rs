@@ -8,12 +8,11 @@ use std::io::{BufReader, ErrorKind};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use pi_node::parsers::backup::{Backup, Metadata};
 use pi_runtime::process::User;
 use pi_state::query::{Holding, Inventory, InventoryBuilder};
 use pi_types::credential::{CredentialRecord, Grant};
 use pi_types::terminal::{escaped, shell_word};
-
-use super::file::{Backup, Metadata};
 
 /// The maximum length of each list. A region can have 100,000 credentials.
 const LISTED_MAX: usize = 100;

@@ -1,11 +1,10 @@
 //! Checks whether a key file or a KMS opens the seeds of a backup, and so its payloads.
 
+use pi_node::parsers::wrapped;
 use pi_seal::SystemRandom;
 use pi_seal::config::OpenError;
 use pi_seal::kms::{self, Kms, key_file};
 use pi_state::query::{Seed, Seeds};
-
-use crate::sealing::wrapped;
 
 /// Why a key was not shown to open a backup.
 #[derive(Debug, thiserror::Error)]

@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use pi_node::config::{Checked, Identity};
+use pi_node::parsers::backup::Backup;
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
 use pi_raft::{GroupId, Member, NodeId, StoreId, rebootstrap};
@@ -19,9 +21,7 @@ use pi_storage::rocks::RocksStore;
 use uuid::Uuid;
 
 use super::contents::Contents;
-use super::file::Backup;
 use super::key;
-use crate::config::{Checked, Identity};
 
 /// The members of the new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

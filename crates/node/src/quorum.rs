@@ -6,7 +6,7 @@ use pi_raft::NodeId;
 
 /// How far a region is from losing or regaining its majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct QuorumState {
+pub struct QuorumState {
     /// How many more voters, in any combination, may fail without losing the majority.
     pub tolerance: usize,
     /// How many voters must return to restore the majority. 0 if there is one.
@@ -15,7 +15,7 @@ pub(crate) struct QuorumState {
 
 impl QuorumState {
     /// Each of the voter sets needs its own majority among the nodes in `up`.
-    pub(crate) fn of(sets: &[BTreeSet<NodeId>], up: &BTreeSet<NodeId>) -> Self {
+    pub fn of(sets: &[BTreeSet<NodeId>], up: &BTreeSet<NodeId>) -> Self {
         let counts = || sets.iter().map(|set| (set.intersection(up).count(), majority(set.len())));
         Self {
             tolerance: counts().map(|(up, needed)| up.saturating_sub(needed)).min().unwrap_or_default(),
@@ -24,7 +24,8 @@ impl QuorumState {
     }
 }
 
-pub(crate) const fn majority(voters: usize) -> usize {
+/// The smallest number that is more than half of `voters`.
+pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 

@@ -195,7 +195,7 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
 }
 
 /// Writes a random key for hashing names to a new file with mode 0600.
-pub(crate) fn make_key(path: &Path) -> anyhow::Result<()> {
+pub fn make_key(path: &Path) -> anyhow::Result<()> {
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
     rand::rngs::OsRng
         .try_fill_bytes(&mut *key)

@@ -58,7 +58,7 @@ pub(crate) async fn run(
 }
 
 /// The anchored heads of all nodes.
-pub(crate) fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
+pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
     let anchor = |head: query::AuditHead| Anchor {
         node: head.node_id,
         head: Head { sequence: head.sequence, hash: Hash(head.hash) },

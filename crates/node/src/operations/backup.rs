@@ -1,40 +1,25 @@
-//! Takes backups on request (`stream`) or periodically (`schedule`), and restarts a region from a
-//! backup (`restore`) or from a surviving node (`recover`).
+//! Takes backups on request (`stream`) or periodically (`schedule`). `pi-region` restores them.
 //!
 //! A backup is a consistent copy of the state, without the vote, the log or the directory's marker.
 //! Payloads stay sealed and seeds stay wrapped, so a backup reveals no payload without the KMS. The
 //! guide for operators is `docs/operating/backups.md`.
 
-pub(crate) mod contents;
 pub mod file;
-pub(crate) mod key;
-pub(crate) mod recover;
-pub(crate) mod restore;
 pub(crate) mod schedule;
 mod stream;
 
 use std::io::{self, Write};
-use std::net::{TcpStream, ToSocketAddrs as _};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
-use anyhow::{bail, ensure};
 use parking_lot::Mutex;
 use pi_proto::problem::Kind;
-use pi_raft::types::Membership;
-use pi_runtime::process::User;
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::time::now_ms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Result;
-use crate::config::Checked;
 use crate::core::Core;
-
-/// The timeout for probing whether another node is still running.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes this node's backups and tracks their status.
 pub(crate) struct Backups {
@@ -85,36 +70,6 @@ impl Backups {
         file::write(&*view, &origin, &mut WhileRunning { out, shutdown: &self.shutdown })?;
         Ok(time_ms)
     }
-}
-
-/// Refuses to start a new Raft group while another member is running, or as a user whose files the
-/// node could not open.
-fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()> {
-    check_owner(&config.plain.data_dir)?;
-    for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
-        let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();
-        let runs = addresses
-            .into_iter()
-            .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok());
-        ensure!(
-            !runs,
-            "node {id} is still running at {}. Continuing would split the region into two independent \
-             copies and lose writes. Run `systemctl disable --now pi-region` on every other node, then \
-             retry",
-            member.raft_address
-        );
-    }
-    Ok(())
-}
-
-/// Refuses to open `data_dir` as a user whose files the node could not open.
-fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
-    let Some(owner) = User::other_owner(data_dir) else { return Ok(()) };
-    bail!(
-        "{} belongs to user {owner}. Run this command as that user: `{}`",
-        data_dir.display(),
-        owner.run_as(User::current())
-    )
 }
 
 /// A writer that fails once shutdown is requested.

@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::address;
-pub use crate::audit::config::Config as Audit;
+pub use crate::audit::config::{Config as Audit, make_key as make_audit_key};
+pub use crate::core::issuers::check_changed_files;
 pub use crate::core::issuers::config::Issuer;
 pub use crate::operations::backup::schedule::Config as Backup;
 
@@ -32,7 +33,7 @@ pub use crate::operations::backup::schedule::Config as Backup;
 pub const ENV_PREFIX: &str = "PI_REGION";
 
 /// The keys and sections that SIGHUP applies.
-pub(crate) const RELOADED: &[&str] = &["log.level", "issuers"];
+pub const RELOADED: &[&str] = &["log.level", "issuers"];
 
 /// The settings of a region's node. Settings without a default are required.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -469,16 +470,19 @@ impl Checked {
         Ok(config.check()?)
     }
 
-    pub(crate) fn expected_marker(&self) -> Expect {
+    /// What the marker of this node's data directory must name.
+    pub fn expected_marker(&self) -> Expect {
         let Identity { cluster, region, node_id } = self.identity.clone();
         Expect { cluster, region, node_id }
     }
 
-    pub(crate) fn new_marker(&self) -> Marker {
+    /// The marker for a new data directory of this node.
+    pub fn new_marker(&self) -> Marker {
         Marker::new(&self.identity.cluster, &self.identity.region, self.identity.node_id)
     }
 
-    pub(crate) fn format_data_dir(&self, marker: &Marker) -> anyhow::Result<()> {
+    /// Formats the data directory. Refuses one that is not empty.
+    pub fn format_data_dir(&self, marker: &Marker) -> anyhow::Result<()> {
         let dir = &self.plain.data_dir;
         RocksStore::format(dir, marker).with_context(|| format!("cannot format data_dir {}", dir.display()))
     }

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::fetch::check_changed_files;
+pub use self::fetch::check_changed_files;
 use super::Core;
 use crate::config::Checked;
 use crate::failure::Violation;

@@ -42,7 +42,7 @@ pub(super) async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
 
 /// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
 /// otherwise replace an issuer that works. At a start, it only raises an alarm.
-pub(crate) fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
+pub fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
     let mut problems = Problems::default();
     for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {
         if let Err(error) = check_files(issuer) {
