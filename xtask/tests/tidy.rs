@@ -319,6 +319,14 @@ fn types_and_state_know_no_clock_environment_or_unordered_map() {
 }
 
 #[test]
+fn the_rules_of_health_do_no_io_and_read_no_clock() {
+    let is_rule = |path: &str| path.starts_with("crates/health/src") && !is_test(path);
+    let rules: Vec<_> = sources().into_iter().filter(|(path, _)| is_rule(path)).collect();
+    let banned = ["async ", "::now(", "now_ms(", ".elapsed(", "std::env", "std::fs", "std::net"];
+    report("pi-health must be pure", matches(&rules, |line| banned.iter().any(|ban| line.contains(ban))));
+}
+
+#[test]
 fn no_program_remembers_the_checkout_it_was_built_in() {
     // Concatenated so that this file does not match.
     let banned = ["env!(\"CARGO_", "MANIFEST_DIR"].concat();

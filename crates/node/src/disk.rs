@@ -1,41 +1,18 @@
-//! The policy for low disk space: refuses work early, so that no node runs out of space.
+//! The settings for disk space, and the latest measurements, by which this node refuses work.
 //!
-//! After a failed write a node must stop, because the content of its disk is unknown. A disk
-//! therefore counts as full well before it is, when its free space falls below the **floor**.
-//!
-//! - If the leader's disk is full, it transfers leadership to a node with space
-//!   (`operations::members::fitness`). No request is refused.
-//! - If the voters with space are not a majority, the leader refuses commands that add data
-//!   ([`OnFullDisk`]) before it proposes them.
-//! - Below [`Levels::critical`], a node accepts no log entries and lags until it has space.
-//!
-//! Each node also reserves space as its store grows, up to half the floor ([`Levels::reserve`]). It
-//! releases one part when another program fills the disk, because deletions need space.
-//! `pi-storage` releases the other part at the next start.
-//!
-//! The decisions are pure functions in this file. `operations::disk` measures and applies them.
+//! [`pi_health::disk`] has the policy, and `operations::disk` measures.
 
-#[cfg(test)]
-mod tests;
-
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pi_raft::NodeId;
+use pi_health::disk::{Full, Levels};
 use pi_runtime::config::Problems;
 use pi_state::{CommandKind, OnFullDisk};
 use pi_transport::IncomingData;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch as signal;
 
-use crate::quorum::QuorumState;
-
 const MIB: u64 = 1 << 20;
-/// Each part of the reserve grows in steps of this size.
-const RESERVE_STEP: u64 = 4 * MIB;
-/// RocksDB allocates 22 MiB for a new write-ahead log and manifest at a start.
-const START_BYTES: u64 = 24 * MIB;
 
 /// Free space required on the disk of `data_dir`; the same on every node of the region.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,105 +39,6 @@ impl Config {
     }
 }
 
-/// Thresholds of free space, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Levels {
-    /// `disk.floor_bytes`.
-    configured: u64,
-    /// Below this, a disk counts as full.
-    pub floor: u64,
-}
-
-impl Levels {
-    /// `files` is the number of bytes that the store's largest compaction would write.
-    pub(crate) fn new(configured: u64, files: u64) -> Self {
-        Self { configured, floor: configured.max(files) }
-    }
-
-    /// A full disk recovers at this level. It is above the floor, to prevent flapping.
-    pub(crate) const fn recovered(self) -> u64 {
-        self.floor.saturating_add(self.floor / 8)
-    }
-
-    /// Below this, the alarm `DISK_LOW` is raised.
-    pub(crate) const fn low(self) -> u64 {
-        self.floor.saturating_mul(2)
-    }
-
-    /// Below this, the node accepts no writes. The rest is for the store's background work.
-    pub(crate) const fn critical(self) -> u64 {
-        self.configured / 16
-    }
-
-    /// The reserve for deletions in a store of `stored` bytes. Releasing it must lift the disk
-    /// above [`Self::critical`], with space to rewrite all data and to log its deletion.
-    fn for_deletions(self, stored: u64) -> u64 {
-        let work = (stored.saturating_mul(2) / RESERVE_STEP + 2).saturating_mul(RESERVE_STEP);
-        self.critical().saturating_add(work).min(self.configured / 4)
-    }
-
-    /// The reserve to hold for a store of `stored` bytes. `held` is the current reserve, which
-    /// `free` does not include.
-    pub(crate) fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
-        let for_deletions = self.for_deletions(stored);
-        let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
-        let whole = for_deletions + for_start;
-
-        // The part for deletions is released on a critical disk, and the part for the next start is
-        // taken back first.
-        let all = free.saturating_add(held);
-        let releases = free < self.critical() && held > for_start;
-        let takes = held < for_start && all >= for_start.saturating_add(2 * self.critical());
-        // A follower's store also grows below the floor, and its reserve must keep up.
-        let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.critical());
-
-        if keeps_up || all >= whole.saturating_add(self.recovered()) {
-            whole
-        } else if releases || takes {
-            for_start
-        } else {
-            held
-        }
-    }
-}
-
-/// The full disks that make a region refuse commands that add data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Full {
-    /// The voters with full disks, and their free bytes.
-    pub nodes: Vec<(NodeId, u64)>,
-    /// The total number of voters.
-    pub voters: usize,
-    /// The free bytes that each voter needs.
-    pub floor: u64,
-    /// Whether deletions are refused too.
-    pub wholly: bool,
-}
-
-/// Returns the full disks if the voters with enough space are not a majority. `free` has the nodes'
-/// recent reports, and `before` is the previous result.
-pub(crate) fn full_disks(
-    sets: &[BTreeSet<NodeId>],
-    free: &BTreeMap<NodeId, u64>,
-    levels: Levels,
-    before: Option<&Full>,
-) -> Option<Full> {
-    let voters: BTreeSet<_> = sets.iter().flatten().copied().collect();
-    let without = |needed: u64| {
-        let (with, without): (Vec<_>, Vec<_>) =
-            free.iter().filter(|(id, _)| voters.contains(id)).partition(|(_, free)| **free >= needed);
-        let with = with.into_iter().map(|(id, _)| *id).collect();
-        // If no disk is full, a missing majority has another cause.
-        let is_short = !without.is_empty() && QuorumState::of(sets, &with).missing > 0;
-        is_short.then(|| without.into_iter().map(|(id, free)| (*id, *free)).collect::<Vec<_>>())
-    };
-
-    // Once refusing, the region needs more than the floor to resume, which prevents flapping.
-    let nodes = without(if before.is_some() { levels.recovered() } else { levels.floor })?;
-    let wholly = without(levels.critical()).is_some();
-    Some(Full { nodes, voters: voters.len(), floor: levels.floor, wholly })
-}
-
 /// The latest measurements of disk space.
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -181,7 +59,7 @@ impl Disk {
     }
 
     pub(crate) fn levels(&self) -> Levels {
-        Levels { configured: self.configured, floor: self.floor.load(Ordering::Relaxed) }
+        Levels::new(self.configured, self.floor.load(Ordering::Relaxed))
     }
 
     /// Whether this node's own disk counts as full.
@@ -206,7 +84,7 @@ impl Disk {
         let needed = match sent {
             IncomingData::Entries => levels.critical(),
             // The snapshot's size is unknown, so keep a wide margin for other writes.
-            IncomingData::Snapshot => levels.configured / 2,
+            IncomingData::Snapshot => self.configured / 2,
         };
         if free >= needed {
             return Ok(());
@@ -235,5 +113,65 @@ impl Disk {
             _ => {}
         }
         self.full.send_replace(found.map(Arc::new));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_types::SeedId;
+
+    use super::*;
+
+    #[test]
+    fn deletions_and_repairs_are_allowed_while_disks_are_full() {
+        let disk = Disk::new(&Config::default());
+        let id = "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap();
+        let delete = CommandKind::DeleteSecret {
+            namespace: "default".parse().unwrap(),
+            name: "db".parse().unwrap(),
+            expect_uid: None,
+            expect_revision: None,
+            purge: false,
+        };
+        let update = CommandKind::UpdateSecret {
+            namespace: "default".parse().unwrap(),
+            name: "db".parse().unwrap(),
+            payload: None,
+            equal_to: None,
+            labels: None,
+            annotations: None,
+            expect_uid: None,
+            expect_revision: None,
+            purge: false,
+        };
+        let allowed = [
+            delete,
+            CommandKind::SetCredentialDisabled { access_key_id: id, disabled: true, keep_an_operator: false },
+            CommandKind::ReserveNode { above: 3 },
+            CommandKind::RetireSeed { seed_id: SeedId::NONE },
+        ];
+        let full = |wholly| Some(Full { nodes: vec![(1, 0)], voters: 1, floor: disk.configured, wholly });
+        assert!(disk.refuses(&update).is_none());
+        disk.set_full(full(false));
+        assert!(disk.refuses(&update).is_some());
+        assert!(allowed.iter().all(|kind| disk.refuses(kind).is_none()));
+        disk.set_full(full(true));
+        assert!(allowed.iter().all(|kind| disk.refuses(kind).is_some()), "there is no room for anything");
+        disk.set_full(None);
+        assert!(disk.refuses(&update).is_none());
+    }
+
+    #[test]
+    fn a_snapshot_needs_more_free_space_than_log_entries() {
+        let disk = Disk::new(&Config::default());
+        for (free, entries, snapshot) in
+            [(600, true, true), (256, true, true), (255, true, false), (31, false, false)]
+        {
+            disk.set_free(free * MIB, disk.levels());
+            assert_eq!(disk.has_room(IncomingData::Entries).is_ok(), entries, "{free} MiB");
+            assert_eq!(disk.has_room(IncomingData::Snapshot).is_ok(), snapshot, "{free} MiB");
+        }
+        let why = disk.has_room(IncomingData::Entries).unwrap_err();
+        assert_eq!(why, "the node's data disk has 31 MiB free, but needs 32 MiB");
     }
 }

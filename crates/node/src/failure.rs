@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pi_auth::jwt;
+use pi_health::disk::Full;
+use pi_health::plan::Refusal;
 use pi_proto::problem::{self, Kind, Problem};
 use pi_proto::reason;
 use pi_raft::{NodeId, ProposeError, ReadError};
@@ -17,8 +19,6 @@ use pi_types::credential::NodeName;
 use pi_types::docker_config::ImageName;
 use pi_types::{Invalid, Namespace, PodName, SecretName};
 
-use crate::disk::Full;
-use crate::operations::members::plan::Refusal;
 use crate::sealing;
 
 /// Why a request failed.

@@ -24,7 +24,6 @@ mod metrics;
 pub mod node;
 mod operations;
 mod pods;
-pub mod quorum;
 mod sealing;
 mod secrets;
 pub mod server;

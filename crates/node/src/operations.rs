@@ -119,7 +119,7 @@ impl OperationsHandler for Operations {
     fn status(&self, detail: StatusDetail) -> Result<StatusResponse, String> {
         let status = self.node_status().map_err(|failure| failure.to_string())?;
         Ok(match detail {
-            StatusDetail::Brief => members::health::brief(status),
+            StatusDetail::Brief => pi_health::health::brief(status),
             StatusDetail::Full => status,
         })
     }

@@ -4,6 +4,8 @@
 //! **Invariant:** no problem contains a payload, a token or another tenant's data.
 
 use pi_auth::{jwt, oidc};
+use pi_health::plan::Refusal;
+use pi_health::quorum::majority;
 use pi_proto::problem::{self, Kind, Object, Problem};
 use pi_proto::reason;
 use pi_raft::{NodeId, ProposeError, ReadError};
@@ -14,8 +16,6 @@ use pi_types::{DEFAULT_SERVER, Namespace, RequestId, SecretName, limits};
 use tonic::{Code, Status};
 
 use crate::failure::{Failure, Lateness, RequestInfo, Violation};
-use crate::operations::members::plan::Refusal;
-use crate::quorum::majority;
 
 /// Turns a failure into the status that is sent.
 pub fn to_status(failure: &Failure, info: &RequestInfo) -> Status {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pi_auth::jwt;
+use pi_health::disk::Full;
+use pi_health::plan::Refusal;
 use pi_proto::status::{Details, decode};
 use pi_runtime::rate::Exceeded;
 use pi_types::authorize::{Action, Caller};
 use pi_types::{Namespace, Uid};
 
 use super::*;
-use crate::disk::Full;
-use crate::operations::members::plan::Refusal;
 use crate::sealing;
 
 fn info() -> RequestInfo {

@@ -175,7 +175,7 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
     // On a shared disk, the trail must not use the space that the store released for deletions.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
-    let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).critical();
+    let for_store = 2 * pi_health::disk::Levels::new(config.plain.disk.floor_bytes, 0).critical();
     let unless_zero = |value: u64| Some(value).filter(|value| *value > 0);
     let options = Options {
         segment_bytes: section.segment_bytes,

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use pi_health::alarms::TOLERATED_MS;
 use pi_raft::NodeId;
 use pi_transport::Network;
 use pi_types::RequestId;
@@ -31,9 +32,6 @@ const COMPARE_EVERY: Duration = Duration::from_secs(10);
 const COMPARE_DIFFERENT_EVERY: Duration = Duration::from_secs(1);
 /// The interval until the first comparison succeeds. The node's own proposals wait for that.
 const FIRST_CHECK_EVERY: Duration = Duration::from_millis(50);
-/// The largest tolerated clock skew. It is more than a poll takes, and less than the leeway of
-/// tokens (30 s) and request ids (60 s).
-pub(crate) const TOLERATED_MS: i64 = 5_000;
 
 /// The system clock and its measured error. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]

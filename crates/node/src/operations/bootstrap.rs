@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use pi_health::plan::Refusal;
 use pi_proto::admin::v1::{BootstrapRequest, BootstrapResponse, Member as WireMember, StatusResponse};
 use pi_proto::problem::{self, Kind};
 use pi_raft::codec::command_format;
 use pi_raft::{BootstrapError, Member, NodeId};
 
 use super::Operations;
-use super::members::plan::Refusal;
 use crate::address::is_reachable;
 use crate::core::Call;
 use crate::validate::Fields;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use pi_health::Inspection;
+use pi_health::disk::Levels;
 use pi_raft::store::Store;
 use pi_raft::{NodeId, Threads};
 
 use super::Operations;
-use super::members::Inspection;
-use crate::disk::{Disk, Levels};
+use crate::disk::Disk;
 
 /// Short enough to react before a program that writes 1 GB/s has filled the disk.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -78,7 +79,7 @@ impl Disks {
         }
         let recent = self.0.iter().filter(|(_, report)| report.at.elapsed() < REPORT_TTL);
         let free = recent.map(|(id, report)| (*id, report.free_bytes)).collect();
-        disk.set_full(crate::disk::full_disks(
+        disk.set_full(pi_health::disk::full_disks(
             &seen.members.voter_sets,
             &free,
             disk.levels(),

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pi_health::alarm::Name;
+use pi_health::health::has_stalled_disk;
 use pi_net::monitor::CheckResult::{Unready, Warning};
 use pi_net::monitor::count::Leaders;
 use pi_net::monitor::{Check, CheckResult, Monitored};
@@ -20,8 +22,6 @@ use prometheus_client::registry::Registry;
 
 use self::survey::Survey;
 use self::totals::Expiry;
-use super::members::alarm::Name;
-use super::members::health::has_stalled_disk;
 use super::{Local, Operations};
 use crate::metrics::Metrics;
 

@@ -1,5 +1,5 @@
 //! Measures how fast this node's parts are: its two disks, its links to the other members, and its
-//! share of the processor. `members::health` judges the values.
+//! share of the processor. `pi-health` judges the values.
 //!
 //! Each part is probed, also while the region is idle. The values of different nodes are therefore
 //! comparable, whatever their load. Reading them never waits for a disk.
@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use pi_health::leadership::PROBE_DISK_EVERY;
 use pi_proto::admin::v1::{DiskSpeed, Speed};
 use pi_raft::{Member, NodeId, Threads};
 use pi_runtime::time::millis;
@@ -20,8 +21,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::Operations;
 
-/// All nodes notice a common stall at most this far apart. The leader's rules rely on that.
-pub(crate) const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 /// A pending write counts from this age on. It may consist of two syncs, so a younger one says
 /// less than a probe does.
 const WRITE_OVERDUE: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! This node's status, for operators, for its peers and for metrics.
 
 use pi_audit::{Anchor, State};
+use pi_health::health::{Limits, is_stalled};
 use pi_proto::admin::v1::{AuditHead, AuditStatus, Member as WireMember, Speed, StatusResponse};
 use pi_raft::codec::command_format;
 use pi_raft::{GroupId, Member, NodeId};
@@ -8,7 +9,6 @@ use pi_runtime::time::millis;
 
 use super::Operations;
 use super::anchor::anchors;
-use super::members::health::{Limits, is_stalled};
 use super::speed::NOTICED_WITHIN;
 use crate::{Failure, Result};
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
+use pi_health::quorum::QuorumState;
 use pi_node::config::Checked;
-use pi_node::quorum::QuorumState;
 use pi_raft::store::Store as _;
 use pi_raft::types::{LogId, Membership};
 use pi_raft::{Member, NodeId, rebootstrap};

@@ -4,67 +4,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join_all, select_ok};
-use pi_proto::admin::v1::StatusResponse;
-use pi_raft::{Member, Members, NodeId};
+use pi_health::{Answer, Inspected, Inspection, PEER_TIMEOUT};
+use pi_raft::{Members, NodeId};
 use pi_transport::{OperationsHandler as _, PeerError, StatusDetail};
 
-use super::health::{Health, Limits};
 use crate::operations::Operations;
-
-/// The timeout of a request to a peer, which answers from memory, if it is not known to be slow.
-pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-
-type Answer = Result<Box<StatusResponse>, PeerError>;
-
-/// The statuses of all members, as one node has just collected them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Inspection {
-    /// The inspecting node.
-    pub me: NodeId,
-    /// The membership as the inspecting node knows it.
-    pub members: Members,
-    /// Sorted by id.
-    pub nodes: Vec<Inspected>,
-    /// The inspecting node's limits.
-    pub limits: Limits,
-    /// The start of the inspection, in milliseconds since the Unix epoch by the corrected clock.
-    pub now_ms: i64,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Inspected {
-    pub id: NodeId,
-    pub member: Member,
-    /// The member's status, or why it did not answer.
-    pub status: Answer,
-    /// Its brief status, which also arrives over a link that loses large packets.
-    pub brief: Option<Box<StatusResponse>>,
-}
-
-impl Inspection {
-    pub(crate) fn status(&self, id: NodeId) -> Option<&StatusResponse> {
-        self.nodes.iter().find(|node| node.id == id)?.status.as_deref().ok()
-    }
-
-    pub(crate) fn answering(&self) -> impl Iterator<Item = (NodeId, &StatusResponse)> {
-        self.nodes.iter().filter_map(|node| Some((node.id, node.status.as_deref().ok()?)))
-    }
-
-    /// Describes why a member did not answer the inspecting node.
-    pub(crate) fn silence(&self, id: NodeId) -> &str {
-        let node = self.nodes.iter().find(|node| node.id == id);
-        node.and_then(|node| node.status.as_ref().err())
-            .map_or("the network link to the node is down", |silence| &silence.text)
-    }
-
-    pub(crate) fn health(&self) -> Health {
-        let heard = self
-            .nodes
-            .iter()
-            .filter_map(|node| Some((node.id, node.status.as_deref().ok().or(node.brief.as_deref())?)));
-        Health::new(self.me, self.members.clone(), &heard.collect(), self.limits, self.now_ms)
-    }
-}
 
 impl Operations {
     /// Collects the full status of every member. It waits for a slow node as long as Raft does.

@@ -1,14 +1,14 @@
 //! Transfers leadership without waiting for an election timeout.
 //!
 //! openraft refuses requests from the start of a transfer, even if the target is down. The leader
-//! therefore inspects the voters first, and [`super::leadership`] chooses among them.
+//! therefore inspects the voters first, and [`pi_health::leadership`] chooses among them.
 
 use std::time::{Duration, Instant};
 
+use pi_health::PEER_TIMEOUT;
 use pi_raft::{NodeId, ReadError};
 use pi_transport::StatusDetail;
 
-use super::PEER_TIMEOUT;
 use crate::Result;
 use crate::operations::Operations;
 

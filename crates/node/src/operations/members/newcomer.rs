@@ -1,9 +1,9 @@
 //! The checks that a node must pass before it joins the region.
 
+use pi_health::plan::Refusal;
 use pi_raft::{Member, NodeId};
 use pi_state::query;
 
-use super::plan::Refusal;
 use crate::address::is_reachable;
 use crate::core::Call;
 use crate::operations::Operations;

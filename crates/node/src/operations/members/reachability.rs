@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pi_health::health::TOO_SLOW_MS;
 use pi_net::{Expected, Security, ServerAuth};
 use pi_proto::admin::v1::GatewayReach;
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_raft::{Member, NodeId};
 
-use super::health::TOO_SLOW_MS;
 use crate::operations::Operations;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,12 +1,15 @@
 //! `pi.admin.v1.Members`: operators inspect the nodes, move leadership and change the membership.
 //!
 //! For each change the leader inspects all nodes, decides the next step ([`plan`],
-//! [`super::leadership`]), and takes it only if the membership is still the same. No state is kept
-//! between requests.
+//! [`pi_health::leadership`]), and takes it only if the membership is still the same. No state is
+//! kept between requests.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use pi_health::alarms::alarms;
+use pi_health::plan::{Next, Refusal};
+use pi_health::{Inspected, Inspection, PEER_TIMEOUT, plan};
 use pi_proto::admin::v1::members_server::Members;
 use pi_proto::admin::v1::{
     AddNodeRequest, AddNodeResponse, DrainNodeRequest, DrainNodeResponse, FinalizeUpgradeRequest,
@@ -23,10 +26,7 @@ use pi_types::authorize::Action;
 use serde_json::json;
 use tonic::Request;
 
-use super::alarms::alarms;
 use super::newcomer::JoiningNode;
-use super::plan::{Next, Refusal};
-use super::{Inspected, Inspection, PEER_TIMEOUT, plan};
 use crate::address::is_reachable;
 use crate::core::{Call, Reply, serve};
 use crate::operations::Operations;

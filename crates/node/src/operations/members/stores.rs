@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use pi_health::quorum::majority;
 use pi_raft::{Change, Member, Members, NodeId, StoreId};
 
 use crate::operations::Operations;
-use crate::quorum::majority;
 
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 

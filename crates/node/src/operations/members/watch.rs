@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pi_health::PEER_TIMEOUT;
+use pi_health::leadership::HandOvers;
 use pi_raft::Change;
 use pi_transport::StatusDetail;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::PEER_TIMEOUT;
-use super::leadership::HandOvers;
 use crate::operations::Operations;
 use crate::operations::disk::Disks;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use pi_health::alarm::Name;
+use pi_health::health;
 use pi_net::monitor::CheckResult;
 use pi_net::monitor::count::Labels;
 use pi_proto::admin::v1::StatusResponse;
@@ -18,8 +20,6 @@ use prometheus_client::registry::{Registry, Unit};
 use super::totals::Expiry;
 use super::{CONFIRMED_WITHIN, Monitoring};
 use crate::disk::Disk;
-use crate::operations::members::alarm::Name;
-use crate::operations::members::health;
 
 pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     let node = &monitoring.node;

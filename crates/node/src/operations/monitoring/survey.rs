@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pi_health::alarm::Name;
+use pi_health::alarms::alarms;
 use pi_proto::admin::v1::Alarm;
 use pi_proto::reason;
 use pi_transport::PeerError;
 use tokio::time::sleep;
 
 use super::Monitoring;
-use crate::operations::members::alarm::Name;
-use crate::operations::members::alarms::alarms;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A removed node polls rarely, because the members log each of its requests.

@@ -11,13 +11,13 @@ use pi_proto::reason;
 use pi_raft::{Member, Members, NodeId, StoreId, Timing};
 use pi_transport::PeerError;
 
-use super::alarm::Name;
-use super::alarms::alarms;
-use super::health::Limits;
-use super::leadership::Defect;
-use super::plan::{self, Next, Refusal};
-use super::{Inspected, Inspection};
+use crate::alarm::Name;
+use crate::alarms::alarms;
 use crate::disk::Levels;
+use crate::health::Limits;
+use crate::leadership::Defect;
+use crate::plan::{self, Next, Refusal};
+use crate::{Inspected, Inspection};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const DAY_MS: i64 = 86_400_000;
@@ -195,7 +195,7 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
 
 #[test]
 fn the_reference_page_has_a_row_for_every_alarm_and_no_other() {
-    let page = include_str!("../../../../../docs/reference/alarms.md");
+    let page = include_str!("../../../docs/reference/alarms.md");
     let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     assert_eq!(rows, Name::ALL.iter().map(|name| name.as_str()).collect::<Vec<_>>());
     for name in Name::ALL {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use pi_raft::NodeId;
 
-use super::health::{CAUGHT_UP, Health, Link, vote_ms};
-use super::refusal::Refusal;
+use crate::health::{CAUGHT_UP, Health, Link, vote_ms};
 use crate::quorum::QuorumState;
+use crate::refusal::Refusal;
 
 /// A longer round trip cannot be relied on: a new connection needs three within 2 s.
 const ROUND_TRIP_MAX_MS: u64 = 600;
@@ -70,12 +70,12 @@ impl Health {
     }
 
     /// How many voters do not answer, but would have to for a majority.
-    pub(crate) fn voters_missing(&self) -> usize {
+    pub fn voters_missing(&self) -> usize {
         QuorumState::of(&self.voter_sets(), &self.nodes.keys().copied().collect()).missing
     }
 
     /// How many more voters, in any combination, may fail.
-    pub(crate) fn tolerance(&self) -> usize {
+    pub fn tolerance(&self) -> usize {
         let group = self.strongest_group(&self.voter_sets(), self.reliable(), Margin::Wide);
 
         let leaders = &group.nodes & &self.good_voters();
@@ -90,7 +90,7 @@ impl Health {
 
     /// Checks that the region keeps serving while `node` is down. Drained nodes also count as
     /// down, because they are about to be restarted.
-    pub(crate) fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
+    pub fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
         let rest = &self.reliable() & &self.select(|id, health| id != node && !health.is_drained);
         let group = self.strongest_group(&self.voter_sets(), rest.clone(), Margin::Wide);
         if group.strength.missing > 0 {

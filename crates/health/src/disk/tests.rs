@@ -1,7 +1,5 @@
 //! Table tests of the reserve and the refusals at each amount of free space.
 
-use pi_types::SeedId;
-
 use super::*;
 
 const FLOOR: u64 = 512 * MIB;
@@ -109,57 +107,4 @@ fn a_disk_near_its_floor_does_not_flap() {
     assert!(full.is_some());
     assert!(at(FLOOR, full.as_ref()).is_some(), "a full disk does not recover at the floor");
     assert_eq!(at(levels().recovered(), full.as_ref()), None);
-}
-
-#[test]
-fn deletions_and_repairs_are_allowed_while_disks_are_full() {
-    let disk = Disk::new(&Config::default());
-    let id = "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap();
-    let delete = CommandKind::DeleteSecret {
-        namespace: "default".parse().unwrap(),
-        name: "db".parse().unwrap(),
-        expect_uid: None,
-        expect_revision: None,
-        purge: false,
-    };
-    let update = CommandKind::UpdateSecret {
-        namespace: "default".parse().unwrap(),
-        name: "db".parse().unwrap(),
-        payload: None,
-        equal_to: None,
-        labels: None,
-        annotations: None,
-        expect_uid: None,
-        expect_revision: None,
-        purge: false,
-    };
-    let allowed = [
-        delete,
-        CommandKind::SetCredentialDisabled { access_key_id: id, disabled: true, keep_an_operator: false },
-        CommandKind::ReserveNode { above: 3 },
-        CommandKind::RetireSeed { seed_id: SeedId::NONE },
-    ];
-    let full = |wholly| Some(Full { nodes: vec![(1, 0)], voters: 1, floor: FLOOR, wholly });
-    assert!(disk.refuses(&update).is_none());
-    disk.set_full(full(false));
-    assert!(disk.refuses(&update).is_some());
-    assert!(allowed.iter().all(|kind| disk.refuses(kind).is_none()));
-    disk.set_full(full(true));
-    assert!(allowed.iter().all(|kind| disk.refuses(kind).is_some()), "there is no room for anything");
-    disk.set_full(None);
-    assert!(disk.refuses(&update).is_none());
-}
-
-#[test]
-fn a_snapshot_needs_more_free_space_than_log_entries() {
-    let disk = Disk::new(&Config::default());
-    for (free, entries, snapshot) in
-        [(600, true, true), (256, true, true), (255, true, false), (31, false, false)]
-    {
-        disk.set_free(free * MIB, levels());
-        assert_eq!(disk.has_room(IncomingData::Entries).is_ok(), entries, "{free} MiB");
-        assert_eq!(disk.has_room(IncomingData::Snapshot).is_ok(), snapshot, "{free} MiB");
-    }
-    let why = disk.has_room(IncomingData::Entries).unwrap_err();
-    assert_eq!(why, "the node's data disk has 31 MiB free, but needs 32 MiB");
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use pi_proto::admin::v1::{Alarm, DiskSpeed};
 use pi_raft::NodeId;
 
-use super::alarm::{Name, alarm};
-use super::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, duration};
+use crate::alarm::{Name, alarm};
+use crate::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, duration};
 
 /// A usual sync or round trip of this duration is slow. `deploy/prometheus/alerts.yml` repeats it.
 const SLOW_MS: u64 = 100;
@@ -17,7 +17,7 @@ const SLOW_MS: u64 = 100;
 const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/bad-days.md";
 
 /// The alarms about a node that was heard.
-pub(super) fn alarms(health: &Health, id: NodeId, region: &str) -> Vec<Alarm> {
+pub(crate) fn alarms(health: &Health, id: NodeId, region: &str) -> Vec<Alarm> {
     let node = &health.nodes[&id];
     let disks = disks(&node.speed).into_iter();
 

@@ -7,10 +7,10 @@ use proptest::prelude::*;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::super::health::brief;
-use super::super::leadership::HandOvers;
 use super::slow::{cut, fitter, speed, starve, status, syncs};
 use super::*;
+use crate::health::brief;
+use crate::leadership::HandOvers;
 
 fn healthy_region(voters: u64) -> Inspection {
     let ids: Vec<_> = (1..=voters).collect();

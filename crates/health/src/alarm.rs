@@ -9,13 +9,14 @@ macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         /// The kind of an alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Name { $($(#[$doc])* $name,)* }
+        pub enum Name { $($(#[$doc])* $name,)* }
 
         impl Name {
-            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// The name in the API and in metrics. It must never change.
-            pub(crate) const fn as_str(self) -> &'static str {
+            pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
         }
@@ -103,6 +104,6 @@ impl Name {
     }
 }
 
-pub(super) fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into<String>) -> Alarm {
+pub(crate) fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into<String>) -> Alarm {
     Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into(), warning: name.is_warning() }
 }

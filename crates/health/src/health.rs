@@ -19,7 +19,7 @@ const STARVED_PERCENT: u64 = 50;
 /// A disk hangs while one sync takes this long, which no request waits for.
 const HANGING_MS: u64 = 5_000;
 /// Requests begin to miss their deadlines with this delay.
-pub(crate) const TOO_SLOW_MS: u64 = 2_500;
+pub const TOO_SLOW_MS: u64 = 2_500;
 /// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
 pub(crate) const CAUGHT_UP: u64 = 1_024;
 /// How often one measurement may have to wait for a node's processor.
@@ -29,12 +29,12 @@ type Statuses<'a> = BTreeMap<NodeId, &'a StatusResponse>;
 
 /// The health of a region, as one node sees it.
 #[derive(Clone, Debug)]
-pub(crate) struct Health {
+pub struct Health {
     /// The inspecting node.
     pub me: NodeId,
-    pub members: Members,
+    pub(crate) members: Members,
     /// The members that were heard, directly or through a peer.
-    pub nodes: BTreeMap<NodeId, NodeHealth>,
+    pub(crate) nodes: BTreeMap<NodeId, NodeHealth>,
     /// The node that reports itself as leader in the highest term, and that term.
     pub leader: Option<(NodeId, u64)>,
     /// How long a candidate waits for a vote.
@@ -84,14 +84,16 @@ pub(crate) enum Link {
 
 /// The limits by which a node's abilities are judged.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Limits {
+pub struct Limits {
+    /// The thresholds of free disk space.
     pub room: Levels,
+    /// How long a candidate waits for a vote.
     pub vote_deadline: Duration,
 }
 
 impl Limits {
     /// What the node with this status can do. Each node judges itself, except older versions.
-    pub(crate) fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
+    pub fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
         let speed = status.speed.clone().unwrap_or_default();
         let log = speed.log_disk.unwrap_or_default();
         // Leave the time of another sync for the network, and for a disk that gets slower.
@@ -118,8 +120,8 @@ impl Limits {
     }
 }
 
-/// Reduces a node's own status to what [`Health`] and `operations::disk` read.
-pub(crate) fn brief(status: StatusResponse) -> StatusResponse {
+/// Reduces a node's own status to what [`Health`] and [`crate::disk`] read.
+pub fn brief(status: StatusResponse) -> StatusResponse {
     StatusResponse {
         node_id: status.node_id,
         role: status.role,
@@ -176,7 +178,7 @@ impl Health {
 
     /// The sets of nodes of which a change needs a majority. In a region that was just restored,
     /// these are the former voters.
-    pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         if self.members.awaits_voters() {
             return vec![&self.members.voters | &self.members.unrecorded()];
         }
@@ -280,21 +282,22 @@ fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
 }
 
 /// A node's disks by name.
-pub(crate) fn disks(speed: &Speed) -> [(&'static str, DiskSpeed); 2] {
+pub fn disks(speed: &Speed) -> [(&'static str, DiskSpeed); 2] {
     [("log", speed.log_disk.unwrap_or_default()), ("audit", speed.audit_disk.unwrap_or_default())]
 }
 
-pub(crate) fn is_stalled(disk: DiskSpeed) -> bool {
+/// Whether the disk's latest sync took too long.
+pub fn is_stalled(disk: DiskSpeed) -> bool {
     disk.latest_ms >= STALLED_MS
 }
 
 /// Whether one of a node's disks stalls.
-pub(crate) fn has_stalled_disk(speed: &Speed) -> bool {
+pub fn has_stalled_disk(speed: &Speed) -> bool {
     disks(speed).into_iter().any(|(_, disk)| is_stalled(disk))
 }
 
 /// The duration by which a disk is judged: the latest while it stalls, and else the usual one.
-pub(crate) fn sync_ms(disk: DiskSpeed) -> u64 {
+pub fn sync_ms(disk: DiskSpeed) -> u64 {
     if is_stalled(disk) { disk.latest_ms } else { disk.usual_ms }
 }
 

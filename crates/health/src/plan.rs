@@ -3,33 +3,34 @@
 //! Each step follows from the current membership and the nodes' statuses, so any operator can
 //! repeat a request after any interruption.
 //!
-//! **Invariant:** after every step, a majority of the voters can commit ([`super::tolerance`]).
+//! **Invariant:** after every step, a majority of the voters can commit (`tolerance.rs`).
 //! Raft would accept a step that breaks this, and the region would stop.
 
 use std::collections::BTreeSet;
 
 use pi_raft::NodeId;
 
-use super::Inspection;
-use super::health::{CAUGHT_UP, Link};
-pub(crate) use super::refusal::Refusal;
+use crate::Inspection;
+use crate::health::{CAUGHT_UP, Link};
+pub use crate::refusal::Refusal;
 
 /// The next step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     /// First finish an earlier change that was interrupted in joint consensus.
     Settle,
     /// Add the new node as a learner.
     Join,
     /// Retry later: the learner lags by this many entries.
     Wait {
+        /// The number of committed entries that it lacks.
         behind: u64,
     },
     /// Retry later: the learner does not answer, perhaps because it is installing a snapshot.
     AwaitAnswer,
     /// Retry later: the learner has the log, but has not unwrapped the region's seeds yet.
     AwaitSeeds,
-    /// Retry after a repair: the learner is less fit than the leader ([`super::leadership`]).
+    /// Retry after a repair: the learner is less fit than the leader ([`crate::leadership`]).
     Unfit,
     /// Make the learner a voter.
     Promote {
@@ -42,11 +43,12 @@ pub(crate) enum Next {
     Demote(NodeId),
     /// Remove this learner.
     Leave(NodeId),
+    /// The change is complete.
     Done,
 }
 
 /// The next step to make `node` a voter and to remove `replaces`.
-pub(crate) fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<Next, Refusal> {
+pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
         return Ok(Next::Settle);
@@ -106,7 +108,7 @@ pub(crate) fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> 
 }
 
 /// Returns the newest log format of any member, if all members can read it.
-pub(crate) fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
+pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
     let latest = seen.answering().map(|(_, status)| status.log_format).max().unwrap_or_default();
     for node in &seen.nodes {
         let id = node.id;
@@ -132,7 +134,7 @@ pub(crate) fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
 }
 
 /// The next step to remove `node`.
-pub(crate) fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
+pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
         return Ok(Next::Settle);

@@ -2,7 +2,7 @@
 //! majority can elect that node in time.
 //!
 //! Raft cannot see that a voter would be a poor leader, for example because it cannot open payloads
-//! or no gateway reaches it. Hand-overs, promotions and drains therefore compare [`Defect`]s. A
+//! or no gateway reaches it. Hand-overs, promotions and drains therefore compare defects. A
 //! hand-over cannot be cancelled, so one that no election can finish would stop the region.
 
 use std::cmp::Reverse;
@@ -13,12 +13,13 @@ use pi_proto::admin::v1::{IssuerKeys, Speed};
 use pi_raft::NodeId;
 use tokio::time::Instant;
 
-use super::health::{CAUGHT_UP, Health, Link, NodeHealth, STALLED_MS, TOO_SLOW_MS, duration};
-use super::refusal::Refusal;
-use super::tolerance::Margin;
-use crate::operations::speed::PROBE_DISK_EVERY;
+use crate::health::{CAUGHT_UP, Health, Link, NodeHealth, STALLED_MS, TOO_SLOW_MS, duration};
 use crate::quorum::majority;
+use crate::refusal::Refusal;
+use crate::tolerance::Margin;
 
+/// All nodes notice a common stall at most this far apart. The leader's rules rely on that.
+pub const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 /// A node is clearly faster than another if it saves each request this much time.
 const CLEAR_GAIN_MS: u64 = 600;
 /// How often a request waits for the processor of a leader that hardly runs.
@@ -236,7 +237,7 @@ impl Health {
 
     /// The best voter that could take over. Among equals, the one that is configured with most
     /// issuers, and then the one that can take over fastest.
-    pub(crate) fn best_successor(&self) -> Result<NodeId, Refusal> {
+    pub fn best_successor(&self) -> Result<NodeId, Refusal> {
         let rank = |id: &NodeId| {
             let NodeHealth { can, last_log_index, .. } = &self.nodes[id];
             let is_cut_off = self.link(self.me, *id) == Link::Down;
@@ -248,7 +249,7 @@ impl Health {
     }
 
     /// Checks that `id` can take over. `silence` says why it did not answer, if it did not.
-    pub(crate) fn check_successor(&self, id: NodeId, silence: &str) -> Result<(), Refusal> {
+    pub fn check_successor(&self, id: NodeId, silence: &str) -> Result<(), Refusal> {
         let why = match self.nodes.get(&id) {
             _ if !self.votes(id) => {
                 format!("node {id} is not a voter in this region; see `pi cluster status`")
@@ -298,7 +299,7 @@ impl Health {
     }
 
     /// Describes a node's defects for operators, with the causes that it reported.
-    pub(crate) fn describe_defects(&self, id: NodeId) -> String {
+    pub fn describe_defects(&self, id: NodeId) -> String {
         let texts: Vec<_> = self.defects(id).into_iter().map(|defect| self.describe(id, defect)).collect();
         texts.join("; ")
     }
@@ -371,9 +372,9 @@ impl Health {
     }
 }
 
-/// Decides when a leader acts on [`Health::better_leader`].
+/// Decides when a leader hands over to a better one.
 #[derive(Debug, Default)]
-pub(super) struct HandOvers {
+pub struct HandOvers {
     /// Since when there has been a better leader without interruption.
     better_since: Option<Instant>,
     /// When this node's last hand-over ended.
@@ -386,7 +387,7 @@ pub(super) struct HandOvers {
 
 impl HandOvers {
     /// The node to hand over to now.
-    pub(super) fn decide(&mut self, health: &Health, now: Instant) -> Option<NodeId> {
+    pub fn decide(&mut self, health: &Health, now: Instant) -> Option<NodeId> {
         let Some(successor) = health.better_leader() else {
             self.better_since = None;
             return None;
@@ -405,12 +406,12 @@ impl HandOvers {
     }
 
     /// Called while this node does not lead.
-    pub(super) fn follow(&mut self) {
+    pub fn follow(&mut self) {
         self.better_since = None;
     }
 
     /// Notes the end of a hand-over that was decided on `health`.
-    pub(super) fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
+    pub fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
         let is_in_vain = !has_new_leader || health.may_be_overloaded();
 
         let is_recent = self.last.is_some_and(|last| now - last < FORGET_AFTER);

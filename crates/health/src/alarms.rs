@@ -7,25 +7,28 @@ use pi_proto::reason;
 use pi_raft::NodeId;
 use pi_transport::PeerError;
 
-use super::alarm::{Name, alarm};
-use super::health::{Health, NodeHealth};
-use super::leadership::Defect;
-use super::{Inspection, PEER_TIMEOUT, certificates, slow};
-use crate::core::clock::TOLERATED_MS;
+use crate::alarm::{Name, alarm};
 use crate::disk::{Levels, full_disks};
+use crate::health::{Health, NodeHealth};
+use crate::leadership::Defect;
 use crate::quorum::majority;
+use crate::{Inspection, PEER_TIMEOUT, certificates, slow};
+
+/// The largest tolerated clock skew. It is more than a poll takes, and less than the leeway of
+/// tokens (30 s) and request ids (60 s).
+pub const TOLERATED_MS: i64 = 5_000;
 
 /// About ten seconds of a busy region's log. A node that lags more is not keeping up.
 const BEHIND_MAX: u64 = 10_000;
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
-pub(crate) fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
+pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let health = &seen.health();
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));
     all.extend(check_seeds(seen, region));
     all.extend(certificates::check_gateways(seen));
-    all.extend(super::issuers::alarms(seen));
+    all.extend(crate::issuers::alarms(seen));
 
     let has_majority = health.voters_missing() == 0;
     let voters = all_voters(health);

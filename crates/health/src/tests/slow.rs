@@ -3,10 +3,10 @@
 use pi_proto::admin::v1::{DiskSpeed, GatewayReach, Speed, StatusResponse};
 use pi_raft::NodeId;
 
-use super::super::Inspection;
-use super::super::alarms::alarms;
-use super::super::plan::{self, Next, Refusal};
 use super::{names, stop, successor, three};
+use crate::Inspection;
+use crate::alarms::alarms;
+use crate::plan::{self, Next, Refusal};
 
 pub(super) fn fitter(seen: &Inspection) -> Option<NodeId> {
     seen.health().better_leader()

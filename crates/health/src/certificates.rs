@@ -7,10 +7,10 @@ use pi_proto::admin::v1::{Alarm, StatusResponse};
 use pi_raft::NodeId;
 use pi_types::duration::span;
 
-use super::Inspection;
-use super::alarm::{Name, alarm};
+use crate::Inspection;
+use crate::alarm::{Name, alarm};
 
-pub(super) fn check_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {
+pub(crate) fn check_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {
     // Without TLS, the expiry is 0. An older version reports no time for the warning.
     let end_ms = Some(status.certificate_end_ms).filter(|end_ms| *end_ms != 0)?;
     let expiry = match status.certificate_warn_ms {
@@ -26,7 +26,7 @@ pub(super) fn check_node(status: &StatusResponse, id: NodeId, region: &str, now_
 }
 
 /// One alarm for each gateway that has warned any node.
-pub(super) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
+pub(crate) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
     let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
     let of_gateway = |(name, end_ms): (&String, &i64)| {
         let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms));

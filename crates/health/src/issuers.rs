@@ -6,12 +6,12 @@ use pi_proto::admin::v1::{Alarm, IssuerStatus, StatusResponse};
 use pi_raft::NodeId;
 use pi_types::duration::span;
 
-use super::Inspection;
-use super::alarm::{Name, alarm};
+use crate::Inspection;
+use crate::alarm::{Name, alarm};
 
 const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";
 
-pub(super) fn alarms(seen: &Inspection) -> Vec<Alarm> {
+pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let of_nodes = seen.answering().flat_map(|(id, status)| {
         status.issuers.iter().filter_map(move |issuer| check_keys(issuer, id, seen.now_ms))
     });
