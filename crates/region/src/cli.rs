@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod cert;
+mod log;
 mod pod;
 mod seal;
 mod setup;
@@ -17,6 +18,7 @@ use pi_runtime::{config, process, reload, server};
 
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
+use self::log::with_node_targets;
 use self::pod::Pod;
 use self::seal::Seal;
 use self::setup::{Generate, Install};
@@ -94,7 +96,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         return Ok(());
     }
     let config = loaded.check()?;
-    let level = server::prepare("pi-region", &config.plain.log)?;
+    let level = server::prepare("pi-region", &with_node_targets(&config.plain.log))?;
     let Command::Serve(source) = command else { return node::init(&config) };
     server::run(config.plain.worker_threads, async move |shutdown| {
         let (issuers, current) = (config.issuers.clone(), config.issuers.subscribe());
@@ -104,7 +106,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             Ok(new)
         };
         reload::on_hangup(&config.plain, RELOADED, load, move |new| {
-            level.set(&new.log);
+            level.set(&with_node_targets(&new.log));
             issuers.send_replace(new.issuers.clone());
         })?;
         node::serve(config, shutdown).await
