@@ -57,7 +57,8 @@ fn main() -> anyhow::Result<()> {
     compiler.open_files(FILES).context("compiling /proto")?;
     let out = std::env::var("OUT_DIR").context("OUT_DIR is set by cargo")?;
     let set = compiler.file_descriptor_set();
-    let (mut reads, mut services, mut unary) = (Vec::new(), Vec::new(), String::new());
+    let (mut reads, mut unary_paths) = (Vec::new(), Vec::new());
+    let (mut services, mut unary) = (Vec::new(), String::new());
     for (package, service) in set.file.iter().flat_map(|it| it.service.iter().map(|s| (it.package(), s))) {
         let name = format!("{package}.{}", service.name());
         for method in &service.method {
@@ -68,16 +69,19 @@ fn main() -> anyhow::Result<()> {
         // Clients may call all other packages through a gateway.
         if package != "pi.raft.v1" {
             let methods = service.method.iter().filter(|it| !it.client_streaming() && !it.server_streaming());
+            unary_paths.extend(methods.clone().map(|it| format!("/{name}/{}", it.name())));
             unary += &unary_methods(package, service.name(), methods.map(|it| it.name()));
             services.push(name);
         }
     }
     reads.sort_unstable();
+    unary_paths.sort_unstable();
     for (file, content) in [
         ("descriptors.bin", compiler.encode_file_descriptor_set()),
         ("reads.rs", format!("&{reads:?}").into()),
         ("services.rs", format!("&{services:?}").into()),
         ("unary.rs", unary.into()),
+        ("unary_paths.rs", format!("&{unary_paths:?}").into()),
     ] {
         std::fs::write(Path::new(&out).join(file), content).with_context(|| format!("writing {file}"))?;
     }

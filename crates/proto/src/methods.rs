@@ -1,4 +1,4 @@
-//! Which services are public and which methods are read-only. `build.rs` generates the lists.
+//! Which services are public, and which methods only read or stream. `build.rs` lists them.
 
 use tonic::Status;
 
@@ -6,6 +6,9 @@ use crate::problem::Kind;
 
 /// Sorted paths of the methods with `idempotency_level = NO_SIDE_EFFECTS`.
 const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
+
+/// Sorted paths of the public methods with one request and one response.
+const UNARY: &[&str] = include!(concat!(env!("OUT_DIR"), "/unary_paths.rs"));
 
 /// All services for clients, as `package.Service`. Used for forwarding, health and reflection.
 pub const PUBLIC_SERVICES: &[&str] = include!(concat!(env!("OUT_DIR"), "/services.rs"));
@@ -23,6 +26,12 @@ pub fn only_reads(path: &str) -> bool {
     READS.binary_search(&path).is_ok()
 }
 
+/// Whether a public `/package.Service/Method` may answer with a stream. True for a method that this
+/// build does not know.
+pub fn may_stream(path: &str) -> bool {
+    UNARY.binary_search(&path).is_err()
+}
+
 /// Refuses a method or service that this server lacks. Without a reason of ours, callers would
 /// assume a broken connection and retry.
 pub fn unknown_method(name: &str) -> Status {
@@ -33,6 +42,16 @@ pub fn unknown_method(name: &str) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn watches_backups_and_unknown_methods_may_stream() {
+        for path in ["/pi.pods.v1.Pods/Watch", "/pi.admin.v1.Admin/Backup", "/pi.pods.v1.Pods/Later"] {
+            assert!(may_stream(path), "{path}");
+        }
+        for path in ["/pi.secrets.v1.Secrets/Create", "/pi.pods.v1.Pods/List", "/pi.admin.v1.Admin/Status"] {
+            assert!(!may_stream(path), "{path}");
+        }
+    }
 
     #[test]
     fn only_marked_methods_are_read_only() {
