@@ -110,6 +110,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
         round_trip_ms: region.round_trips.lock().iter().map(|(id, time)| (*id, millis(*time))).collect(),
         certificate_end_ms: expiring.map_or(0, |expiry| expiry.end_ms),
+        gateway_id: region.gateway_id.get(),
     };
     let sent = Instant::now();
     let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();

@@ -106,8 +106,8 @@ impl Node {
         self.send_over(link, path, headers, body, on_connected)
     }
 
-    /// Like [`Node::send`], but always over the same connection. A node counts its gateways by the
-    /// connections that poll it.
+    /// Like [`Node::send`], but always over the same connection. Nodes of 0.4.0 and earlier count
+    /// their gateways by the connections that poll them.
     pub(crate) async fn poll(&self, path: &PathAndQuery, headers: HeaderMap, body: &Bytes) -> NodeAnswer {
         self.send_over(&self.links[0], path, headers, body, || {}).await
     }

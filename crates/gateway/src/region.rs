@@ -3,6 +3,7 @@
 //! **Invariant:** each region has its own connections, limits and tasks, so none can slow another.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -49,6 +50,8 @@ pub(crate) struct Region {
     name: RegionName,
     pub(crate) config: Arc<Config>,
     pub(crate) certificates: Certificates,
+    /// Identifies this gateway to the region's nodes, which count their gateways.
+    pub(crate) gateway_id: NonZeroU64,
     /// For seeds, whose ids are not known.
     any_node: Connector,
     pub(crate) seeds: Mutex<Seeds>,
@@ -91,6 +94,7 @@ impl Region {
             name: name.clone(),
             config: Arc::clone(config),
             certificates: certificates.clone(),
+            gateway_id: rand::random(),
             any_node: certificates.connector(name, None)?,
             seeds: Mutex::new(Seeds { configured: seeds.clone(), outdated: Vec::new() }),
             nodes: ArcSwap::default(),

@@ -4,7 +4,7 @@
 
 mod stalled;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -21,11 +21,14 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, CreateResponse, GetRequest, Secret, WatchRequest, WatchResponse};
 use pi_proto::status::{decode, status};
 use pi_runtime::shutdown::Shutdown;
+use prost::Message as _;
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::support;
+
+const GET_MEMBERS: &str = "/pi.raft.v1.Routing/GetMembers";
 
 /// A part of an answer.
 #[derive(Clone)]
@@ -44,6 +47,8 @@ enum Part {
 struct State {
     answers: VecDeque<Vec<Part>>,
     seen: Vec<HeaderMap>,
+    /// The gateway's id in each poll.
+    polled_by: Vec<u64>,
     members: raft::GetMembersResponse,
     /// Leaves the relay stream open without ever reporting it ready.
     keeps_relay_open: bool,
@@ -87,10 +92,17 @@ impl Node {
 
     async fn answer(
         self,
-        request: http::Request<h2::RecvStream>,
+        mut request: http::Request<h2::RecvStream>,
         mut respond: h2::server::SendResponse<Bytes>,
     ) {
         let parts = self.parts_for(&request);
+        if request.uri().path() == GET_MEMBERS
+            && let Some(Ok(body)) = request.body_mut().data().await
+        {
+            let poll = raft::GetMembersRequest::decode(frame::message_of(&body).unwrap()).unwrap();
+            self.state.lock().unwrap().polled_by.push(poll.gateway_id);
+        }
+
         let mut response = Response::new(());
         response.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
         // The gateway may cancel the stream at any point.
@@ -113,7 +125,7 @@ impl Node {
 
     fn parts_for(&self, request: &http::Request<h2::RecvStream>) -> Vec<Part> {
         let mut state = self.state.lock().unwrap();
-        if request.uri().path() == "/pi.raft.v1.Routing/GetMembers" {
+        if request.uri().path() == GET_MEMBERS {
             return vec![Part::Data(frame::encode(&state.members)), ended()];
         }
         if request.uri().path() == "/pi.raft.v1.Routing/Relay" {
@@ -409,4 +421,15 @@ async fn a_stream_outlives_its_nodes_membership() {
     for revision in [1, 2] {
         assert_eq!(stream.message().await.unwrap().unwrap().revision, revision);
     }
+}
+
+/// Each gateway polls the node as a seed, and then over another connection as a member.
+#[tokio::test]
+async fn each_gateway_polls_with_one_id_over_all_of_its_connections() {
+    let all: [Node; 1] = nodes().await;
+    let _gateways = [gateway(&all, &[]).await, gateway(&all, &[]).await];
+
+    let polls = all[0].state.lock().unwrap().polled_by.clone();
+    assert!(polls.len() >= 4, "{polls:?}");
+    assert_eq!(BTreeSet::from_iter(polls).len(), 2);
 }

@@ -25,10 +25,17 @@ const REPORT_TTL: Duration = Duration::from_millis(2_500);
 const REPORTS_MAX: usize = 64;
 const GATEWAYS_MAX: usize = 1_024;
 
-/// The last poll of each gateway. Gateways can share a certificate and an IP address, so they are
-/// told apart by their connections. Each polls over one, except those of 0.2.0 and earlier.
+/// The last poll of each gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Gateways(Mutex<BTreeMap<Option<SocketAddr>, Poll>>);
+pub(crate) struct Gateways(Mutex<BTreeMap<GatewayKey, Poll>>);
+
+/// Distinguishes gateways, which can share a certificate and an IP address.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum GatewayKey {
+    Id(u64),
+    /// For gateways of 0.4.0 and earlier, which send no id.
+    Connection(Option<SocketAddr>),
+}
 
 #[derive(Debug)]
 struct Poll {
@@ -38,7 +45,12 @@ struct Poll {
 }
 
 impl Gateways {
-    pub(crate) fn note(&self, gateway: Option<SocketAddr>, request: &GetMembersRequest) {
+    pub(crate) fn note(&self, remote: Option<SocketAddr>, request: &GetMembersRequest) {
+        let gateway = match request.gateway_id {
+            0 => GatewayKey::Connection(remote),
+            id => GatewayKey::Id(id),
+        };
+
         let mut polls = self.0.lock();
         polls.retain(|from, poll| *from != gateway && poll.at.elapsed() < REPORT_TTL);
         if polls.len() < GATEWAYS_MAX {
@@ -158,6 +170,16 @@ mod tests {
 
         let (missing, round_trip_ms) = ([(1, 1), (2, 2)].into(), [(3, 200)].into());
         assert_eq!(gateways.reach(1), GatewayReach { reaching: 2, missing, round_trip_ms });
+    }
+
+    #[test]
+    fn a_gateway_that_polls_over_several_connections_counts_once() {
+        let gateways = Gateways::default();
+        for (port, gateway_id) in [(1, 7), (2, 7), (3, 8), (4, 7)] {
+            let request = GetMembersRequest { gateway_id, ..Default::default() };
+            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
+        }
+        assert_eq!(gateways.reach(1).reaching, 2);
     }
 
     #[test]
