@@ -7,7 +7,8 @@
 //! whose clock is behind. It is then recognized by its address, where the followed group answered
 //! before. An earlier group cannot appear there, because its data on that machine was replaced.
 //!
-//! **Invariant:** the gateway never returns to a group that it has left.
+//! **Invariant:** the gateway returns to a group that it has left only if an operator changes the
+//! seeds.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +79,8 @@ impl Groups {
         is_lost && has_leader && self.addresses.contains(address)
     }
 
-    fn switch_to(&mut self, group: Bytes, region: &str) {
+    /// Follows `group`, and leaves the followed one.
+    pub(crate) fn switch_to(&mut self, group: Bytes, region: &str) {
         // Finding the first group is no event.
         if !self.followed.is_empty() {
             tracing::warn!(

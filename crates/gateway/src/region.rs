@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** each region has its own connections, limits and tasks, so none can slow another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -44,6 +44,27 @@ pub(crate) struct Seeds {
     pub(crate) configured: Vec<String>,
     /// The configured seeds at which no member answers.
     pub(crate) outdated: Vec<String>,
+    /// A reload that `view.rs` has not seen yet.
+    pub(crate) reload: Option<Reload>,
+}
+
+/// What a reload of the configuration did to a region's seeds. Of several, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reload {
+    SameSeeds,
+    OtherSeeds,
+}
+
+impl Seeds {
+    /// Takes the seeds of a reloaded configuration.
+    pub(crate) fn replace(&mut self, seeds: &[String]) {
+        let is_same = BTreeSet::from_iter(seeds) == BTreeSet::from_iter(&self.configured);
+        let reload = if is_same { Reload::SameSeeds } else { Reload::OtherSeeds };
+
+        self.reload = self.reload.max(Some(reload));
+        self.configured = seeds.to_vec();
+        self.outdated.retain(|seed| seeds.contains(seed));
+    }
 }
 
 pub(crate) struct Region {
@@ -96,7 +117,7 @@ impl Region {
             certificates: certificates.clone(),
             gateway_id: rand::random(),
             any_node: certificates.connector(name, None)?,
-            seeds: Mutex::new(Seeds { configured: seeds.clone(), outdated: Vec::new() }),
+            seeds: Mutex::new(Seeds { configured: seeds.clone(), outdated: Vec::new(), reload: None }),
             nodes: ArcSwap::default(),
             leader: Leader::default(),
             reachable: AtomicBool::new(true),
@@ -114,7 +135,7 @@ impl Region {
             streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),
             counts: OnceLock::new(),
         };
-        region.nodes.store(Arc::new(region.other_seeds(&[])));
+        region.route_to_seeds();
         Ok(Arc::new(region))
     }
 
@@ -239,6 +260,20 @@ impl Region {
     pub(crate) fn set_silent(&self, ids: impl Iterator<Item = u64>) {
         let mut silent = self.silent.lock();
         *silent = ids.map(|id| (id, silent.get(&id).copied().unwrap_or_else(Instant::now))).collect();
+    }
+
+    /// Sends no more requests to former seeds, and to all current ones if no member is known.
+    pub(crate) fn route_to_seeds(&self) {
+        let mut nodes = self.nodes.load().to_vec();
+        nodes.retain(|node| node.id != 0 || self.is_seed(node));
+        if nodes.iter().all(|node| node.id == 0) {
+            nodes.extend(self.other_seeds(&nodes));
+        }
+        self.nodes.store(Arc::new(nodes));
+    }
+
+    pub(crate) fn is_seed(&self, node: &Node) -> bool {
+        self.seeds.lock().configured.contains(&node.address)
     }
 
     /// The seeds that are not among `nodes`.

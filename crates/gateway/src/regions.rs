@@ -45,9 +45,8 @@ impl Regions {
         for new in configured {
             let name = new.name.as_str();
             if let Some(region) = served.get(name) {
-                let mut seeds = region.seeds.lock();
-                seeds.configured.clone_from(&new.seeds);
-                seeds.outdated.retain(|seed| new.seeds.contains(seed));
+                region.seeds.lock().replace(&new.seeds);
+                region.leader.refresh.notify_one();
             } else if let Err(error) = self.add(new) {
                 tracing::error!(region = name, error = format!("{error:#}"), "cannot add the region");
             } else {

@@ -2,18 +2,19 @@
 //! the region is down. `groups.rs` decides whose answers count.
 //!
 //! Seeds are the node addresses in the gateway's configuration. They are polled until the members
-//! are known, and again when no member answers.
+//! are known, when no member answers, and after a reload until they lead to a working region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use pi_proto::raft::v1::GetMembersResponse;
 use tokio::time::Instant;
 
 use crate::groups::{Groups, is_pristine};
 use crate::node::Node;
-use crate::region::Region;
+use crate::region::{Region, Reload};
 
 /// The longest wait for a poll's answer over an open connection. The node counts as silent much
 /// earlier, but its late answer still counts.
@@ -37,6 +38,8 @@ pub(crate) struct View {
     /// By id and address. A seed has the id 0, and may have the address of a member.
     reports: BTreeMap<(u64, String), Report>,
     groups: Groups,
+    /// A reload whose seeds have not led to a leader yet.
+    reload: Option<Reload>,
     /// When the last node of the followed group stopped answering.
     silent_since: Option<Instant>,
     /// The leader that was logged last, or 0. Hints change the region's own value between polls.
@@ -84,6 +87,12 @@ impl Report {
     }
 }
 
+/// The working group that a region's seeds lead to.
+enum AtSeeds {
+    Followed,
+    Other(Bytes),
+}
+
 impl View {
     /// Returns the nodes without a pending poll, and marks them as pending.
     pub(crate) fn start_polls(&mut self, region: &Region) -> Vec<Arc<Node>> {
@@ -93,12 +102,19 @@ impl View {
             self.conclude(region);
         }
 
+        let reload = region.seeds.lock().reload.take();
+        if reload.is_some() {
+            self.reload = self.reload.max(reload);
+            region.route_to_seeds();
+        }
+
         let mut nodes = region.nodes.load().to_vec();
-        if is_lost {
-            // All known members may have been replaced, also by nodes with other ids at the same
-            // addresses. Operators keep the seeds current.
-            let seeds: Vec<_> = nodes.iter().filter(|node| node.id == 0).cloned().collect();
-            nodes.extend(region.other_seeds(&seeds));
+        if is_lost || self.reload.is_some() {
+            // Without a leader, the members may have been replaced by nodes with other ids at the
+            // same addresses.
+            let mut known = nodes.clone();
+            known.retain(|node| node.id == 0 || region.leader.is_available());
+            nodes.extend(region.other_seeds(&known));
         }
         self.reports.retain(|key, _| nodes.iter().any(|node| key_of(node) == *key));
 
@@ -156,6 +172,11 @@ impl View {
             self.reports.values().filter_map(|report| Some((&report.node, report.answer.as_ref()?)));
         let by_address = answers.clone().map(|(node, answer)| (node.address.as_str(), answer));
         self.groups.observe(region.name(), by_address, is_lost);
+        match self.reload.and_then(|reload| self.group_at_seeds(region, reload)) {
+            Some(AtSeeds::Followed) => self.reload = None,
+            Some(AtSeeds::Other(group)) => self.groups.switch_to(group, region.name()),
+            None => {}
+        }
 
         // A member's address may lead to a node of another group, which must get no request.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
@@ -193,6 +214,30 @@ impl View {
             tracing::info!(region = region.name(), leader, "leader changed");
         }
         self.leave_deposed(leader);
+    }
+
+    /// The group that a restart would find. `None` while the answers do not show it.
+    fn group_at_seeds(&self, region: &Region, reload: Reload) -> Option<AtSeeds> {
+        let mut seeds = self.reports.values().filter(|report| region.is_seed(&report.node));
+        // The seeds of a further reload have no reports yet.
+        if seeds.clone().any(|report| report.is_new) || region.seeds.lock().reload.is_some() {
+            return None;
+        }
+
+        let answers = seeds.clone().filter_map(|report| report.answer.as_ref());
+        if answers.clone().any(|answer| self.groups.follows(answer) && !is_pristine(answer)) {
+            return region.leader.is_available().then_some(AtSeeds::Followed);
+        }
+
+        // Another group may have old data. Neither a routine reload nor one failed poll of a member
+        // may lead to it.
+        let awaits_member = seeds.any(|report| report.node.id != 0) && !self.is_lost(region);
+        if reload == Reload::SameSeeds || awaits_member {
+            return None;
+        }
+
+        let working = answers.filter(|answer| answer.leader_id != 0);
+        working.map(|answer| answer.group.clone()).max().map(AtSeeds::Other)
     }
 
     /// Ends the watches of nodes that hang while `leader` leads: they would miss every change.

@@ -15,13 +15,13 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::fake::{Act, Fake};
 use crate::routing::{Gateway, HANG_GUARD, LONG_DEADLINE, assert_refused, create, three};
 
-const QUICK_SILENCE: (&str, &str) = ("nodes.silent_after_ms", "100");
+pub(crate) const QUICK_SILENCE: (&str, &str) = ("nodes.silent_after_ms", "100");
 
-fn get() -> GetRequest {
+pub(crate) fn get() -> GetRequest {
     GetRequest { region: "eu".to_owned(), ..GetRequest::default() }
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let waiting = async {
         while !holds().await {
             sleep(Duration::from_millis(20)).await;
@@ -104,7 +104,7 @@ async fn a_region_that_is_wiped_and_formed_again_is_followed_but_not_back() {
     until("the first group is ignored", is_ignored).await;
 }
 
-/// A node counts gateways by the connections that poll it, and moves leadership by that count.
+/// A node of 0.4.0 counts gateways by the connections that poll it.
 #[tokio::test]
 async fn a_node_is_always_polled_over_the_same_connection() {
     let node = Fake::start(1, "eu").await;

@@ -4,6 +4,7 @@ mod answers;
 #[path = "../../../client/tests/support/fake.rs"]
 mod fake;
 mod following;
+mod reloading;
 mod routing;
 mod support;
 mod tls;

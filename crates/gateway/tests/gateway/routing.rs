@@ -8,6 +8,7 @@ use crate::support;
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Error};
 use pi_gateway::Server;
+use pi_gateway::config::Config;
 use pi_proto::raw::Raw;
 use pi_proto::reason;
 use pi_proto::regions::v1::ListRegionsRequest;
@@ -33,6 +34,7 @@ pub(crate) struct Gateway {
     address: SocketAddr,
     shutdown: Shutdown,
     running: tokio::task::JoinHandle<anyhow::Result<()>>,
+    set_regions: Box<dyn Fn(&Config) + Send>,
 }
 
 impl Gateway {
@@ -40,8 +42,15 @@ impl Gateway {
         let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 200", regions, settings);
         let server = Server::bind(config).await.unwrap();
         let (address, shutdown) = (server.local_address(), Shutdown::new());
+        let set_regions = Box::new(server.region_setter());
         let running = tokio::spawn(server.run(shutdown.clone()));
-        Gateway { address, shutdown, running }
+        Gateway { address, shutdown, running, set_regions }
+    }
+
+    /// Reloads a configuration in which the region `eu` has these seeds.
+    pub(crate) fn reload(&self, seeds: &[&Fake]) {
+        let regions = [("eu", seeds.iter().map(|node| node.address).collect())];
+        (self.set_regions)(&support::config("insecure_plaintext = true", &regions, &[]));
     }
 
     /// Starts a gateway for one region and waits until it has found the leader.
