@@ -33,7 +33,8 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// HTTP/2 pings detect a client that disappeared without closing its connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A ping waits behind about 128 KiB of a long response, which take 16 s at 64 kbit/s.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A stream's window fits the largest request, and a connection's fits several.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -150,6 +151,11 @@ async fn refuse(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, status: 
 }
 
 async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _held: Admission) {
+    // After an unanswered ping, hyper waits without a limit until it has written its GOAWAY.
+    if let Err(error) = socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
+        tracing::debug!(%error, "cannot set a timeout on a client connection");
+    }
+
     let Some(Some(stream)) = gateway.draining.run(handshake(socket, users)).await else { return };
     let peer = stream.info().remote;
     let remote = peer.map(|remote| remote.ip().to_canonical());

@@ -35,6 +35,8 @@ impl Acceptor {
     /// Does the handshake, within five seconds. Refuses unexpected clients, and plaintext from
     /// another machine.
     pub async fn accept(&self, socket: Socket) -> io::Result<Stream> {
+        // Some sandboxes lack the option, which matters only on slow links.
+        _ = socket.keep_queue_short();
         let (remote, io) = (socket.peer_addr(), socket.into_io()?);
         let Some(tls) = &self.tls else {
             return Stream::plain(io, remote?, "plaintext connections are allowed only from this machine");

@@ -112,6 +112,28 @@ impl Socket {
         }
     }
 
+    /// Makes the kernel accept only a little more data than it can send. By default it queues
+    /// megabytes, and on a slow link a keepalive ping would expire behind them. Needs Linux.
+    pub(crate) fn keep_queue_short(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Self::Kernel(socket) = self {
+            const UNSENT_BYTES_MAX: u32 = 32 * 1024;
+            socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the connection fail if the peer takes none of the waiting data for `timeout`. Needs
+    /// Linux.
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "the option does not exist"))]
+    pub fn set_stall_timeout(&self, timeout: Duration) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Self::Kernel(socket) = self {
+            socket2::SockRef::from(socket).set_tcp_user_timeout(Some(timeout))?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Kernel(socket) => socket.peer_addr(),
@@ -188,5 +210,29 @@ impl Debug for Listener {
 impl From<TcpListener> for Listener {
     fn from(listener: TcpListener) -> Self {
         Self::Kernel(listener)
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+    use crate::Acceptor;
+
+    #[tokio::test]
+    async fn little_data_waits_for_a_stopped_client_and_its_connection_fails() {
+        let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpSocket::new_v4().unwrap();
+        client.set_recv_buffer_size(16 * 1024).unwrap();
+        let _stopped = client.connect(listener.local_addr().unwrap()).await.unwrap();
+
+        let (socket, _) = listener.accept().await.unwrap();
+        socket.set_stall_timeout(Duration::from_millis(200)).unwrap();
+        let mut stream = Acceptor { tls: None }.accept(socket).await.unwrap();
+
+        let written = stream.write_all(&vec![0; 256 * 1024]).await;
+        assert_eq!(written.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

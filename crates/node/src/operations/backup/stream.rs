@@ -21,10 +21,10 @@ use crate::operations::Operations;
 use crate::validate::Freshness;
 use crate::{Failure, Result};
 
-/// The most backup bytes in one message.
-const PIECE_BYTES_MAX: usize = 256 * 1024;
+/// The most backup bytes in one message. A slow link must carry one within [`STALL_MAX`].
+const PIECE_BYTES_MAX: usize = 64 * 1024;
 /// Messages that are buffered for the client.
-const PIECES_AHEAD: usize = 4;
+const PIECES_AHEAD: usize = 16;
 /// The stream is aborted if the client reads nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
