@@ -281,7 +281,8 @@ impl Issued {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(files::Error::io(dir, "create"))?;
         let pair =
             Pair { certificate: dir.join(format!("{stem}.crt")), key: dir.join(format!("{stem}.key")) };
-        files::create_key(&pair.certificate, self.certificate_pem.as_bytes())?;
+        files::create_private(&pair.certificate, self.certificate_pem.as_bytes())
+            .map_err(files::Error::creating(&pair.certificate))?;
         // The new certificate is useless without its key.
         files::create_key(&pair.key, self.key_pem.as_bytes())
             .inspect_err(|_| _ = std::fs::remove_file(&pair.certificate))?;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, DeclaredName, Grant, PublicKey, SecretKey};
+use pi_runtime::files::{self, Existing};
 use pi_types::credential::{RawRestrictions, Scope};
 use pi_types::{ClusterName, PrincipalName};
 use serde::{Deserialize, Serialize};
@@ -331,9 +332,10 @@ impl KeyFile {
         text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)
     }
 
-    /// Creates the file with mode 0600. Fails if it exists.
+    /// Creates the file with mode 0600. Fails if it exists. If Git would take the file, adds it to
+    /// `.gitignore`, or else warns on stderr.
     pub fn write(&self, path: &Path) -> Result<(), KeyFileError> {
-        pi_runtime::files::create_private(path, self.to_yaml()?.as_bytes()).map_err(|cause| {
+        files::write_key(path, self.to_yaml()?.as_bytes(), Existing::Refuse).map_err(|cause| {
             let error = KeyFileError::io("writing", path, &cause);
             match cause.kind() {
                 io::ErrorKind::AlreadyExists => KeyFileError(format!(

@@ -271,8 +271,7 @@ impl State {
 
         let path = self.spec.dir.join("config");
         let _ = fs::remove_file(&path);
-        pi_runtime::files::create_private(&path, text.as_bytes())
-            .with_context(|| format!("cannot write {}", path.display()))
+        Ok(pi_runtime::files::create_key(&path, text.as_bytes())?)
     }
 }
 

@@ -14,6 +14,8 @@ use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
+use crate::git;
+use crate::partial::Partial;
 use crate::process::User;
 
 /// Larger than any chain, bundle or key. Keeps a wrong path from exhausting memory.
@@ -79,6 +81,14 @@ impl Error {
     pub fn io(path: &Path, action: &'static str) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io(path.to_owned(), action, source)
     }
+
+    /// For `map_err`: the error of creating a new file.
+    pub fn creating(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| match source.kind() {
+            io::ErrorKind::AlreadyExists => Self::Exists(path.to_owned()),
+            _ => Self::Io(path.to_owned(), "create", source),
+        }
+    }
 }
 
 /// Reads a file that every user may read, such as a certificate, and converts it to UTF-8.
@@ -135,7 +145,7 @@ pub fn read_owned(path: &Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Err
 }
 
 /// Writes a new file that only its owner can ever read, and makes its content and name durable.
-/// Never replaces a file.
+/// Never replaces a file. For a key, use [`write_key`].
 pub fn create_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     // An unusual umask also removes the owner's permissions.
@@ -147,12 +157,50 @@ pub fn create_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .inspect_err(|_| _ = fs::remove_file(path))
 }
 
-/// [`create_private`], with an error that names the file.
+/// What [`write_key`] does if the file exists.
+#[derive(Clone, Copy)]
+pub enum Existing<'a> {
+    /// It fails, because the file may hold the only copy of another key.
+    Refuse,
+    /// It replaces the file atomically.
+    Replace,
+    /// It replaces the file atomically, after passing the new one to this function.
+    ReplaceAfter(&'a dyn Fn(&Path) -> io::Result<()>),
+}
+
+/// Writes a file that holds a key: durably, with mode 0600, and [out of Git](git::keep_out).
+///
+/// **Invariant:** all programs write their keys with this function.
+pub fn write_key(path: &Path, bytes: &[u8], existing: Existing<'_>) -> io::Result<()> {
+    let prepare: &dyn Fn(&Path) -> io::Result<()> = match existing {
+        Existing::Refuse if path.symlink_metadata().is_ok() => return Err(Errno::EXIST.into()),
+        Existing::Refuse => {
+            git::keep_out(path);
+            return create_private(path, bytes);
+        }
+        Existing::Replace => &|_| Ok(()),
+        Existing::ReplaceAfter(prepare) => prepare,
+    };
+    git::keep_out(path);
+    replace(path, bytes, prepare)
+}
+
+/// Gives a file without a key this content, atomically and with mode 0600. `prepare` gets the new
+/// file before it replaces the old one.
+pub fn replace(path: &Path, bytes: &[u8], prepare: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    // A crash leaves this file behind. It is hidden, so that a loop over `ls` skips it.
+    let name = path.file_name().unwrap_or_default().display();
+    let temporary = path.with_file_name(format!(".{name}.partial-{}", std::process::id()));
+
+    let mut partial = Partial::create_at(temporary.clone(), path)?;
+    partial.file.write_all(bytes)?;
+    prepare(&temporary)?;
+    partial.persist()
+}
+
+/// [`write_key`] for a new file, with an error that names it.
 pub fn create_key(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    create_private(path, bytes).map_err(|source| match source.kind() {
-        io::ErrorKind::AlreadyExists => Error::Exists(path.to_owned()),
-        _ => Error::Io(path.to_owned(), "create", source),
-    })
+    write_key(path, bytes, Existing::Refuse).map_err(Error::creating(path))
 }
 
 /// Makes the creation, renaming and removal of a directory's files durable.

@@ -12,6 +12,7 @@ pub mod backoff;
 pub mod causes;
 pub mod config;
 pub mod files;
+pub mod git;
 pub mod host;
 pub mod notify;
 pub mod partial;
