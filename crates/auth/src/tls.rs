@@ -11,6 +11,7 @@
 //! There are deliberately no revocation lists. To revoke a leaked key, replace the CA: trust both
 //! CAs, reissue the certificates, then drop the old CA. A node can also be removed from its group.
 
+mod cas;
 mod expiry;
 mod identity;
 mod material;
@@ -27,13 +28,14 @@ use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 
+pub use cas::Cas;
 pub use expiry::Expiry;
 pub use identity::{Expected, IdentityError, PeerIdentity};
 pub use material::{Material, Pair, Paths, Reload};
 pub use pi_runtime::files;
 use verify::{Clients, Verifier};
 #[cfg(feature = "pki")]
-pub(crate) use {identity::parse_name, material::dates};
+pub(crate) use {cas::id_of, identity::parse_name, material::dates};
 
 const ALPN: &[u8] = b"h2";
 const NO_CA: Error = Error::NotConfigured("a CA certificate (ca)");

@@ -111,6 +111,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         round_trip_ms: region.round_trips.lock().iter().map(|(id, time)| (*id, millis(*time))).collect(),
         certificate_end_ms: expiring.map_or(0, |expiry| expiry.end_ms),
         gateway_id: region.gateway_id.get(),
+        loaded: Some(region.certificates.loaded()),
     };
     let sent = Instant::now();
     let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();

@@ -7,6 +7,7 @@ use pi_net::config::Mode;
 use pi_net::{
     Acceptor, ClientAuth, Connector, Expected, Expiry, Pair, Paths, PeerIdentity, Security, ServerAuth,
 };
+use pi_proto::admin::v1::Loaded;
 use pi_types::{ClusterName, RegionName};
 
 use crate::config::{Config, Tls};
@@ -56,6 +57,18 @@ impl Certificates {
             // Ignored in plaintext.
             (None, _) => ServerAuth::Name,
         })?)
+    }
+
+    /// What the gateway has loaded of its certificates and its configuration.
+    pub(crate) fn loaded(&self) -> Loaded {
+        let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.nodes.cas());
+        let failure = unapplied.failure.or_else(|| self.nodes.failure());
+        Loaded {
+            reload_failure: failure.or_else(|| self.users.as_ref()?.failure()).unwrap_or_default(),
+            needs_restart: unapplied.needs_restart,
+            trusted_cas: cas.trusted,
+            signing_cas: cas.signing,
+        }
     }
 
     /// The earliest expiry and warning of the gateway's certificates and CAs.

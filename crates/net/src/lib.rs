@@ -76,6 +76,11 @@ impl Security {
         material.expiry().into_iter().chain(material.ca_expiry()).reduce(Expiry::earliest)
     }
 
+    /// The CAs that this process trusts, and those that signed its certificate.
+    pub fn cas(&self) -> tls::Cas {
+        self.material().map(|material| material.cas()).unwrap_or_default()
+    }
+
     /// Why the last reload failed. The previous certificates stay in use.
     pub fn failure(&self) -> Option<String> {
         self.material()?.failure()

@@ -42,6 +42,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use config::{Address, Config, address};
 use guard::Guard;
+pub use guard::check_token_file;
 
 use crate::listen::or_pause;
 

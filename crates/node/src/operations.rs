@@ -97,10 +97,11 @@ impl Operations {
     pub(crate) fn note_gateway_report(
         &self,
         gateway: Option<SocketAddr>,
+        name: String,
         poll: &GetMembersRequest,
         outdated_seeds: Option<String>,
     ) {
-        self.gateways.note(gateway, poll);
+        self.gateways.note(gateway, name, poll);
         self.outdated_seeds.note(outdated_seeds.as_slice());
     }
 

@@ -143,7 +143,8 @@ impl Sealing {
         let loading =
             state == State::Healthy && !self.has_unopened_seeds() && self.keyring.borrow().active().is_none();
         let state = state.as_str().to_owned();
-        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open(), loading }
+        let key_ids = self.monitor.kms().loaded_keys();
+        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open(), loading, key_ids }
     }
 
     pub(crate) fn set_leader_error(&self, leader_error: Option<String>) {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use toml::Value;
@@ -11,6 +12,21 @@ use toml::Value;
 use crate::config::{Error, Settings};
 
 static REQUESTED: Notify = Notify::const_new();
+static UNAPPLIED: Mutex<Unapplied> = Mutex::new(Unapplied { failure: None, needs_restart: Vec::new() });
+
+/// The part of the configuration that the last reload did not apply.
+#[derive(Clone, Debug)]
+pub struct Unapplied {
+    /// Why the whole configuration was refused.
+    pub failure: Option<String>,
+    /// The changed keys that take effect only after a restart.
+    pub needs_restart: Vec<String>,
+}
+
+/// How this process differs from the configuration that it read last.
+pub fn unapplied() -> Unapplied {
+    UNAPPLIED.lock().clone()
+}
 
 /// Resolves at the next SIGHUP. For tasks that reload their own files, such as certificates.
 pub async fn requested() {
@@ -47,9 +63,13 @@ pub fn on_hangup<T: Settings>(
                     if !keys.is_empty() {
                         tracing::warn!(?keys, "these changed settings take effect only after a restart");
                     }
+                    let needs_restart = keys.into_iter().map(str::to_owned).collect();
+                    *UNAPPLIED.lock() = Unapplied { failure: None, needs_restart };
                 }
                 Err(error) => {
                     tracing::error!(%error, "the new configuration is invalid; keeping the current one");
+                    // The text travels in every status, and an error can list many problems.
+                    UNAPPLIED.lock().failure = Some(format!("{:.500}", crate::causes::text(&error)));
                 }
             }
         }

@@ -48,6 +48,11 @@ pub trait Kms: Send + Sync + 'static {
     /// Checks the provider's health and returns its current key.
     async fn status(&self) -> Result<Status, Error>;
 
+    /// The ids of the loaded keys, the current one first. Empty if the provider does not list them.
+    fn loaded_keys(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Wraps a seed with the current key.
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, Error>;
 

@@ -59,6 +59,11 @@ impl Description {
         self.issuer == ca.subject
     }
 
+    /// The id of this CA, as in [`crate::tls::Cas`].
+    pub fn ca_id(&self) -> u64 {
+        crate::tls::id_of(&self.subject)
+    }
+
     /// Whether the certificate is for the private key in `key_pem`.
     pub fn is_for_key(&self, key_pem: &str) -> bool {
         KeyPair::from_pem(key_pem)

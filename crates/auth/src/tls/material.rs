@@ -21,6 +21,7 @@ use rustls::{CertificateError, RootCertStore};
 use x509_cert::der::Decode;
 use zeroize::Zeroize;
 
+use super::cas::{self, Cas};
 use super::{Error, Expiry, IdentityError, PROVIDER, PeerIdentity};
 
 /// The paths of the PEM files.
@@ -98,6 +99,7 @@ pub(super) struct Trust {
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     pub(super) servers: Arc<WebPkiServerVerifier>,
     expiry: Expiry,
+    ids: Vec<u64>,
 }
 
 /// This process's certificate.
@@ -105,6 +107,7 @@ struct Local {
     key: Arc<CertifiedKey>,
     identity: Option<PeerIdentity>,
     expiry: Expiry,
+    signing_cas: Vec<u64>,
 }
 
 /// A file's device, inode and size, then its mtime and ctime. Changes when the file is written or
@@ -180,6 +183,15 @@ impl Material {
         self.current.load().trust.as_ref().map(|trust| trust.expiry)
     }
 
+    /// The CAs that this process trusts, and those that signed its certificate.
+    pub fn cas(&self) -> Cas {
+        let current = self.current.load();
+        Cas {
+            trusted: current.trust.as_ref().map(|trust| trust.ids.clone()).unwrap_or_default(),
+            signing: current.local.as_ref().map(|local| local.signing_cas.clone()).unwrap_or_default(),
+        }
+    }
+
     pub(super) fn trust(&self) -> Option<Arc<Trust>> {
         self.current.load().trust.clone()
     }
@@ -201,11 +213,13 @@ impl Trust {
     fn new(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
         let (mut roots, mut skipped) = (RootCertStore::empty(), None);
         let mut expiry = Expiry { end_ms: i64::MAX, warn_ms: i64::MAX };
+        let mut ids = Vec::new();
         for certificate in certificates(path, pem)? {
             match check_dates(path, &certificate) {
                 Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => skipped = Some(error),
                 checked => {
                     expiry = expiry.earliest(checked?);
+                    ids.extend(cas::subject(&certificate));
                     roots.add(certificate).map_err(|error| Error::Unusable(path.into(), error))?;
                 }
             }
@@ -220,7 +234,7 @@ impl Trust {
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
         let unusable = |error| Error::Unusable(path.into(), rustls::Error::General(format!("{error}")));
         let (clients, servers) = (clients.map_err(unusable)?, servers.map_err(unusable)?);
-        Ok(Arc::new(Self { roots, clients, servers, expiry }))
+        Ok(Arc::new(Self { roots, clients, servers, expiry, ids }))
     }
 
     /// Verifies issuer, dates and purpose of a server's certificate, but none of its names.
@@ -260,7 +274,8 @@ impl Local {
         {
             return Err(Error::NotOfCa(path.clone(), error));
         }
-        Ok(Self { key: Arc::new(key), identity, expiry })
+        let signing_cas = chain.iter().filter_map(cas::issuer).collect();
+        Ok(Self { key: Arc::new(key), identity, expiry, signing_cas })
     }
 }
 

@@ -100,6 +100,11 @@ impl Guard {
     }
 }
 
+/// Checks that a server could use this file as `monitor.token_file`.
+pub fn check_token_file(path: &Path) -> std::io::Result<()> {
+    read_tokens(path).map(drop).map_err(std::io::Error::other)
+}
+
 fn read_tokens(path: &Path) -> Result<Vec<Token>, Error> {
     let bytes = files::read_private(path)?;
     let lines =

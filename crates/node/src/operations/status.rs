@@ -2,7 +2,7 @@
 
 use pi_audit::{Anchor, State};
 use pi_health::health::{Limits, is_stalled};
-use pi_proto::admin::v1::{AuditHead, AuditStatus, Member as WireMember, Speed, StatusResponse};
+use pi_proto::admin::v1::{AuditHead, AuditStatus, Loaded, Member as WireMember, Speed, StatusResponse};
 use pi_raft::codec::command_format;
 use pi_raft::{GroupId, Member, NodeId};
 use pi_runtime::time::millis;
@@ -67,10 +67,22 @@ impl Operations {
             just_started: self.started.elapsed() < NOTICED_WITHIN,
             link_failures: self.meters.link_failures().into_iter().collect(),
             issuers: self.core.issuers().status(),
+            loaded: Some(self.loaded()),
+            gateways: self.gateways.reports(),
         };
 
         let abilities = self.limits().abilities(&status, self.core.clock().now_ms());
         Ok(StatusResponse { abilities: Some(abilities), ..status })
+    }
+
+    fn loaded(&self) -> Loaded {
+        let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.local.security.cas());
+        Loaded {
+            reload_failure: unapplied.failure.unwrap_or_default(),
+            needs_restart: unapplied.needs_restart,
+            trusted_cas: cas.trusted,
+            signing_cas: cas.signing,
+        }
     }
 
     pub(super) fn limits(&self) -> Limits {

@@ -49,6 +49,10 @@ impl Kms for Counted {
         self.count(STATUS, self.kms.status()).await
     }
 
+    fn loaded_keys(&self) -> Vec<String> {
+        self.kms.loaded_keys()
+    }
+
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, Error> {
         self.count(WRAP, self.kms.wrap(seed)).await
     }

@@ -36,7 +36,8 @@ impl Routing for RoutingService {
         self.core.check_region(&request.get_ref().region).map_err(|failure| to_status(&failure, &info))?;
         // Only gateways get here: the listener requires their certificate.
         let gateway = request.extensions().get::<ConnectInfo>().and_then(|info| info.remote);
-        self.operations.note_gateway_report(gateway, request.get_ref(), outdated_seeds(&request));
+        let name = gateway_name(&request).map(ToString::to_string).unwrap_or_default();
+        self.operations.note_gateway_report(gateway, name, request.get_ref(), outdated_seeds(&request));
         let end_ms = request.get_ref().certificate_end_ms;
         if end_ms != 0
             && let Some(name) = gateway_name(&request)

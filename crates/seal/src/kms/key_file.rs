@@ -91,21 +91,31 @@ fn describe(error: &files::Error) -> String {
 
 /// Creates a key file with one new key and mode 0600. Returns the key's id.
 pub fn create_key_file(path: &Path) -> Result<String, super::Error> {
-    let mut key = Zeroizing::new([0; KEY_BYTES]);
-    SystemRandom.fill(key.as_mut_slice())?;
+    let mut bytes = Box::new(Zeroizing::new([0; KEY_BYTES]));
+    SystemRandom.fill(bytes.as_mut_slice())?;
+    let id = key_id(&bytes);
+    let text = to_text(&[Arc::new(Key { id: id.clone(), bytes })]);
+    files::create_key(path, text.as_bytes()).map_err(Error::File)?;
+    // `create_key` accepts a directory that it cannot sync. Payloads depend on this file, so here
+    // that is an error.
+    let directory = files::parent_dir(path);
+    files::sync_dir(directory).map_err(files::Error::io(path, "create")).map_err(Error::File)?;
+    Ok(id)
+}
+
+/// The text of a key file with these keys.
+pub fn to_text(keys: &[Arc<Key>]) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(FILE_BYTES_MAX));
     text.push_str(
         "# Encryption keys of a Pi Secrets region. The region's secrets cannot be decrypted without them.\n\
          # Use the same file on all nodes of the region, and keep a copy separate from the backups.\n\
          # The first key encrypts, and all keys decrypt. One key per line: 32 random bytes in base64.\n",
     );
-    text.extend([HEADER, "\n", &Zeroizing::new(BASE64.encode(key.as_slice())), "\n"]);
-    files::create_key(path, text.as_bytes()).map_err(Error::File)?;
-    // `create_key` accepts a directory that it cannot sync. Payloads depend on this file, so here
-    // that is an error.
-    let directory = files::parent_dir(path);
-    files::sync_dir(directory).map_err(files::Error::io(path, "create")).map_err(Error::File)?;
-    Ok(key_id(&key))
+    text.extend([HEADER, "\n"]);
+    for key in keys {
+        text.extend([Zeroizing::new(BASE64.encode(key.bytes.as_slice())).as_str(), "\n"]);
+    }
+    text
 }
 
 /// The id of a key: the first 8 bytes of its SHA-256 in hexadecimal.
@@ -122,8 +132,10 @@ pub struct KeyFile {
     keys: RwLock<Vec<Arc<Key>>>,
 }
 
-struct Key {
-    id: String,
+/// One key of a key file.
+pub struct Key {
+    /// The id by which wrapped seeds and messages name the key.
+    pub id: String,
     /// On the heap, so that moving it leaves no copies.
     bytes: Box<Zeroizing<[u8; KEY_BYTES]>>,
 }
@@ -160,6 +172,10 @@ impl Kms for KeyFile {
     async fn status(&self) -> Result<Status, super::Error> {
         self.reload().await?;
         Ok(Status { key_id: self.keys.read()[0].id.clone(), version: HEADER.to_owned() })
+    }
+
+    fn loaded_keys(&self) -> Vec<String> {
+        self.keys.read().iter().map(|key| key.id.clone()).collect()
     }
 
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, super::Error> {
@@ -208,7 +224,8 @@ fn read(path: &Path) -> Result<Vec<Arc<Key>>, Error> {
     parse(path, &files::read_owned(path, FILE_BYTES_MAX as u64 + 1).map_err(Error::File)?)
 }
 
-fn parse(path: &Path, text: &[u8]) -> Result<Vec<Arc<Key>>, Error> {
+/// The keys in a key file's text: at least one, and the wrapping key first. Errors name `path`.
+pub fn parse(path: &Path, text: &[u8]) -> Result<Vec<Arc<Key>>, Error> {
     let invalid = |line, why| Err(Error::Content(path.to_owned(), line, why));
     if text.len() > FILE_BYTES_MAX {
         return invalid(1, "the key file is larger than the limit of 16 KiB");

@@ -57,13 +57,24 @@ struct Pause {
     cause: String,
 }
 
-/// Polls the KMS periodically, and logs changes of its state.
+/// Polls the KMS periodically and at SIGHUP, and logs changes of its state.
 pub(crate) async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     let report = |state: State, line: &str| match state {
         State::Healthy => tracing::info!(kms = %state.as_str(), "{line}"),
         State::Failing | State::ReadOnly | State::Stopped => tracing::warn!(kms = %state.as_str(), "{line}"),
     };
-    node.sealing.monitor().run(report).await;
+    let monitor = node.sealing.monitor();
+    let at_reloads = async {
+        loop {
+            pi_runtime::reload::requested().await;
+            // The monitor records a failure.
+            _ = monitor.poll().await;
+        }
+    };
+    tokio::select! {
+        () = monitor.run(report) => {}
+        () = at_reloads => {}
+    }
     Ok(())
 }
 

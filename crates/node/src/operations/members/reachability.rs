@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pi_health::health::TOO_SLOW_MS;
 use pi_net::{Expected, Security, ServerAuth};
-use pi_proto::admin::v1::GatewayReach;
+use pi_proto::admin::v1::{GatewayReach, GatewayReport};
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_raft::{Member, NodeId};
+use prost::Message as _;
 
 use crate::operations::Operations;
 
@@ -24,6 +25,8 @@ const REPORT_TTL: Duration = Duration::from_millis(2_500);
 
 const REPORTS_MAX: usize = 64;
 const GATEWAYS_MAX: usize = 1_024;
+/// A larger [`GatewayReport`] is dropped, because every status repeats it.
+const REPORT_BYTES_MAX: usize = 4_096;
 
 /// The last poll of each gateway.
 #[derive(Debug, Default)]
@@ -42,10 +45,11 @@ struct Poll {
     at: Instant,
     out_of_reach: BTreeSet<NodeId>,
     round_trip_ms: BTreeMap<NodeId, u64>,
+    report: Option<GatewayReport>,
 }
 
 impl Gateways {
-    pub(crate) fn note(&self, remote: Option<SocketAddr>, request: &GetMembersRequest) {
+    pub(crate) fn note(&self, remote: Option<SocketAddr>, name: String, request: &GetMembersRequest) {
         let gateway = match request.gateway_id {
             0 => GatewayKey::Connection(remote),
             id => GatewayKey::Id(id),
@@ -57,8 +61,23 @@ impl Gateways {
             let out_of_reach = request.out_of_reach.iter().copied().take(REPORTS_MAX).collect();
             let round_trips = request.round_trip_ms.iter().take(REPORTS_MAX);
             let round_trip_ms = round_trips.map(|(id, ms)| (*id, *ms)).collect();
-            polls.insert(gateway, Poll { at: Instant::now(), out_of_reach, round_trip_ms });
+            let loaded = request.loaded.as_ref().filter(|it| it.encoded_len() <= REPORT_BYTES_MAX);
+            let report = loaded.map(|loaded| GatewayReport { name, loaded: Some(loaded.clone()) });
+            polls.insert(gateway, Poll { at: Instant::now(), out_of_reach, round_trip_ms, report });
         }
+    }
+
+    /// What the gateways have loaded, without repetitions.
+    pub(crate) fn reports(&self) -> Vec<GatewayReport> {
+        let polls = self.0.lock();
+        let current = polls.values().filter(|poll| poll.at.elapsed() < REPORT_TTL);
+        let mut reports = Vec::new();
+        for report in current.filter_map(|poll| poll.report.as_ref()) {
+            if reports.len() < REPORTS_MAX && !reports.contains(report) {
+                reports.push(report.clone());
+            }
+        }
+        reports
     }
 
     /// Counts the polls that have not expired. `me` is this node.
@@ -165,7 +184,7 @@ mod tests {
             let round_trip_ms = [(3, u64::from(port) * 100)].into();
             let request =
                 GetMembersRequest { out_of_reach: out_of_reach.into(), round_trip_ms, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
+            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
         }
 
         let (missing, round_trip_ms) = ([(1, 1), (2, 2)].into(), [(3, 200)].into());
@@ -177,7 +196,7 @@ mod tests {
         let gateways = Gateways::default();
         for (port, gateway_id) in [(1, 7), (2, 7), (3, 8), (4, 7)] {
             let request = GetMembersRequest { gateway_id, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
+            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
         }
         assert_eq!(gateways.reach(1).reaching, 2);
     }
@@ -188,7 +207,7 @@ mod tests {
         for (port, ms) in [(1, 2), (2, 3_300)] {
             let round_trip_ms = [(1, ms), (2, 3_300)].into();
             let request = GetMembersRequest { round_trip_ms, ..Default::default() };
-            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
+            gateways.note(Some(([127, 0, 0, 1], port).into()), String::new(), &request);
         }
 
         let (missing, round_trip_ms) = ([(1, 1)].into(), [(1, 2), (2, 3_300)].into());
