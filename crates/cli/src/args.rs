@@ -1,62 +1,34 @@
-//! The clap definition of the command line. This module checks only syntax. [`crate::config`]
-//! merges the global options with the environment and the configuration file, and
-//! [`crate::commands`] runs the command.
+//! The global options, and what the options of all commands share. A command's own options are
+//! beside it in [`crate::commands`]. [`crate::config`] merges the global options with the
+//! environment and the configuration file.
 //!
 //! Doc comments on commands and options become `--help` and `docs/reference/cli.md`. [`examples`]
 //! has the examples of both, and [`help`] lays out the help pages.
 
-mod api_credential;
-mod cluster;
-mod config;
-mod create;
 pub(crate) mod examples;
 mod format;
 pub(crate) mod help;
-mod history;
 mod ignored;
-mod integrate;
-mod machine;
 mod meant;
 mod options;
 mod parse;
-mod pod;
-mod readers;
-mod secret;
-mod sync;
-mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser};
 use pi_client::Hidden;
 use pi_types::duration::{self, NotADuration};
 
-pub(crate) use api_credential::{
-    ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs, AuthCommand, CredentialName,
-    RestrictionArgs,
-};
-pub(crate) use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
-pub(crate) use config::{ConfigCommand, KeylessArgs, SetCredentialsArgs};
-pub(crate) use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
-pub(crate) use format::Format;
-use format::{formats, output_file};
-pub(crate) use history::{ClusterHistoryArgs, HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
-use ignored::IgnoredInChanges;
-pub(crate) use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
-pub(crate) use machine::MachineCommand;
+use crate::commands::Command;
+
+pub(crate) use format::{Format, formats, object_formats, output_file, secret_formats};
+pub(crate) use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
 pub(crate) use meant::{meant_argument, meant_command};
 pub(crate) use options::{
-    ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs,
+    ChangeOptions, ChangeOutput, DataOutput, DryRun, InvalidDryRun, ManifestFiles, SelectArgs, ServerDryRun,
 };
 pub(crate) use parse::{better_message, parse, rewrite_legacy_server};
-pub(crate) use pod::{PodCommand, PodCreateArgs};
-pub(crate) use readers::SecretReadersArgs;
-pub(crate) use secret::{
-    CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretImportArgs, SecretUpdateArgs,
-};
-pub(crate) use sync::SyncArgs;
-pub(crate) use verify::{RegistryArgs, SecretVerifyArgs, VerifyArgs};
 
 /// The end of `pi options`, and of the man page of `pi`.
 const ENVIRONMENT_AND_EXIT_CODES: &str = "\
@@ -145,175 +117,9 @@ pub(crate) struct GlobalArgs {
     pub typed: Option<String>,
 }
 
-/// The top-level commands.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Create, show, update and delete secrets
-    #[command(visible_alias = "secrets", subcommand)]
-    Secret(SecretCommand),
-    /// Create, show and delete pods
-    #[command(visible_alias = "pods", subcommand)]
-    Pod(PodCommand),
-    /// Create secrets and pods from manifests or command-line options
-    Create(CreateArgs),
-    /// Create or update the objects in manifests
-    ///
-    /// Credentials and quotas need files of their own, and use the operator's context by default. A
-    /// disabled credential stays disabled.
-    Apply {
-        /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or
-        /// use commas
-        #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
-        files: Vec<PathBuf>,
-        #[command(flatten)]
-        change: ChangeOptions,
-        /// Allow changing the issuer, claims, namespaces or expiry of a credential
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        ignored: IgnoredInChanges,
-        #[command(flatten)]
-        verify: VerifyArgs,
-    },
-    /// Show what a manifest of credentials and quotas would change
-    ///
-    /// The exit code is 0 without differences, and 7 with differences.
-    Diff {
-        /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or
-        /// use commas
-        #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
-        files: Vec<PathBuf>,
-    },
-    /// Show secrets, pods, credentials, quotas, tenants or issuers
-    ///
-    /// The last four use the operator's context by default. For credentials and quotas, -o yaml
-    /// prints manifests for `pi apply`.
-    Get {
-        /// "secrets", "pods", "credentials", "quotas", "tenants" or "issuers", optionally followed
-        /// by names. TYPE/NAME also works
-        #[arg(value_name = "TYPE [NAME]")]
-        resources: Vec<String>,
-        #[command(flatten)]
-        read: ReadOptions,
-    },
-    /// Show secrets or pods in detail
-    Describe {
-        /// "secrets" or "pods", optionally followed by names. TYPE/NAME also works
-        #[arg(value_name = "TYPE [NAME]")]
-        resources: Vec<String>,
-        #[command(flatten)]
-        select: SelectArgs,
-    },
-    /// Delete secrets or pods
-    Delete {
-        /// "secrets" or "pods", followed by the names. TYPE/NAME also works
-        #[arg(value_name = "TYPE [NAME]")]
-        resources: Vec<String>,
-        /// Delete the objects defined in this file or directory ("-" for standard input)
-        #[arg(short = 'f', long = "filename", value_name = "FILE", conflicts_with = "resources")]
-        files: Vec<PathBuf>,
-        #[command(flatten)]
-        delete: DeleteOptions,
-    },
-    /// Set or remove labels of secrets
-    Label(LabelArgs),
-    /// Show the regions of the cluster
-    #[command(visible_alias = "regions", subcommand)]
-    Region(RegionCommand),
-    /// Show your region, tenant and quota usage
-    Info {
-        /// Output format: json or yaml
-        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
-        output: Option<Format>,
-        /// Allow out-of-date results. Works even if the region has no leader
-        #[arg(long)]
-        stale: bool,
-    },
-    /// Manage the API credentials of users, machines and operators
-    ///
-    /// These commands apply to all regions unless you pass -r. If you have run `pi config
-    /// use-context --operator`, they use that context by default.
-    #[command(visible_alias = "credentials", subcommand)]
-    Credential(ApiCredentialCommand),
-    /// Show your own API credential, or print a token for it
-    #[command(subcommand)]
-    Auth(AuthCommand),
-    /// List and delete the machines that run pods
-    ///
-    /// If you have run `pi config use-context --operator`, these commands use that context by
-    /// default.
-    #[command(visible_alias = "machines", subcommand)]
-    Machine(MachineCommand),
-    /// Manage regions: status, nodes, quotas, backups and keys
-    ///
-    /// If you have run `pi config use-context --operator`, these commands use that context by
-    /// default.
-    #[command(subcommand)]
-    Cluster(ClusterCommand),
-    /// Show and edit the configuration file
-    #[command(subcommand)]
-    Config(ConfigCommand),
-    /// Print or check the setup for Docker, Podman or Kubernetes
-    ///
-    /// The generated configuration goes to standard output. The installation steps go to standard
-    /// error.
-    Integrate(IntegrateArgs),
-    /// Keep a Kubernetes cluster's pull secrets in sync with Pi
-    ///
-    /// Runs until stopped, and copies each change to Kubernetes within a second. Unrelated
-    /// Kubernetes secrets are not modified. To run it in the cluster, use the Helm chart
-    /// /usr/share/doc/pi-secrets/deploy/helm/pi-sync.
-    Sync(SyncArgs),
-    /// Print a shell completion script
-    ///
-    /// The script also completes the names of secrets, pods, regions and contexts.
-    Completion {
-        /// Shell to print the script for: bash, zsh, fish, elvish or powershell
-        shell: clap_complete::Shell,
-    },
-    /// Show client and server versions, and check their compatibility
-    ///
-    /// A region must not run an older version than the gateway (patch numbers are ignored). The
-    /// client can be any version. The exit code is 0 even if a server is unreachable or
-    /// incompatible. Scripts can use -o json, where the field "fit" is true if the versions are
-    /// compatible.
-    Version {
-        /// Show only the client version, without contacting a server
-        #[arg(long)]
-        client: bool,
-        /// Output format: json or yaml
-        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
-        output: Option<Format>,
-    },
-    /// Show global options, environment variables and exit codes
-    Options,
-    /// Print the reference of all commands, in Markdown
-    #[command(hide = true)]
-    InternalDocs,
-    /// Write the man pages
-    #[command(hide = true)]
-    InternalMan {
-        /// Existing directory to write the man pages to
-        dir: PathBuf,
-    },
-}
-
-/// `pi region …`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum RegionCommand {
-    /// List the regions and whether they are available
-    #[command(visible_alias = "get")]
-    List {
-        /// Output format: json, yaml, name or wide
-        #[arg(short = 'o', long, value_name = "FORMAT",
-              value_parser = formats([Format::Json, Format::Yaml, Format::Name, Format::Wide]))]
-        output: Option<Format>,
-    },
-}
-
 /// Parses `--request-timeout` as kubectl does: a duration, or a number of seconds. Every request
 /// has a deadline, so kubectl's 0 for "none" gives the longest.
-fn timeout(text: &str) -> Result<Duration, NotADuration> {
+pub(crate) fn timeout(text: &str) -> Result<Duration, NotADuration> {
     const SHORTEST: Duration = Duration::from_millis(1);
     const LONGEST: Duration = Duration::from_secs(3_600);
 

@@ -1,5 +1,5 @@
-//! Dispatches a parsed command line. Each group of commands has its own module. They share `input`,
-//! which validates names and labels, and `print`, which prints results.
+//! The top-level commands. Each group has a module with its options and its code. They share
+//! `input`, which validates names and labels, and `print`, which prints results.
 
 mod access;
 mod api_credential;
@@ -23,6 +23,7 @@ mod print;
 mod read;
 mod readers;
 mod region;
+mod secret;
 mod slips;
 pub(crate) mod sync;
 mod update;
@@ -31,17 +32,164 @@ mod verify;
 mod version;
 mod watch;
 
-use self::input::Names;
-use self::read::Style;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use self::api_credential::{ApiCredentialCommand, AuthCommand};
+use self::apply::ApplyArgs;
+use self::cluster::ClusterCommand;
+use self::config::ConfigCommand;
+use self::create::CreateArgs;
+use self::delete::DeleteOptions;
+use self::integrate::IntegrateArgs;
+use self::label::LabelArgs;
+use self::machine::MachineCommand;
+use self::pod::PodCommand;
+use self::read::{ReadOptions, Style};
+use self::region::RegionCommand;
+use self::secret::SecretCommand;
+use self::sync::SyncArgs;
 use self::verb::Verb;
-use crate::args::{
-    AuthCommand, Cli, Command, CreateArgs, CreateKind, GlobalArgs, PodCommand, RegionCommand, SecretCommand,
-    help,
-};
+use crate::args::{Cli, DataOutput, ManifestFiles, SelectArgs, help};
 use crate::complete;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::host::Host;
-use crate::object::Kind;
+
+/// The top-level commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create, show, update and delete secrets
+    #[command(visible_alias = "secrets", subcommand)]
+    Secret(SecretCommand),
+    /// Create, show and delete pods
+    #[command(visible_alias = "pods", subcommand)]
+    Pod(PodCommand),
+    /// Create secrets and pods from manifests or command-line options
+    Create(CreateArgs),
+    /// Create or update the objects in manifests
+    ///
+    /// Credentials and quotas need files of their own, and use the operator's context by default. A
+    /// disabled credential stays disabled.
+    Apply(ApplyArgs),
+    /// Show what a manifest of credentials and quotas would change
+    ///
+    /// The exit code is 0 without differences, and 7 with differences.
+    Diff {
+        #[command(flatten)]
+        files: ManifestFiles,
+    },
+    /// Show secrets, pods, credentials, quotas, tenants or issuers
+    ///
+    /// The last four use the operator's context by default. For credentials and quotas, -o yaml
+    /// prints manifests for `pi apply`.
+    Get {
+        /// "secrets", "pods", "credentials", "quotas", "tenants" or "issuers", optionally followed
+        /// by names. TYPE/NAME also works
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        #[command(flatten)]
+        read: ReadOptions,
+    },
+    /// Show secrets or pods in detail
+    Describe {
+        /// "secrets" or "pods", optionally followed by names. TYPE/NAME also works
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        #[command(flatten)]
+        select: SelectArgs,
+    },
+    /// Delete secrets or pods
+    Delete {
+        /// "secrets" or "pods", followed by the names. TYPE/NAME also works
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        /// Delete the objects defined in this file or directory ("-" for standard input)
+        #[arg(short = 'f', long = "filename", value_name = "FILE", conflicts_with = "resources")]
+        files: Vec<PathBuf>,
+        #[command(flatten)]
+        delete: DeleteOptions,
+    },
+    /// Set or remove labels of secrets
+    Label(LabelArgs),
+    /// Show the regions of the cluster
+    #[command(visible_alias = "regions", subcommand)]
+    Region(RegionCommand),
+    /// Show your region, tenant and quota usage
+    Info {
+        #[command(flatten)]
+        output: DataOutput,
+        /// Allow out-of-date results. Works even if the region has no leader
+        #[arg(long)]
+        stale: bool,
+    },
+    /// Manage the API credentials of users, machines and operators
+    ///
+    /// These commands apply to all regions unless you pass -r. If you have run `pi config
+    /// use-context --operator`, they use that context by default.
+    #[command(visible_alias = "credentials", subcommand)]
+    Credential(ApiCredentialCommand),
+    /// Show your own API credential, or print a token for it
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// List and delete the machines that run pods
+    ///
+    /// If you have run `pi config use-context --operator`, these commands use that context by
+    /// default.
+    #[command(visible_alias = "machines", subcommand)]
+    Machine(MachineCommand),
+    /// Manage regions: status, nodes, quotas, backups and keys
+    ///
+    /// If you have run `pi config use-context --operator`, these commands use that context by
+    /// default.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Show and edit the configuration file
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Print or check the setup for Docker, Podman or Kubernetes
+    ///
+    /// The generated configuration goes to standard output. The installation steps go to standard
+    /// error.
+    Integrate(IntegrateArgs),
+    /// Keep a Kubernetes cluster's pull secrets in sync with Pi
+    ///
+    /// Runs until stopped, and copies each change to Kubernetes within a second. Unrelated
+    /// Kubernetes secrets are not modified. To run it in the cluster, use the Helm chart
+    /// /usr/share/doc/pi-secrets/deploy/helm/pi-sync.
+    Sync(SyncArgs),
+    /// Print a shell completion script
+    ///
+    /// The script also completes the names of secrets, pods, regions and contexts.
+    Completion {
+        /// Shell to print the script for: bash, zsh, fish, elvish or powershell
+        shell: clap_complete::Shell,
+    },
+    /// Show client and server versions, and check their compatibility
+    ///
+    /// A region must not run an older version than the gateway (patch numbers are ignored). The
+    /// client can be any version. The exit code is 0 even if a server is unreachable or
+    /// incompatible. Scripts can use -o json, where the field "fit" is true if the versions are
+    /// compatible.
+    Version {
+        /// Show only the client version, without contacting a server
+        #[arg(long)]
+        client: bool,
+        #[command(flatten)]
+        output: DataOutput,
+    },
+    /// Show global options, environment variables and exit codes
+    Options,
+    /// Print the reference of all commands, in Markdown
+    #[command(hide = true)]
+    InternalDocs,
+    /// Write the man pages
+    #[command(hide = true)]
+    InternalMan {
+        /// Existing directory to write the man pages to
+        dir: PathBuf,
+    },
+}
 
 pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
     let global = &cli.global;
@@ -54,14 +202,14 @@ pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
     }
 
     match cli.command {
-        Command::Secret(command) => secret(command, global, host).await,
-        Command::Pod(command) => pod(command, global, host).await,
-        Command::Create(args) => create(args, global, host).await,
-        Command::Apply { files, change, force, verify, .. } => {
-            let verb = if force { Verb::Replace } else { Verb::Apply };
-            apply::run(verb, &files, change, &verify, global, host).await
+        Command::Secret(command) => secret::run(command, global, host).await,
+        Command::Pod(command) => pod::run(command, global, host).await,
+        Command::Create(args) => create::run_kubectl(args, global, host).await,
+        Command::Apply(args) => {
+            let verb = if args.force { Verb::Replace } else { Verb::Apply };
+            apply::run(verb, &args.files.paths, args.change, &args.verify, global, host).await
         }
-        Command::Diff { files } => access::diff(&files, global, host).await,
+        Command::Diff { files } => access::diff(&files.paths, global, host).await,
         Command::Get { resources, read } => match access::Listing::from_words(&resources)? {
             Some(listing) => listing.print(&read, global, host).await,
             None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, global, host).await,
@@ -80,9 +228,11 @@ pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
         }
         Command::Label(args) => label::run(&args, global, host).await,
         Command::Region(RegionCommand::List { output }) => region::list(output, global, host).await,
-        Command::Info { output, stale } => region::info(output, stale, global, host).await,
+        Command::Info { output, stale } => region::info(output.format, stale, global, host).await,
         Command::Credential(command) => api_credential::run(command, global, host).await,
-        Command::Auth(AuthCommand::Whoami { output }) => api_credential::whoami(output, global, host).await,
+        Command::Auth(AuthCommand::Whoami { output }) => {
+            api_credential::whoami(output.format, global, host).await
+        }
         Command::Auth(AuthCommand::Token) => api_credential::token(global, host).await,
         Command::Machine(command) => machine::run(command, global, host).await,
         Command::Cluster(command) => cluster::run(command, global, host).await,
@@ -90,59 +240,9 @@ pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
         Command::Integrate(args) => integrate::run(&args, global, host).await,
         Command::Sync(args) => sync::run(&args, global, host).await,
         Command::Completion { shell } => host.print(complete::script(shell)?),
-        Command::Version { client, output } => version::run(client, output, global, host).await,
+        Command::Version { client, output } => version::run(client, output.format, global, host).await,
         Command::Options => host.print(help::global_options()),
         Command::InternalMan { dir } => man::write(&dir),
         Command::InternalDocs => host.print(docs::reference()),
-    }
-}
-
-async fn secret(command: SecretCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let secrets = |names| Names::new(Kind::Secret, names);
-    match command {
-        SecretCommand::Create(args) => create::run(&args, "pi secret create", global, host).await,
-        SecretCommand::Import(args) => import::run(&args, global, host).await,
-        SecretCommand::Get(args) | SecretCommand::List(args) => {
-            read::get(secrets(args.names)?, args.read, Style::Pi, global, host).await
-        }
-        SecretCommand::Describe { names, select } => {
-            read::describe(secrets(names)?, &select, global, host).await
-        }
-        SecretCommand::Update(args) => update::run(&args, global, host).await,
-        SecretCommand::Delete { names, delete } => {
-            delete::run(&[secrets(names)?], &delete, global, host).await
-        }
-        SecretCommand::History(args) => history::list(&args, global, host).await,
-        SecretCommand::Rollback(args) => history::roll_back(&args, global, host).await,
-        SecretCommand::Verify(args) => verify::run(&args, global, host).await,
-        SecretCommand::Readers(args) => readers::run(&args, global, host).await,
-        SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, global, host).await,
-    }
-}
-
-async fn pod(command: PodCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let pods = |names| Names::new(Kind::Pod, names);
-    match command {
-        PodCommand::Create(args) => pod::create(&args, "pi pod create", global, host).await,
-        PodCommand::Get(args) | PodCommand::List(args) => {
-            read::get(pods(args.names)?, args.read.into(), Style::Pi, global, host).await
-        }
-        PodCommand::Describe { names, select } => read::describe(pods(names)?, &select, global, host).await,
-        PodCommand::Delete { names, delete } => delete::run(&[pods(names)?], &delete, global, host).await,
-        PodCommand::Watch(args) => watch::run(Kind::Pod, &args, global, host).await,
-    }
-}
-
-/// `pi create -f …`, `pi create secret …` and `pi create pod …`.
-async fn create(args: CreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    match (args.kind, args.files.as_slice()) {
-        (None, []) => Err(Failure::usage("must specify -f FILE or a resource type. See `pi create -h`")),
-        (None, files) => apply::run(Verb::Create, files, args.change, &args.verify, global, host).await,
-        (Some(_), []) if args.verify.is_wanted() => Err(Failure::usage(
-            "put --verify after the secret's name: `pi create secret docker-registry NAME --verify`",
-        )),
-        (Some(CreateKind::Secret(kind)), []) => create::run_kubectl(kind, global, host).await,
-        (Some(CreateKind::Pod(args)), []) => pod::create(&args, "pi create pod", global, host).await,
-        (Some(_), _) => Err(Failure::usage("-f cannot be used with a resource type")),
     }
 }

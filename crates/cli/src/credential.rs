@@ -4,13 +4,16 @@
 mod accept;
 mod doubts;
 
+use std::path::PathBuf;
+
+use clap::Args;
+use pi_client::Hidden;
 use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, LIST_SEPARATORS, Logins};
 use pi_types::terminal::escaped;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
 use zeroize::Zeroizing;
 
-use crate::args::CredentialArgs;
 use crate::docker_login::{self, LeftOut};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
@@ -22,6 +25,40 @@ const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
      --docker-server and --docker-username (prompts for the password)\n  \
      --from-file\n  \
      --from-docker-config";
+
+/// Where a payload comes from: options, a file, or Docker's own configuration.
+#[derive(Debug, Default, Clone, Args)]
+#[command(next_help_heading = "Credential")]
+pub(crate) struct CredentialArgs {
+    /// Registry address. Default: https://index.docker.io/v1/ (an update uses the secret's
+    /// registry)
+    #[arg(long, value_name = "SERVER")]
+    pub docker_server: Option<String>,
+    /// Registry username
+    #[arg(long, value_name = "NAME")]
+    pub docker_username: Option<String>,
+    /// Registry password. It is visible in the process list, so prefer --docker-password-stdin or
+    /// the prompt
+    #[arg(long, value_name = "PASSWORD", group = "password", allow_hyphen_values = true)]
+    pub docker_password: Option<Hidden>,
+    /// Read the password from standard input, ignoring a trailing newline
+    #[arg(long, group = "password")]
+    pub docker_password_stdin: bool,
+    /// Read the password from a file, ignoring a trailing newline
+    #[arg(long, value_name = "FILE", group = "password")]
+    pub docker_password_file: Option<PathBuf>,
+    /// Email address to store with the registry login (optional)
+    #[arg(long, value_name = "EMAIL")]
+    pub docker_email: Option<String>,
+    /// Read a Docker config.json from PATH ("-" for standard input). The only valid KEY is
+    /// .dockerconfigjson
+    #[arg(long, value_name = "[KEY=]PATH", conflicts_with_all = ["docker_username", "password", "docker_email",
+          "from_docker_config"])]
+    pub from_file: Option<String>,
+    /// Copy the logins saved by `docker login`. Add --docker-server to select one registry
+    #[arg(long, conflicts_with_all = ["docker_username", "password", "docker_email"])]
+    pub from_docker_config: bool,
+}
 
 /// Whether any credential option was given.
 pub(crate) fn is_given(args: &CredentialArgs) -> bool {

@@ -25,7 +25,7 @@ pub(crate) enum Format {
 }
 
 /// Parses an `--output` that names a file. Refuses what that option means in other commands.
-pub(super) fn output_file() -> impl TypedValueParser<Value = PathBuf> {
+pub(crate) fn output_file() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match path.to_str().unwrap_or_default() {
         "-" => Err("expected the name of a file; \"-\" does not mean standard output here".to_owned()),
         word if ["json", "yaml", "name", "wide"].contains(&word) || word.starts_with("jsonpath=") => {
@@ -50,7 +50,7 @@ impl Format {
 }
 
 /// Parses `-o`. Help and shell completion offer only the `allowed` formats.
-pub(super) fn formats(allowed: impl Into<Vec<Format>>) -> impl TypedValueParser<Value = Format> {
+pub(crate) fn formats(allowed: impl Into<Vec<Format>>) -> impl TypedValueParser<Value = Format> {
     let allowed = allowed.into();
     PossibleValuesParser::new(allowed.iter().map(|format| format.as_str())).try_map(move |text| {
         allowed.iter().copied().find(|format| format.as_str() == text).ok_or("unsupported output format")
@@ -58,12 +58,12 @@ pub(super) fn formats(allowed: impl Into<Vec<Format>>) -> impl TypedValueParser<
 }
 
 /// Parses `-o` for a command that shows objects: json, yaml, name, wide, or `jsonpath=TEMPLATE`.
-pub(super) fn object_formats() -> impl TypedValueParser<Value = Format> {
+pub(crate) fn object_formats() -> impl TypedValueParser<Value = Format> {
     ObjectFormats(&[Format::Json, Format::Yaml, Format::Name, Format::Wide])
 }
 
 /// Parses `-o` for secrets: the formats of [`object_formats`] and `kubernetes`.
-pub(super) fn secret_formats() -> impl TypedValueParser<Value = Format> {
+pub(crate) fn secret_formats() -> impl TypedValueParser<Value = Format> {
     ObjectFormats(&[Format::Json, Format::Yaml, Format::Name, Format::Wide, Format::Kubernetes])
 }
 

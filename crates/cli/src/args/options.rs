@@ -1,10 +1,35 @@
-//! Groups of options that the commands for secrets and for pods share.
+//! Groups of options that several commands share.
+
+use std::path::PathBuf;
 
 use clap::Args;
 
-use super::format::{Format, formats, secret_formats};
-use super::ignored::{IgnoredInDeletions, IgnoredInReads};
-use crate::jsonpath::Template;
+use super::format::{Format, formats};
+
+/// `-f` of a command that needs manifests.
+#[derive(Debug, Args)]
+pub(crate) struct ManifestFiles {
+    /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or use
+    /// commas
+    #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
+    pub paths: Vec<PathBuf>,
+}
+
+/// `-o` of a command that shows a report.
+#[derive(Debug, Args)]
+pub(crate) struct DataOutput {
+    /// Output format: json or yaml
+    #[arg(short = 'o', long = "output", value_parser = formats([Format::Json, Format::Yaml]))]
+    pub format: Option<Format>,
+}
+
+/// `-o` of a command that changes objects.
+#[derive(Debug, Default, Args)]
+pub(crate) struct ChangeOutput {
+    /// Output format: json, yaml or name
+    #[arg(short = 'o', long = "output", value_parser = formats([Format::Json, Format::Yaml, Format::Name]))]
+    pub format: Option<Format>,
+}
 
 /// Options that select objects by label or across namespaces.
 #[derive(Debug, Default, Clone, Args)]
@@ -17,102 +42,29 @@ pub(crate) struct SelectArgs {
     pub all_namespaces: bool,
 }
 
-/// Options of `get` and `list`.
-#[derive(Debug, Default, Clone, Args)]
-pub(crate) struct ReadOptions {
-    #[command(flatten)]
-    pub select: SelectArgs,
-    /// Output format: json, yaml, name, wide or jsonpath=TEMPLATE. With --reveal, "kubernetes"
-    /// prints a manifest for kubectl
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
-    pub output: Option<Format>,
-    /// Print the secret's payload, including passwords. For several secrets, add -o json or -o yaml
-    #[arg(long)]
-    pub reveal: bool,
-    /// Allow out-of-date results. Works even if the region has no leader
-    #[arg(long, conflicts_with = "reveal")]
-    pub stale: bool,
-    #[command(flatten)]
-    pub table: TableOptions,
-    /// After listing the objects, watch for changes
-    #[arg(short = 'w', long, conflicts_with_all = ["reveal", "stale"])]
-    pub watch: bool,
-    /// Do not fail if the object does not exist
-    #[arg(long)]
-    pub ignore_not_found: bool,
-}
-
-/// Options for table output.
-#[derive(Debug, Default, Clone, Args)]
-pub(crate) struct TableOptions {
-    /// Do not print column headers
-    #[arg(long)]
-    pub no_headers: bool,
-    /// Show all labels in the last column
-    #[arg(long)]
-    pub show_labels: bool,
-    /// Sort by a field, such as .metadata.name or .metadata.creationTimestamp
-    #[arg(long, value_name = "JSONPATH", value_parser = Template::parse)]
-    pub sort_by: Option<Template>,
-    #[command(flatten)]
-    pub ignored: IgnoredInReads,
-}
-
-/// Options of `delete`.
-#[derive(Debug, Default, Clone, Args)]
-pub(crate) struct DeleteOptions {
-    #[command(flatten)]
-    pub select: SelectArgs,
-    /// Delete all objects of this type in the namespace
-    #[arg(long)]
-    pub all: bool,
-    /// Do not fail if the object does not exist
-    #[arg(long)]
-    pub ignore_not_found: bool,
-    /// Also erase the secret's history, so it cannot be restored. Works on already deleted secrets
-    /// too
-    #[arg(long)]
-    pub purge: bool,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    pub yes: bool,
-    /// Preview the deletion: "client", "server" or "none"
-    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
-          default_missing_value = "client")]
-    pub dry_run: DryRun,
-    /// Pass "name" to print only the names
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
-    pub output: Option<Format>,
-    #[command(flatten)]
-    pub ignored: IgnoredInDeletions,
-}
-
-/// `pi secret watch`, `pi pod watch`.
-#[derive(Debug, Args)]
-pub(crate) struct WatchArgs {
-    /// Watch only the object with this name
-    #[arg(value_name = "NAME")]
-    pub name: Option<String>,
-    #[command(flatten)]
-    pub select: SelectArgs,
-    /// Output format: json (one line per event), name or wide
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Name, Format::Wide]))]
-    pub output: Option<Format>,
-    /// Exit after listing the existing objects
-    #[arg(long)]
-    pub once: bool,
-}
-
 /// `--dry-run` and `-o` of `create` and `apply`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct ChangeOptions {
     /// Preview the change: "client" prints it, "server" also validates it. "none" is a real run
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
     pub dry_run: DryRun,
-    /// Output format: json, yaml or name
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml, Format::Name]))]
-    pub output: Option<Format>,
+    #[command(flatten)]
+    pub output: ChangeOutput,
+}
+
+/// `--dry-run` of a command whose result depends on what a region stores.
+#[derive(Debug, Args)]
+pub(crate) struct ServerDryRun {
+    /// With "server", only validate the change. "none" is a real run
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
+          default_missing_value = "server", value_parser = server_dry_run)]
+    pub dry_run: DryRun,
+}
+
+/// Parses `--dry-run` for a command without a client dry run, where `true` means `server`.
+fn server_dry_run(text: &str) -> Result<DryRun, InvalidDryRun> {
+    if text == "true" { Ok(DryRun::Server) } else { text.parse() }
 }
 
 /// The value of `--dry-run`.

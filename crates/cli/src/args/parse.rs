@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn flags_accept_boolean_values() {
         let ignores = |line: &str| match parsed(line).unwrap().command {
-            crate::args::Command::Delete { delete, .. } => delete.ignore_not_found,
+            crate::commands::Command::Delete { delete, .. } => delete.ignore_not_found,
             _ => panic!("{line}"),
         };
         assert!(ignores("pi delete secret x --ignore-not-found"));

@@ -14,6 +14,7 @@ mod whoami;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::{Args, Subcommand};
 use futures::future::join_all;
 use pi_auth::{AccessKeyId, DeclaredName, Grant, Role, Roles};
 use pi_client::admin::{self, Credential};
@@ -21,15 +22,94 @@ use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
-use self::names::{Resolved, Unanswered};
+use self::create::ApiCredentialCreateArgs;
+use self::list::ApiCredentialListArgs;
+use self::names::{CredentialName, Resolved, Unanswered};
 pub(super) use self::token::run as token;
 pub(super) use self::whoami::run as whoami;
-use crate::args::{ApiCredentialCommand, GlobalArgs};
+use crate::args::{DataOutput, GlobalArgs};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::manifest::access;
 use crate::session::{Completion, Session, required};
+
+/// `pi credential …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ApiCredentialCommand {
+    /// Create an API credential and register it in every region
+    ///
+    /// The secret key is generated locally and never sent to a server. pi prints it once, unless
+    /// you save it with --output or --set-credentials. If registration fails in a region, retry
+    /// with --resume.
+    Create(Box<ApiCredentialCreateArgs>),
+    /// List API credentials
+    ///
+    /// Operators see all credentials. Users with the role "admin" or "manage" see those of their
+    /// own tenant. A credential appears in several rows if its settings differ between regions.
+    #[command(visible_alias = "ls")]
+    List(ApiCredentialListArgs),
+    /// Disable API credentials immediately
+    Disable(RevokeArgs),
+    /// Enable disabled API credentials
+    Enable(CredentialNames),
+    /// Replace the roles of a tenant's API credential
+    SetRoles {
+        #[command(flatten)]
+        names: CredentialNames,
+        /// New roles, separated by commas: "read" (list, describe), "write" (create, update,
+        /// delete), "access" (reveal passwords), "pull" (get pull credentials), "admin" (these
+        /// four), "manage" (manage the tenant's API credentials)
+        #[arg(long, value_name = "ROLES", required = true)]
+        role: Roles,
+    },
+    /// Delete API credentials
+    #[command(visible_alias = "rm")]
+    Delete(RevokeArgs),
+    /// Print the credential file of an API credential that logs in with OIDC
+    ///
+    /// The file has the cluster's address and no secret. Use it as PI_CONFIG, or with `pi integrate
+    /// kubelet --pods`.
+    Export {
+        /// NAME, TENANT:NAME or an access key
+        #[arg(value_name = "CREDENTIAL")]
+        name: CredentialName,
+    },
+}
+
+/// `pi auth …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AuthCommand {
+    /// Show your name, tenant, roles, namespaces and credential expiry
+    Whoami {
+        #[command(flatten)]
+        output: DataOutput,
+    },
+    /// Print a bearer token for grpcurl and other gRPC clients
+    ///
+    /// The token has all rights of your credential. With a secret key, it is valid in one region
+    /// for 5 minutes. With OIDC, it is the issuer's token.
+    Token,
+}
+
+/// The API credentials that a command changes.
+#[derive(Debug, Args)]
+pub(crate) struct CredentialNames {
+    /// One or more credentials: NAME, TENANT:NAME or an access key. A name must be unique
+    #[arg(value_name = "CREDENTIAL", required = true)]
+    pub names: Vec<CredentialName>,
+}
+
+/// `pi credential disable` and `pi credential delete`.
+#[derive(Debug, Args)]
+pub(crate) struct RevokeArgs {
+    #[command(flatten)]
+    pub names: CredentialNames,
+    /// Allow revoking the last enabled operator credential. Replacing it then requires restarting
+    /// the nodes
+    #[arg(long)]
+    pub force: bool,
+}
 
 /// A change of existing credentials.
 #[derive(Clone, Copy)]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
 use pi_types::RegionName;
@@ -12,12 +13,12 @@ use pi_types::docker_config::same_registry;
 use pi_types::terminal::shell_word;
 
 use super::batch::{Batch, Usage};
-use super::precheck::{NewPayload, Precheck};
+use super::precheck::{NewPayload, Precheck, VerifyArgs};
 use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
 use super::verb::Verb;
 use super::{access, create, history, input, pod, slips};
-use crate::args::{ChangeOptions, DryRun, GlobalArgs, VerifyArgs};
+use crate::args::{ChangeOptions, DryRun, GlobalArgs, IgnoredInChanges, ManifestFiles};
 use crate::credential;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -28,6 +29,22 @@ use crate::session::{ObjectOrigin, Session};
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
 
+/// `pi apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    #[command(flatten)]
+    pub files: ManifestFiles,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    /// Allow changing the issuer, claims, namespaces or expiry of a credential
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub ignored: IgnoredInChanges,
+    #[command(flatten)]
+    pub verify: VerifyArgs,
+}
+
 /// Creates or applies every object of the files in each region.
 pub(super) async fn run(
     verb: Verb,
@@ -37,7 +54,7 @@ pub(super) async fn run(
     global: &GlobalArgs,
     host: &mut Host,
 ) -> Result {
-    let ChangeOptions { dry_run, output } = options;
+    let (dry_run, output) = (options.dry_run, options.output.format);
     let one_change = "--request-id can only be used with a single create, update or delete. `pi apply` is safe to rerun \
          without it";
     if global.request_id.is_some() && verb != Verb::Create {

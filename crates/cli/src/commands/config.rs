@@ -3,24 +3,119 @@
 
 mod keyless;
 mod overrides;
+mod user;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use pi_client::config::{Cluster, Keyless, NamedCluster, NamedContext, NamedUser, User};
-use pi_client::settings::{Authority, given, parse_keys};
-use pi_client::{EntryKind, Hidden};
+use clap::Subcommand;
+use pi_client::EntryKind;
+use pi_client::config::{Cluster, NamedCluster, NamedContext, NamedUser};
+use pi_client::settings::{Authority, given};
 use pi_types::terminal::shell_word;
 use zeroize::Zeroizing;
 
 use self::keyless::Consent;
+use self::user::SetCredentialsArgs;
 use super::input;
-use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
-use crate::config::{Config, ConfigFile, load, load_current, load_key_file, store};
+use crate::args::{Format, GlobalArgs, formats};
+use crate::config::{Config, ConfigFile, load, load_current, store};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
+use crate::host::{Host, unreadable};
 use crate::output::{self, Table};
 use crate::typed;
+
+/// `pi config …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Add or change a user entry in the configuration file
+    ///
+    /// Pass one of --access-key, --from-file, --token, --insecure-tenant or --insecure-operator. It
+    /// replaces the entry's previous credentials. With --access-key, pi prompts for the secret key.
+    /// To set the entry's default region, add --region. For single sign-on, --exec-command names a
+    /// credential plugin of kubectl, such as kubelogin.
+    SetCredentials(Box<SetCredentialsArgs>),
+    /// Set the address and CA of a cluster
+    ///
+    /// Specify the settings with --server, --certificate-authority, --insecure-plaintext and
+    /// --cluster-name. Without --cluster-name, pi gets the cluster's name from the gateway.
+    SetCluster {
+        /// Name of the cluster entry in the configuration file
+        name: String,
+    },
+    /// Import a credential file or another configuration file
+    ///
+    /// Existing entries are kept. If a name is already in use, the imported entry gets a numeric
+    /// suffix.
+    Import {
+        /// File written by `pi credential create`, or a configuration file
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// Accept the file's login commands without a prompt. They run with your permissions
+        #[arg(long)]
+        allow_exec: bool,
+    },
+    /// Set the user, cluster, region or namespace of a context
+    ///
+    /// Specify the new values with --user, --cluster, --region and --namespace.
+    SetContext {
+        /// Name of the context
+        name: Option<String>,
+        /// Modify the current context
+        #[arg(long)]
+        current: bool,
+        /// Name of the cluster entry to use
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<String>,
+        /// Comma-separated list of secrets that Docker, Podman and kubelets may use. Pass "" to
+        /// allow all secrets
+        #[arg(long, value_name = "NAMES")]
+        pull_secrets: Option<String>,
+        /// Secret in which `docker login` stores registry logins. Pass "" to remove this
+        /// setting
+        #[arg(long, value_name = "NAME")]
+        login_secret: Option<String>,
+    },
+    /// Set the current context
+    UseContext {
+        /// Name of the context
+        name: String,
+        /// Use this context only for the operator commands: `pi credential`, `pi machine` and `pi
+        /// cluster`
+        #[arg(long)]
+        operator: bool,
+    },
+    /// List the contexts
+    GetContexts {
+        /// Pass "name" to print only the names
+        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
+        output: Option<Format>,
+        /// Do not print column headers
+        #[arg(long)]
+        no_headers: bool,
+    },
+    /// Print the name of the current context
+    CurrentContext,
+    /// Delete a user entry from the configuration file
+    DeleteCredentials {
+        /// Name of the user entry in the configuration file
+        name: String,
+    },
+    /// Delete a context
+    DeleteContext {
+        /// Name of the context
+        name: String,
+    },
+    /// Show the configuration, with secret keys and tokens hidden
+    View {
+        /// Output format: yaml or json
+        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Yaml, Format::Json]))]
+        output: Option<Format>,
+        /// Show secret keys and tokens
+        #[arg(long)]
+        raw: bool,
+    },
+}
 
 /// Runs `pi config …`.
 pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
@@ -35,7 +130,7 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
             return get_contexts(config, output, no_headers, host);
         }
         ConfigCommand::CurrentContext => return host.line(current_context(config)?),
-        ConfigCommand::SetCredentials(args) => set_credentials(&mut loaded, &args, global, host)?,
+        ConfigCommand::SetCredentials(args) => user::set_credentials(&mut loaded, &args, global, host)?,
         ConfigCommand::Import { file, allow_exec } => {
             import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), host)?
         }
@@ -298,125 +393,6 @@ fn add_cluster(
     *target.config.cluster_entry(&name) = new.cluster.clone();
     target.copy_unknown_fields(EntryKind::Cluster, &name, source, &new.name);
     Ok(name)
-}
-
-fn set_credentials(
-    target: &mut ConfigFile,
-    args: &SetCredentialsArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<String> {
-    check_name("user", &args.name)?;
-    let region = regions(global)?;
-    let access_key = given(&global.access_key);
-
-    // A user has only one identity, so the options for them exclude each other.
-    let claims = [args.token.is_some(), args.insecure_tenant.is_some(), args.insecure_operator.is_some()];
-    let identities =
-        usize::from(access_key.is_some() || global.secret_key.is_some() || args.secret_key_stdin)
-            + usize::from(args.from_file.is_some())
-            + claims.into_iter().filter(|is_given| *is_given).count();
-    if identities > 1 {
-        return Err(Failure::usage(
-            "specify only one of these options: --access-key, --from-file, --token, --insecure-tenant, \
-             --insecure-operator",
-        ));
-    }
-
-    if identities == 0 && region.is_none() && !args.keyless.is_given() {
-        return Err(Failure::usage(format!(
-            "nothing to set: specify --access-key KEY or --from-file FILE. To delete the user: \
-             `pi config delete-credentials {}`",
-            shell_word(&args.name)
-        )));
-    }
-
-    let file = args.from_file.as_ref().map(|file| load_key_file(file, host)).transpose()?;
-    let keys = read_keys(args, access_key, global, host)?;
-
-    // A new identity replaces the old one, but keeps the user's region.
-    let mut keyless = if identities == 0 { target.keyless(&args.name) } else { Keyless::default() };
-    let user = target.config.user_entry(&args.name);
-    if let Some((file, path)) = file.zip(args.from_file.as_ref()) {
-        file.write_user(user);
-        keyless = file.keyless().clone();
-        keyless.command = keyless.command.map(|command| command.resolved(path));
-        if let (Some(command), None) = (&keyless.command, &args.keyless.exec_command) {
-            Consent::from_flag(args.keyless.allow_exec).check(command, path, &[], host)?;
-        }
-    } else if let Some((access_key, secret_key)) = keys {
-        user.set_keys(&access_key, secret_key);
-    } else if identities == 1 {
-        *user = User {
-            token: args.token.clone(),
-            insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
-            insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
-            region: user.region.take(),
-            ..User::default()
-        };
-    }
-
-    set(&mut user.region, region);
-
-    if identities == 1 || args.keyless.is_given() {
-        let keyless = args.keyless.apply(keyless)?;
-        if keyless != Keyless::default() && !user.is_keyless() {
-            if identities == 1 {
-                return Err(Failure::usage(
-                    "--exec-command and --audience are for a credential that uses an OIDC issuer. They cannot \
-                     be combined with a secret key or a fixed token",
-                ));
-            }
-            *user = User { region: user.region.take(), ..User::default() };
-        }
-        target.set_keyless(&args.name, keyless);
-    }
-    Ok(format!("User {:?} set.", args.name))
-}
-
-/// Returns the validated access key and secret key, or `None` if no key option was given. Prompts
-/// for the secret key if needed.
-fn read_keys(
-    args: &SetCredentialsArgs,
-    access_key: Option<String>,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<Option<(String, Hidden)>> {
-    let Some(access_key) = access_key else {
-        return if global.secret_key.is_some() || args.secret_key_stdin {
-            Err(Failure::usage("a secret key requires --access-key KEY"))
-        } else {
-            Ok(None)
-        };
-    };
-
-    let secret_key = match (&global.secret_key, args.secret_key_stdin) {
-        (Some(_), true) => {
-            return Err(Failure::usage("--secret-key and --secret-key-stdin cannot be used together"));
-        }
-        (Some(secret_key), false) => secret_key.clone(),
-        (None, true) if !host.interactive() => {
-            let bytes = host.read_stdin(SECRET_INPUT_BYTES_MAX)?;
-            let text = pi_types::text::read(&bytes).map_err(|why| {
-                Failure::local(format!("cannot read the secret key from standard input: {why}"))
-            })?;
-            Hidden::new(text.trim())
-        }
-        (None, _) if host.interactive() => {
-            let typed = rpassword::prompt_password(format!("Secret key of {access_key}: "))
-                .map_err(|cause| Failure::local(format!("cannot prompt for the secret key: {cause}")))?;
-            Hidden::new(typed)
-        }
-        (None, _) => {
-            return Err(Failure::usage(
-                "the secret key is missing. Pass it on standard input with --secret-key-stdin, or run the \
-                 command in a terminal to be prompted",
-            ));
-        }
-    };
-
-    let (checked, _) = parse_keys(&access_key, &secret_key)?;
-    Ok(Some((checked.to_string(), Hidden::new(secret_key.expose().trim()))))
 }
 
 fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<String> {

@@ -1,16 +1,23 @@
-//! `pi secret create` and `pi create secret …`: create a secret from command-line options.
+//! `pi create …` and `pi secret create`. `apply` creates the objects of manifests.
 
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
 use pi_client::secrets::{CreateRequest, CreateResponse};
-use pi_client::{Client, reason};
+use pi_client::{Client, Hidden, reason};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
 use pi_types::terminal::shell_word;
 use pi_types::{PAYLOAD_KEY, RegionName, SECRET_TYPE};
 
-use super::input;
-use super::precheck::Precheck;
+use super::input::MetadataArgs;
+use super::pod::PodCreateArgs;
+use super::precheck::{Precheck, VerifyArgs};
 use super::print::{self, Done};
-use crate::args::{CreateSecretKind, CredentialArgs, DryRun, GenericArgs, GlobalArgs, SecretCreateArgs};
+use super::verb::Verb;
+use super::{apply, input, pod};
+use crate::args::{ChangeOptions, DryRun, GlobalArgs, IgnoredInChanges};
 use crate::credential;
+use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::NewSecret;
@@ -20,6 +27,113 @@ use crate::session::Session;
 /// The error for unsupported secret types.
 const ONLY_TYPE: &str = "only secrets of type kubernetes.io/dockerconfigjson are supported. Use `pi secret create NAME` with \
      --docker-server and --docker-username, or with --from-file";
+
+/// `pi create …`.
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Type of object to create, if -f is not used
+    #[command(subcommand)]
+    pub kind: Option<CreateKind>,
+    /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or use
+    /// commas
+    #[arg(short = 'f', long = "filename", value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    #[command(flatten)]
+    pub ignored: IgnoredInChanges,
+    #[command(flatten)]
+    pub verify: VerifyArgs,
+}
+
+/// `pi create KIND …`.
+#[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command line")]
+pub(crate) enum CreateKind {
+    /// Create a secret, using the same syntax as `kubectl create secret`
+    #[command(visible_alias = "secrets", subcommand)]
+    Secret(CreateSecretKind),
+    /// Create a pod with one container
+    #[command(visible_alias = "pods")]
+    Pod(Box<PodCreateArgs>),
+}
+
+/// `pi create secret …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum CreateSecretKind {
+    /// Create a Docker registry secret
+    DockerRegistry(Box<SecretCreateArgs>),
+    /// Create a Docker registry secret from a config.json file
+    Generic(GenericArgs),
+    /// Not supported
+    #[command(hide = true)]
+    Tls {
+        /// Ignored
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+        rest: Vec<std::ffi::OsString>,
+    },
+}
+
+/// `pi create secret generic NAME`: one type and one key are accepted.
+#[derive(Debug, Args)]
+pub(crate) struct GenericArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Type of the secret; must be kubernetes.io/dockerconfigjson
+    #[arg(long = "type", value_name = "TYPE")]
+    pub secret_type: Option<String>,
+    /// Docker config.json file, in the form .dockerconfigjson=PATH
+    #[arg(long, value_name = "KEY=PATH")]
+    pub from_file: Vec<String>,
+    /// Not supported
+    #[arg(long, hide = true, value_name = "KEY=VALUE")]
+    pub from_literal: Vec<Hidden>,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    #[command(flatten)]
+    pub verify: VerifyArgs,
+}
+
+/// `pi secret create NAME`, `pi create secret docker-registry NAME`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct SecretCreateArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub credential: CredentialArgs,
+    #[command(flatten)]
+    pub metadata: MetadataArgs,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    #[command(flatten)]
+    pub ignored: IgnoredInChanges,
+    #[command(flatten)]
+    pub verify: VerifyArgs,
+}
+
+/// `pi create -f …`, `pi create secret …` and `pi create pod …`.
+pub(super) async fn run_kubectl(args: CreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    match (args.kind, args.files.as_slice()) {
+        (None, []) => Err(Failure::usage("must specify -f FILE or a resource type. See `pi create -h`")),
+        (None, files) => apply::run(Verb::Create, files, args.change, &args.verify, global, host).await,
+        (Some(_), []) if args.verify.is_wanted() => Err(Failure::usage(
+            "put --verify after the secret's name: `pi create secret docker-registry NAME --verify`",
+        )),
+        (Some(CreateKind::Secret(kind)), []) => match kind {
+            CreateSecretKind::DockerRegistry(args) => {
+                run(&args, "pi create secret docker-registry", global, host).await
+            }
+            CreateSecretKind::Generic(args) => {
+                run(&from_generic(args)?, "pi create secret generic", global, host).await
+            }
+            CreateSecretKind::Tls { .. } => Err(Failure::usage(ONLY_TYPE)),
+        },
+        (Some(CreateKind::Pod(args)), []) => pod::create(&args, "pi create pod", global, host).await,
+        (Some(_), _) => Err(Failure::usage("-f cannot be used with a resource type")),
+    }
+}
 
 /// Creates one secret in each region. `command` is the command's name in error messages.
 pub(super) async fn run(
@@ -32,7 +146,7 @@ pub(super) async fn run(
     let labels = input::metadata(&args.metadata.labels, "label")?;
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?;
     let precheck = Precheck::new(&args.verify, global)?;
-    if args.dry_run == DryRun::Client {
+    if args.change.dry_run == DryRun::Client {
         let namespace = input::explicit_namespace(global)?;
         let prepared = credential::prepare(&args.credential, host).await?;
         prepared.warnings.iter().for_each(|warning| host.warn(warning));
@@ -40,7 +154,7 @@ pub(super) async fn run(
         let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, host));
         let secret = NewSecret { name, labels, annotations, payload: prepared.payload };
         let object = secret.unsent(namespace, input::explicit_region(global));
-        return print::unsent([Ok(object)], "created", args.output, host);
+        return print::unsent([Ok(object)], "created", args.change.output.format, host);
     }
 
     // Open the session first, so that configuration errors come before the password prompt.
@@ -59,9 +173,9 @@ pub(super) async fn run(
             "To replace its payload: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
              other registries, add --merge"
         );
-        let mut created = create(&session, region, &secret, args.dry_run).await;
+        let mut created = create(&session, region, &secret, args.change.dry_run).await;
         if let Ok(done) = &mut created
-            && args.dry_run == DryRun::None
+            && args.change.dry_run == DryRun::None
             && credential::looks_wrong(&secret.payload)
         {
             done.note = Some(format!(
@@ -70,7 +184,7 @@ pub(super) async fn run(
         }
         vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]
     };
-    print::changes(&session, args.output, host, work).await
+    print::changes(&session, args.change.output.format, host, work).await
 }
 
 /// Replaces the region's advice for an existing secret, because the region does not know the user's
@@ -166,16 +280,6 @@ pub(super) async fn send(
     session.change(region, session.completion(id, request.validate_only), Client::create, request).await
 }
 
-/// Runs `pi create secret TYPE …`.
-pub(super) async fn run_kubectl(kind: CreateSecretKind, global: &GlobalArgs, host: &mut Host) -> Result {
-    let (args, command) = match kind {
-        CreateSecretKind::DockerRegistry(args) => (*args, "pi create secret docker-registry"),
-        CreateSecretKind::Generic(args) => (from_generic(args)?, "pi create secret generic"),
-        CreateSecretKind::Tls { .. } => return Err(Failure::usage(ONLY_TYPE)),
-    };
-    run(&args, command, global, host).await
-}
-
 /// Converts the options of `create secret generic`, which Kubernetes' documentation on private
 /// registries uses, to those of `secret create`.
 fn from_generic(mut args: GenericArgs) -> Result<SecretCreateArgs> {
@@ -203,15 +307,6 @@ fn from_generic(mut args: GenericArgs) -> Result<SecretCreateArgs> {
     }
 
     let credential = CredentialArgs { from_file: args.from_file.pop(), ..CredentialArgs::default() };
-    let names = args.names;
-    let dry_run = args.change.dry_run;
-    let output = args.change.output;
-    Ok(SecretCreateArgs {
-        names,
-        credential,
-        dry_run,
-        output,
-        verify: args.verify,
-        ..SecretCreateArgs::default()
-    })
+    let GenericArgs { names, change, verify, .. } = args;
+    Ok(SecretCreateArgs { names, credential, change, verify, ..SecretCreateArgs::default() })
 }

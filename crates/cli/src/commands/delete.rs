@@ -3,18 +3,48 @@
 
 use std::path::PathBuf;
 
+use clap::Args;
 use pi_client::{Client, pods, reason, secrets};
 use pi_types::RegionName;
 
 use super::input::{self, Names};
 use super::print::{self, Done};
 use super::{access, apply, history, slips};
-use crate::args::{DeleteOptions, DryRun, GlobalArgs};
+use crate::args::{DryRun, Format, GlobalArgs, IgnoredInDeletions, SelectArgs, formats};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::{self, Header, Manifests};
 use crate::object::{Id, Kind, Resource};
 use crate::session::{Completion, Session, required};
+
+/// Options of `delete`.
+#[derive(Debug, Default, Clone, Args)]
+pub(crate) struct DeleteOptions {
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Delete all objects of this type in the namespace
+    #[arg(long)]
+    pub all: bool,
+    /// Do not fail if the object does not exist
+    #[arg(long)]
+    pub ignore_not_found: bool,
+    /// Also erase the secret's history, so it cannot be restored. Works on already deleted secrets
+    /// too
+    #[arg(long)]
+    pub purge: bool,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    pub yes: bool,
+    /// Preview the deletion: "client", "server" or "none"
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
+          default_missing_value = "client")]
+    pub dry_run: DryRun,
+    /// Pass "name" to print only the names
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
+    pub output: Option<Format>,
+    #[command(flatten)]
+    pub ignored: IgnoredInDeletions,
+}
 
 /// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
 /// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.

@@ -2,6 +2,7 @@
 //!
 //! The region chooses the version of a rollback, so the command needs no permission to read.
 
+use clap::Args;
 use pi_client::secrets::version::State;
 use pi_client::secrets::{
     DeleteRequest, ListVersionsRequest, ListVersionsResponse, RollbackRequest, Secret, UpdateRequest,
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::print::{self, Done};
 use super::{input, slips};
-use crate::args::{DryRun, GlobalArgs, SecretHistoryArgs, SecretRollbackArgs};
+use crate::args::{ChangeOutput, DataOutput, DryRun, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::{Id, Kind};
@@ -25,6 +26,33 @@ const PURGED: &str = "the secret's history was erased, but backups still contain
      If a password has leaked, revoke it at the registry";
 
 const UNKNOWN: &str = "<unknown>";
+
+/// `pi secret history`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretHistoryArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub output: DataOutput,
+}
+
+/// `pi secret rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretRollbackArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Revision to restore (see `pi secret history`). Pass 0 to undo the last change to the
+    /// secret's payload
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    pub to_revision: u64,
+    /// Fail unless the secret is currently at this revision
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+    pub expect_revision: Option<u64>,
+    #[command(flatten)]
+    pub output: ChangeOutput,
+}
 
 /// Says what an update with `--purge` has erased, and what it has left.
 pub(super) fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool) -> String {
@@ -58,7 +86,7 @@ pub(super) async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &m
     let rows = found
         .iter()
         .flat_map(|(region, history)| history.versions.iter().map(move |version| (region, version)));
-    if let Some(format) = args.output {
+    if let Some(format) = args.output.format {
         let items = Value::from_iter(rows.map(|(region, version)| value(region, version)));
         print::value(json!({ "versions": items }), format, host)?;
     } else if !found.is_empty() {
@@ -181,7 +209,7 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, ho
         })
     };
 
-    print::changes(session, args.output, host, async |region| vec![roll_back(region).await]).await
+    print::changes(session, args.output.format, host, async |region| vec![roll_back(region).await]).await
 }
 
 /// Sends the update of `pi secret update --purge`.

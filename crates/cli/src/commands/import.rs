@@ -6,19 +6,29 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
 use pi_types::RegionName;
 
 use super::print::{self, Done};
 use super::{apply, create, slips};
-use crate::args::{DryRun, GlobalArgs, SecretImportArgs};
+use crate::args::{DryRun, GlobalArgs, ManifestFiles, ServerDryRun};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::NewSecret;
 use crate::manifest::import::{self, Candidate};
 use crate::object::{self, Id};
 use crate::session::{ObjectOrigin, Session};
+
+/// `pi secret import`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretImportArgs {
+    #[command(flatten)]
+    pub files: ManifestFiles,
+    #[command(flatten)]
+    pub preview: ServerDryRun,
+}
 
 /// What a region has under the name of a secret.
 #[derive(PartialEq)]
@@ -33,7 +43,7 @@ pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut
     if global.request_id.is_some() {
         return Err(Failure::usage("an import needs no --request-id, because it is safe to rerun"));
     }
-    let candidates = import::read(&args.files, host)?;
+    let candidates = import::read(&args.files.paths, host)?;
     let mut session = Session::open(global, host).await?;
     session.source = ObjectOrigin::Applied;
     slips::check_empty_options(global, &session, false, host)?;
@@ -52,7 +62,7 @@ pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut
     }
 
     let store = async |region: &RegionName, (id, secret): &(Id, NewSecret)| {
-        let stored = store(&session, region, id, secret, args.dry_run).await;
+        let stored = store(&session, region, id, secret, args.preview.dry_run).await;
         stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
     };
     let outcome = print::series(&session, &secrets, None, host, store).await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use pi_types::docker_config::drop_revealing;
 use pi_types::{Annotations, Invalid, Namespace, Payload, RegionName, SecretName, Selector};
 
@@ -12,6 +13,18 @@ use crate::object::Kind;
 
 /// kubectl's error for names together with a selector.
 pub(super) const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
+
+/// Labels and annotations of a secret.
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = None)]
+pub(crate) struct MetadataArgs {
+    /// Labels, separated by commas; can be repeated. Replaces any existing labels
+    #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
+    pub labels: Vec<String>,
+    /// Annotation to set; can be repeated. Replaces any existing ones
+    #[arg(long = "annotation", value_name = "KEY=VALUE")]
+    pub annotations: Vec<String>,
+}
 
 /// Validated object names of one kind. An empty list means all objects of that kind.
 pub(super) struct Names {

@@ -2,17 +2,31 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use pi_client::secrets::UpdateRequest;
 use pi_types::{Labels, RegionName};
 
 use super::input::{self, Names};
 use super::print::{self, Done};
 use super::update::{replacement, retry_on_conflict};
-use crate::args::{DryRun, GlobalArgs, LabelArgs};
+use crate::args::{ChangeOutput, DryRun, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::Kind;
 use crate::session::{ObjectOrigin, Session};
+
+/// `pi label`.
+#[derive(Debug, Args)]
+pub(crate) struct LabelArgs {
+    /// "secrets", the secret names, then the labels. KEY=VALUE sets a label; "KEY-" removes it
+    #[arg(value_name = "TYPE NAME... KEY=VALUE", required = true, allow_hyphen_values = false)]
+    pub words: Vec<String>,
+    /// Allow changing the value of an existing label
+    #[arg(long)]
+    pub overwrite: bool,
+    #[command(flatten)]
+    pub output: ChangeOutput,
+}
 
 /// The requested changes of labels.
 struct Edit {
@@ -51,7 +65,7 @@ pub(super) async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) 
         retry_on_conflict(|| edit.apply(&session, region, name)).await
     };
 
-    print::series(&session, names, args.output, host, change).await
+    print::series(&session, names, args.output.format, host, change).await
 }
 
 impl Edit {

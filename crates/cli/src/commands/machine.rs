@@ -1,5 +1,6 @@
 //! `pi machine …`: lists and deletes the machines that run pods.
 
+use clap::Subcommand;
 use pi_auth::NodeName;
 use pi_client::Client;
 use pi_client::nodes::{DeleteRequest, ListRequest, Node};
@@ -9,12 +10,43 @@ use serde_json::{Value, json};
 
 use super::print;
 use super::version::release;
-use crate::args::{Format, GlobalArgs, MachineCommand};
+use crate::args::{Format, GlobalArgs, formats};
 use crate::failure::Result;
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::output::{self, Table, age, or_none, timestamp};
 use crate::session::{Completion, PAGE_SIZE, Session, all_pages};
+
+/// `pi machine …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MachineCommand {
+    /// List machines with their status and number of pods
+    #[command(visible_alias = "ls")]
+    List {
+        /// Output format: json, yaml, name or wide
+        #[arg(short = 'o', long, value_name = "FORMAT",
+              value_parser = formats([Format::Json, Format::Yaml, Format::Name, Format::Wide]))]
+        output: Option<Format>,
+        /// Do not print column headers
+        #[arg(long)]
+        no_headers: bool,
+    },
+    /// Delete machines and reschedule their pods
+    ///
+    /// Before you delete a machine, run `pi credential disable` for its pi-kubelet. Otherwise a
+    /// running pi-kubelet registers the machine again. If the machine sent a heartbeat recently,
+    /// you must add --force.
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Names of machines
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<NodeName>,
+        /// Delete machines even if their pi-kubelets may be running. A pod may then run on two
+        /// machines for a few seconds
+        #[arg(long)]
+        force: bool,
+    },
+}
 
 /// A machine and the name of its region.
 type Row<'a> = (&'a str, &'a Node);

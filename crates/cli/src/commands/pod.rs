@@ -1,5 +1,6 @@
-//! Creates pods: from the options of `pi pod create`, or from a manifest.
+//! `pi pod …`. Creates pods from the options of `pi pod create`, or from a manifest.
 
+use clap::{Args, Subcommand};
 use pi_client::pods::CreateRequest;
 use pi_client::{Client, reason};
 use pi_registry::reference;
@@ -9,13 +10,129 @@ use pi_types::{Labels, RegionName};
 use serde_json::{Value, json};
 
 use super::batch::{Batch, Usage};
-use super::input;
+use super::delete::DeleteOptions;
+use super::input::Names;
 use super::print::{self, Done};
-use crate::args::{DryRun, GlobalArgs, PodCreateArgs};
+use super::read::{ReadOptions, Style, TableOptions};
+use super::watch::WatchArgs;
+use super::{delete, input, read, watch};
+use crate::args::{ChangeOptions, DryRun, Format, GlobalArgs, SelectArgs, object_formats};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::{Id, Kind, pod};
 use crate::session::{Session, required};
+
+/// `pi pod …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum PodCommand {
+    /// Create a pod with one container
+    ///
+    /// For a pod with several containers, use `pi create -f FILE`.
+    Create(PodCreateArgs),
+    /// Show pods
+    Get(PodGetArgs),
+    /// List pods
+    #[command(visible_alias = "ls")]
+    List(PodGetArgs),
+    /// Show pods in detail: containers, conditions, events
+    Describe {
+        /// Names of pods. Default: all pods in the namespace
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        select: SelectArgs,
+    },
+    /// Delete pods immediately
+    #[command(visible_alias = "rm", mut_arg("purge", |secrets_only| secrets_only.hide(true)))]
+    Delete {
+        /// Names of pods
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        delete: DeleteOptions,
+    },
+    /// List pods, then print each change as it happens
+    Watch(WatchArgs),
+}
+
+/// `pi pod create NAME`, `pi create pod NAME`.
+#[derive(Debug, Args)]
+pub(crate) struct PodCreateArgs {
+    /// Name of the pod
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Image of the pod's container
+    #[arg(long, value_name = "IMAGE", required = true)]
+    pub image: String,
+    /// Image pull secrets, separated by commas. They do not have to exist yet
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub image_pull_secrets: Vec<String>,
+    /// Labels of the pod, separated by commas; can be repeated
+    #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
+    pub labels: Vec<String>,
+    /// Environment variable of the container; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub env: Vec<String>,
+    /// Labels that the pod's machine must have, separated by commas
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    pub node_selector: Vec<String>,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    /// Command to run instead of the image's default
+    #[arg(last = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
+}
+
+/// `pi pod get`, `pi pod list`.
+#[derive(Debug, Args)]
+pub(crate) struct PodGetArgs {
+    /// Names of pods. Default: all pods in the namespace
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub read: PodReadOptions,
+}
+
+/// The subset of [`ReadOptions`] that applies to pods.
+#[derive(Debug, Default, Clone, Args)]
+pub(crate) struct PodReadOptions {
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Output format: json, yaml, name, wide, or jsonpath=TEMPLATE
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = object_formats())]
+    pub output: Option<Format>,
+    /// Allow out-of-date results. Works even if the region has no leader
+    #[arg(long, conflicts_with = "watch")]
+    pub stale: bool,
+    #[command(flatten)]
+    pub table: TableOptions,
+    /// After listing the objects, watch for changes
+    #[arg(short = 'w', long)]
+    pub watch: bool,
+    /// Do not fail if the object does not exist
+    #[arg(long)]
+    pub ignore_not_found: bool,
+}
+
+impl From<PodReadOptions> for ReadOptions {
+    fn from(options: PodReadOptions) -> ReadOptions {
+        let PodReadOptions { select, output, stale, table, watch, ignore_not_found } = options;
+        ReadOptions { select, output, reveal: false, stale, table, watch, ignore_not_found }
+    }
+}
+
+pub(super) async fn run(command: PodCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+    let pods = |names| Names::new(Kind::Pod, names);
+    match command {
+        PodCommand::Create(args) => create(&args, "pi pod create", global, host).await,
+        PodCommand::Get(args) | PodCommand::List(args) => {
+            read::get(pods(args.names)?, args.read.into(), Style::Pi, global, host).await
+        }
+        PodCommand::Describe { names, select } => read::describe(pods(names)?, &select, global, host).await,
+        PodCommand::Delete { names, delete } => delete::run(&[pods(names)?], &delete, global, host).await,
+        PodCommand::Watch(args) => watch::run(Kind::Pod, &args, global, host).await,
+    }
+}
 
 /// Creates a pod with one container. `command` is the command's name in error messages.
 pub(super) async fn create(
@@ -27,15 +144,15 @@ pub(super) async fn create(
     let name = input::only_name(&args.names, command)?;
     let manifest = manifest_of(name, args)?;
     let namespace = input::explicit_namespace(global)?;
-    if args.dry_run == DryRun::Client {
+    if args.change.dry_run == DryRun::Client {
         let object = pod::unsent(&manifest, namespace, input::explicit_region(global));
-        return print::unsent([object], "created", args.output, host);
+        return print::unsent([object], "created", args.change.output.format, host);
     }
     let session = Session::open(global, host).await?;
     let id = session.id(Kind::Pod, name);
-    let batch = Batch::new(args.dry_run);
+    let batch = Batch::new(args.change.dry_run);
     let work = async |region: &RegionName| vec![send(&session, region, &id, &manifest, &batch).await];
-    print::changes(&session, args.output, host, work).await
+    print::changes(&session, args.change.output.format, host, work).await
 }
 
 /// Creates one pod in one region.

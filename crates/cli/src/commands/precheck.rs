@@ -3,12 +3,13 @@
 //!
 //! **Invariant:** all checks of a command end before its first change, in any region.
 
+use clap::Args;
 use futures::{StreamExt as _, stream};
 use pi_types::Payload;
 use pi_types::docker_config::{Entry, Keyring, untestable};
 
-use super::verify::{Subject, Verifier};
-use crate::args::{GlobalArgs, RegistryArgs, VerifyArgs};
+use super::verify::{RegistryArgs, Subject, Verifier};
+use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{self, labelled};
 use crate::host::Host;
@@ -16,6 +17,27 @@ use crate::output;
 
 /// How many credentials are tried concurrently.
 const CONCURRENT_MAX: usize = 8;
+
+/// `--verify` of `create`, `update` and `apply`.
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "Verification")]
+pub(crate) struct VerifyArgs {
+    /// Test the new logins against their registries first; store nothing if any test fails
+    #[arg(long)]
+    pub verify: bool,
+    /// Like --verify, and also check that this image can be pulled
+    #[arg(long, value_name = "IMAGE")]
+    pub verify_image: Option<String>,
+    #[command(flatten)]
+    pub registries: RegistryArgs,
+}
+
+impl VerifyArgs {
+    /// Whether the registries are to be asked.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.verify || self.verify_image.is_some()
+    }
+}
 
 /// The checks that a command line asks for.
 pub(super) struct Precheck {

@@ -1,17 +1,61 @@
 //! `pi get` and `pi describe`, also spelled `pi secret get`, `pi pod list` and so on: finds secrets
 //! or pods in each region, sorts them and prints them.
 
+use clap::Args;
 use pi_types::RegionName;
 
 use super::input::{self, Names};
+use super::watch::WatchArgs;
 use super::{print, watch};
-use crate::args::{Format, GlobalArgs, ReadOptions, SelectArgs, WatchArgs};
+use crate::args::{Format, GlobalArgs, IgnoredInReads, SelectArgs, secret_formats};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{Show, labelled};
 use crate::host::Host;
+use crate::jsonpath::Template;
 use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
 use crate::session::{Filter, Session};
 use crate::{jsonpath, output};
+
+/// Options of `get` and `list`.
+#[derive(Debug, Default, Clone, Args)]
+pub(crate) struct ReadOptions {
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Output format: json, yaml, name, wide or jsonpath=TEMPLATE. With --reveal, "kubernetes"
+    /// prints a manifest for kubectl
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
+    pub output: Option<Format>,
+    /// Print the secret's payload, including passwords. For several secrets, add -o json or -o yaml
+    #[arg(long)]
+    pub reveal: bool,
+    /// Allow out-of-date results. Works even if the region has no leader
+    #[arg(long, conflicts_with = "reveal")]
+    pub stale: bool,
+    #[command(flatten)]
+    pub table: TableOptions,
+    /// After listing the objects, watch for changes
+    #[arg(short = 'w', long, conflicts_with_all = ["reveal", "stale"])]
+    pub watch: bool,
+    /// Do not fail if the object does not exist
+    #[arg(long)]
+    pub ignore_not_found: bool,
+}
+
+/// Options for table output.
+#[derive(Debug, Default, Clone, Args)]
+pub(crate) struct TableOptions {
+    /// Do not print column headers
+    #[arg(long)]
+    pub no_headers: bool,
+    /// Show all labels in the last column
+    #[arg(long)]
+    pub show_labels: bool,
+    /// Sort by a field, such as .metadata.name or .metadata.creationTimestamp
+    #[arg(long, value_name = "JSONPATH", value_parser = Template::parse)]
+    pub sort_by: Option<Template>,
+    #[command(flatten)]
+    pub ignored: IgnoredInReads,
+}
 
 /// `pi secret get` (`Pi`) or `pi get secrets` (`Kubectl`), which prints only kubectl's columns.
 #[derive(PartialEq)]

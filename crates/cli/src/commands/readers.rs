@@ -3,18 +3,29 @@
 //! The command reports facts and never "safe to revoke": only the registry knows who uses a
 //! password.
 
+use clap::Args;
 use pi_client::Client;
 use pi_client::secrets::{ListReadersRequest, ListReadersResponse, Reader};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::{input, print};
-use crate::args::{GlobalArgs, SecretReadersArgs};
+use crate::args::{DataOutput, GlobalArgs};
 use crate::failure::Result;
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
 use crate::session::Session;
+
+/// `pi secret readers`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretReadersArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    #[command(flatten)]
+    pub output: DataOutput,
+}
 
 /// A region's answer.
 type Listed = (RegionName, ListReadersResponse);
@@ -42,7 +53,7 @@ pub(super) async fn run(args: &SecretReadersArgs, global: &GlobalArgs, host: &mu
     let (lists, tally) = session.targets.read_all(host, list).await?;
 
     let now_ms = host.now_ms();
-    match args.output {
+    match args.output.format {
         Some(format) => {
             print::value(json!({ "regions": Value::from_iter(lists.iter().map(value)) }), format, host)?
         }

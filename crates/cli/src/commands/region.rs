@@ -1,16 +1,30 @@
 //! `pi region list` and `pi info`: the regions, and the caller's identity and quota in them.
 
+use clap::Subcommand;
 use pi_client::regions::GetRegionResponse;
 use pi_client::settings::Side;
 use serde_json::{Value, json};
 
 use super::print;
-use crate::args::{Format, GlobalArgs};
+use crate::args::{Format, GlobalArgs, formats};
 use crate::config;
 use crate::failure::Result;
 use crate::host::Host;
 use crate::output::Table;
 use crate::session::{Session, region_names};
+
+/// `pi region …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegionCommand {
+    /// List the regions and whether they are available
+    #[command(visible_alias = "get")]
+    List {
+        /// Output format: json, yaml, name or wide
+        #[arg(short = 'o', long, value_name = "FORMAT",
+              value_parser = formats([Format::Json, Format::Yaml, Format::Name, Format::Wide]))]
+        output: Option<Format>,
+    },
+}
 
 /// Prints the regions of the cluster. Needs no credential, because new users start here.
 pub(super) async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {

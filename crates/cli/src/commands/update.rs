@@ -13,16 +13,18 @@ mod renew;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
 use pi_types::docker_config::{Login, Logins, same_registry};
 use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
-use super::precheck::Precheck;
+use super::input::MetadataArgs;
+use super::precheck::{Precheck, VerifyArgs};
 use super::print::{self, Done};
 use super::{history, input, slips};
-use crate::args::{DryRun, GlobalArgs, SecretUpdateArgs};
-use crate::credential::{self, refusal};
+use crate::args::{ChangeOutput, DryRun, GlobalArgs, ServerDryRun};
+use crate::credential::{self, CredentialArgs, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -31,6 +33,45 @@ use crate::session::Session;
 
 /// Maximum attempts to update a secret that other clients change concurrently.
 const ATTEMPTS: usize = 3;
+
+/// `pi secret update`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretUpdateArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub credential: CredentialArgs,
+    #[command(flatten)]
+    pub metadata: MetadataArgs,
+    /// Keep any logins, labels and annotations you do not specify
+    #[arg(long, conflicts_with_all = ["clear_labels", "clear_annotations"])]
+    pub merge: bool,
+    /// Keep a stored token with at least half the new one's time left
+    #[arg(long, requires = "from_docker_config")]
+    pub renew: bool,
+    /// Remove all labels
+    #[arg(long, conflicts_with = "labels")]
+    pub clear_labels: bool,
+    /// Remove all annotations
+    #[arg(long, conflicts_with = "annotations")]
+    pub clear_annotations: bool,
+    /// Permanently erase earlier payloads; the current one stays
+    #[arg(long)]
+    pub purge: bool,
+    /// Fail unless the secret currently has this uid
+    #[arg(long, value_name = "UID")]
+    pub expect_uid: Option<String>,
+    /// Fail unless the secret is currently at this revision
+    #[arg(long, value_name = "REVISION")]
+    pub expect_revision: Option<u64>,
+    #[command(flatten)]
+    pub preview: ServerDryRun,
+    #[command(flatten)]
+    pub output: ChangeOutput,
+    #[command(flatten)]
+    pub verify: VerifyArgs,
+}
 
 type Map = BTreeMap<String, String>;
 
@@ -79,7 +120,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
         ));
     }
 
-    if args.dry_run == DryRun::Client {
+    if args.preview.dry_run == DryRun::Client {
         return Err(Failure::usage("--dry-run=client is not supported for updates. Use --dry-run=server"));
     }
     if args.verify.is_wanted() && !has_payload {
@@ -133,7 +174,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
     }
 
     let work = async |region: &RegionName| vec![retry_on_conflict(|| update.attempt(region)).await];
-    print::changes(session, args.output, host, work).await
+    print::changes(session, args.output.format, host, work).await
 }
 
 impl Update<'_> {
@@ -174,7 +215,7 @@ impl Update<'_> {
             .reduce(|first, second| format!("{first}; {second}"));
         warnings.extend(updated.warnings);
         let verb = if updated.changed { "updated" } else { "unchanged" };
-        Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, self.args.dry_run)? })
+        Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, self.args.preview.dry_run)? })
     }
 
     /// Refuses a purge that would make a likely slip final, before any region is changed.
@@ -314,7 +355,7 @@ impl Update<'_> {
                 .expect_revision
                 .or(self.merges().then_some(secret.revision))
                 .unwrap_or(0),
-            validate_only: self.args.dry_run == DryRun::Server,
+            validate_only: self.args.preview.dry_run == DryRun::Server,
             ..UpdateRequest::default()
         })
     }

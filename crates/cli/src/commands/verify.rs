@@ -3,9 +3,10 @@
 //! `pi-registry` implements the protocol. A login is sent only to its own registry and to the hosts
 //! in `--token-servers`. `precheck` uses the same [`Verifier`] for `--verify`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::Args;
 use futures::future::join_all;
 use pi_registry::{
     Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, check, reference, status,
@@ -14,7 +15,7 @@ use pi_types::RegionName;
 use pi_types::docker_config::{self, Entry, Keyring};
 
 use super::input;
-use crate::args::{GlobalArgs, RegistryArgs, SecretVerifyArgs};
+use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{self, labelled};
 use crate::host::{self, Host};
@@ -27,6 +28,34 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of the `--registry-ca` file, larger than any system CA bundle.
 const CA_BYTES_MAX: u64 = 1024 * 1024;
+
+/// `pi secret verify`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretVerifyArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Also check that the secret can pull this image. If IMAGE has no tag, check access to the
+    /// repository
+    #[arg(long, value_name = "IMAGE")]
+    pub image: Option<String>,
+    #[command(flatten)]
+    pub registries: RegistryArgs,
+}
+
+/// How to reach registries.
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct RegistryArgs {
+    /// Additional CA or self-signed certificates (PEM) to trust when contacting registries
+    #[arg(long, value_name = "FILE")]
+    pub registry_ca: Option<PathBuf>,
+    /// Registries to contact over plain HTTP, separated by commas. Passwords are sent unencrypted
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub insecure_registries: Vec<String>,
+    /// Allow sending the registry password to these external token servers (comma-separated)
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub token_servers: Vec<String>,
+}
 
 /// The parsed value of `--image`.
 pub(super) struct Image {

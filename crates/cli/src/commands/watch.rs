@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pi_client::secrets::watch_response::Kind as Event;
 use pi_client::{CallOptions, Error, Link, Watch, Watched, pods, reason, secrets};
@@ -14,7 +15,7 @@ use serde_json::json;
 use tokio::sync::watch::Receiver;
 
 use super::input;
-use crate::args::{Format, GlobalArgs, WatchArgs};
+use crate::args::{Format, GlobalArgs, SelectArgs, formats};
 use crate::failure::{Result, Tally};
 use crate::fanout::labelled;
 use crate::host::Host;
@@ -24,6 +25,22 @@ use crate::session::{Filter, Session};
 
 /// Minimum duration of a reported outage. A leader election is shorter.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
+
+/// `pi secret watch`, `pi pod watch`.
+#[derive(Debug, Args)]
+pub(crate) struct WatchArgs {
+    /// Watch only the object with this name
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Output format: json (one line per event), name or wide
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Name, Format::Wide]))]
+    pub output: Option<Format>,
+    /// Exit after listing the existing objects
+    #[arg(long)]
+    pub once: bool,
+}
 
 /// State shared by the watches of all regions.
 struct Watcher<'a> {

@@ -11,7 +11,7 @@ use pi_types::RegionName;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
-use crate::args::{ChangeOptions, DryRun, GlobalArgs};
+use crate::args::{ChangeOptions, ChangeOutput, DryRun, GlobalArgs};
 use crate::commands::print::{self, Done};
 use crate::commands::verb::Verb;
 use crate::failure::Result;
@@ -23,7 +23,7 @@ use crate::session::Session;
 pub(crate) async fn run(
     verb: Verb,
     declarations: &[Declaration],
-    &ChangeOptions { dry_run, output }: &ChangeOptions,
+    &ChangeOptions { dry_run, output: ChangeOutput { format: output } }: &ChangeOptions,
     global: &GlobalArgs,
     host: &mut Host,
 ) -> Result {

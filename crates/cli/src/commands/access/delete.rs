@@ -6,7 +6,8 @@ use pi_types::RegionName;
 
 use super::plan::Survey;
 use super::{completion, in_document, object, open};
-use crate::args::{DeleteOptions, DryRun, GlobalArgs};
+use crate::args::{DryRun, GlobalArgs};
+use crate::commands::delete::DeleteOptions;
 use crate::commands::print::{self, Done};
 use crate::failure::{Failure, Result};
 use crate::host::Host;

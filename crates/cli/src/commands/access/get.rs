@@ -10,8 +10,9 @@ use pi_types::RegionName;
 use serde_json::Value;
 
 use self::rows::{Row, Type};
-use crate::args::{Format, GlobalArgs, ReadOptions};
+use crate::args::{Format, GlobalArgs};
 use crate::commands::print;
+use crate::commands::read::ReadOptions;
 use crate::failure::{Failure, Result, error_line};
 use crate::host::Host;
 use crate::jsonpath;

@@ -4,17 +4,19 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use futures::future::OptionFuture;
-use pi_auth::{Grant, Roles, oidc};
+use pi_auth::{Grant, NodeName, Roles, oidc};
 use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
 use pi_client::settings::Authority;
 use pi_client::{CallOptions, Client, Connection, Error, KeyFile};
 use pi_types::terminal::shell_word;
-use pi_types::{RegionName, TenantId};
+use pi_types::{PrincipalName, RegionName, TenantId};
 
+use super::restrictions::RestrictionArgs;
 use super::tenants::NewTenant;
 use super::{keep_own_regions, open, restrictions, wire_roles};
-use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
+use crate::args::{GlobalArgs, output_file};
 use crate::commands::input;
 use crate::config::{self, ConfigFile};
 use crate::failure::{Failure, Result, Tally};
@@ -24,6 +26,44 @@ use crate::session::{Completion, Session, required};
 
 /// The name under which a region stores the credential of its `[operator]` section.
 const CONFIGURED_OPERATOR: &str = "operator";
+
+/// `pi credential create`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct ApiCredentialCreateArgs {
+    /// Name of the user or program that will use the credential, such as "alice" or "ci"
+    #[arg(value_name = "NAME", required_unless_present = "resume")]
+    pub name: Option<PrincipalName>,
+    /// Create a credential for a user of this tenant
+    #[arg(long, value_name = "TENANT", group = "grant", requires = "role")]
+    pub tenant: Option<TenantId>,
+    /// Roles, separated by commas: "read" (list, describe), "write" (create, update, delete),
+    /// "access" (reveal passwords), "pull" (get pull credentials), "admin" (these four), "manage"
+    /// (manage the tenant's API credentials)
+    #[arg(long, value_name = "ROLES", requires = "tenant")]
+    pub role: Option<Roles>,
+    #[command(flatten)]
+    pub restrictions: RestrictionArgs,
+    /// Create a credential for pi-kubelet on the given machine; requires exactly one region (-r)
+    #[arg(long, value_name = "NODE", group = "grant")]
+    pub kubelet: Option<NodeName>,
+    /// Create an operator credential
+    #[arg(long, group = "grant")]
+    pub operator: bool,
+    /// Save the credential and the connection settings to a new file (mode 0600), for use with `pi
+    /// --config FILE`
+    #[arg(short = 'o', long, value_name = "FILE", value_parser = output_file())]
+    pub output: Option<PathBuf>,
+    /// Save the keys to this user entry of the configuration file
+    #[arg(long, value_name = "USER")]
+    pub set_credentials: Option<String>,
+    /// Generate the keys, but do not register them until you run --resume. With --operator, also
+    /// print the public key for the nodes' config
+    #[arg(long, conflicts_with = "resume")]
+    pub offline: bool,
+    /// Read an API credential from this file, and register it in the regions where it is missing
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "grant", "output", "RestrictionArgs"])]
+    pub resume: Option<PathBuf>,
+}
 
 /// Creates a credential, or with `--resume` registers an existing one again.
 pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {

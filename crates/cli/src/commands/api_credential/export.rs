@@ -3,9 +3,9 @@
 
 use pi_client::KeyFile;
 
-use super::names::{self, Unanswered};
+use super::names::{self, CredentialName, Unanswered};
 use super::{create, grant_of, keep_own_regions, open};
-use crate::args::{CredentialName, GlobalArgs};
+use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 

@@ -2,19 +2,35 @@
 
 use std::collections::BTreeMap;
 
+use clap::Args;
 use pi_auth::Role;
 use pi_client::admin::credential::Grant;
 use pi_client::admin::{Credential, TenantGrant};
-use pi_types::RegionName;
+use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
 use super::fetch::stored;
 use super::{keep_own_regions, open, restrictions, tenants, wire_role};
-use crate::args::{ApiCredentialListArgs, Format, GlobalArgs};
+use crate::args::{Format, GlobalArgs, formats};
 use crate::commands::print;
 use crate::failure::Result;
 use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
+
+/// `pi credential list`.
+#[derive(Debug, Args)]
+pub(crate) struct ApiCredentialListArgs {
+    /// List only the credentials of this tenant
+    #[arg(long, value_name = "TENANT")]
+    pub tenant: Option<TenantId>,
+    /// Output format: json, yaml or name
+    #[arg(short = 'o', long, value_name = "FORMAT",
+          value_parser = formats([Format::Json, Format::Yaml, Format::Name]))]
+    pub output: Option<Format>,
+    /// Do not print column headers
+    #[arg(long)]
+    pub no_headers: bool,
+}
 
 /// A credential, and the regions that store an identical record of it.
 struct Row {

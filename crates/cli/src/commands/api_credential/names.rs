@@ -2,20 +2,58 @@
 //! only if exactly one access key has it in the command's regions.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
 
-use pi_auth::AccessKeyId;
+use pi_auth::{AccessKeyId, DeclaredName};
 use pi_client::admin::Credential;
-use pi_types::{RegionName, TenantId};
+use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
 use super::list::{grant, user};
-use crate::args::CredentialName;
 use crate::failure::{Failure, Result, Tally};
 use crate::host::Host;
 use crate::session::Session;
 
 /// The error for an ambiguous name lists at most this many credentials.
 const CANDIDATES_MAX: usize = 10;
+
+/// How a command line names an API credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CredentialName {
+    AccessKey(AccessKeyId),
+    /// `TENANT:NAME`. The credential need not be a declared one.
+    InTenant(DeclaredName),
+    /// A name in any tenant, or of an operator or a pi-kubelet.
+    Anywhere(PrincipalName),
+}
+
+impl FromStr for CredentialName {
+    type Err = String;
+
+    /// The error does not quote the text, which could be a secret key.
+    fn from_str(text: &str) -> Result<Self, String> {
+        const LOOK_UP: &str = "To look it up: `pi credential list`";
+        if text.starts_with("PIAK") {
+            return text.parse().map(Self::AccessKey).map_err(|invalid| format!("{invalid}. {LOOK_UP}"));
+        }
+
+        // The name of a stored credential is a DNS label, like a namespace.
+        let anywhere = || text.parse::<Namespace>().and(text.parse()).map(Self::Anywhere);
+        (text.parse().map(Self::InTenant).or_else(|_| anywhere()))
+            .map_err(|_| format!("expected a credential's NAME, TENANT:NAME or access key. {LOOK_UP}"))
+    }
+}
+
+impl fmt::Display for CredentialName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AccessKey(key) => key.fmt(f),
+            Self::InTenant(name) => name.fmt(f),
+            Self::Anywhere(name) => name.fmt(f),
+        }
+    }
+}
 
 /// A credential of the command line.
 pub(crate) struct Resolved {

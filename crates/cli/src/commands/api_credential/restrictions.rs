@@ -1,18 +1,47 @@
 //! Reads the restrictions of a new credential from the command line, and shows those of a stored
 //! one.
 
+use clap::Args;
 use pi_client::admin::credential::Grant;
 use pi_client::admin::{Credential, Restrictions};
-use pi_types::credential::RawRestrictions;
+use pi_types::Namespace;
+use pi_types::credential::{IssuerName, RawRestrictions};
 use serde_json::Value;
 
-use crate::args::RestrictionArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::output::timestamp;
 
 /// A shorter life of a new credential gets a note.
 const SHORT_LIFE_MINUTES: i64 = 60;
+
+/// The options that restrict a tenant's credential.
+#[derive(Debug, Default, Args)]
+pub(crate) struct RestrictionArgs {
+    /// Restrict the credential to these namespaces, separated by commas
+    #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "tenant")]
+    pub namespaces: Vec<Namespace>,
+    /// Expire the credential after a duration (12h, 90d) or at a time (2027-03-01T12:00:00Z).
+    /// Default: never
+    #[arg(long, value_name = "TIME", requires = "tenant")]
+    pub expires: Option<String>,
+    /// Authenticate with OIDC tokens from this issuer instead of a secret key
+    #[arg(long, value_name = "ISSUER", requires = "tenant")]
+    pub issuer: Option<IssuerName>,
+    /// Require this claim in OIDC tokens; can be repeated. One claim must identify the owner.
+    /// GitHub: "repository_id" or "repository_owner_id". GitLab: "project_id" or "namespace_id".
+    /// Other issuers: "sub"
+    #[arg(long = "claim", value_name = "NAME=VALUE", requires = "issuer", value_parser = claim)]
+    pub claims: Vec<(String, String)>,
+    /// Let each Kubernetes pod use only the Pi namespace with the same name as its own
+    #[arg(long, requires = "issuer", conflicts_with = "namespaces")]
+    pub namespace_from_token: bool,
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as repository_id=123456")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
 
 /// The restrictions that the options ask for. `Grant::for_tenant` validates them.
 pub(crate) fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestrictions> {

@@ -1,11 +1,11 @@
 //! `pi cluster history`: shows or sets whether regions keep earlier payloads. Before it turns
 //! history off, it shows what that erases.
 
+use clap::{Args, ValueEnum};
 use pi_client::admin::{GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest};
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
-use crate::args::{ClusterHistoryArgs, HistorySetting};
 use crate::commands::history::if_older;
 use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
@@ -18,6 +18,29 @@ const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
 
 /// What is erased in a region that reports no count.
 const UNCOUNTED: &str = "the earlier payloads of all tenants' secrets (the region did not count them)";
+
+/// `pi cluster history`.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterHistoryArgs {
+    /// Whether to keep secret history: "on" or "off". Omit to show the current setting
+    #[arg(value_name = "SETTING")]
+    pub setting: Option<HistorySetting>,
+    /// Only show what would change, and how many payloads would be erased
+    #[arg(long, requires = "setting")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    pub yes: bool,
+}
+
+/// The argument of `pi cluster history`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum HistorySetting {
+    /// Keep the earlier payloads of updated and deleted secrets
+    On,
+    /// Stop keeping secret history, and erase the existing history
+    Off,
+}
 
 /// Runs the command in each region.
 pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {

@@ -3,13 +3,44 @@
 
 use std::path::Path;
 
+use clap::Args;
 use pi_client::Hidden;
 use pi_client::config::{InteractiveMode, Keyless, LoginCommand, LoginVariable};
 use pi_types::terminal::{escaped, shell_word};
 
-use crate::args::KeylessArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
+
+/// The options of `pi config set-credentials` for a user without a secret key.
+#[derive(Debug, Args)]
+pub(crate) struct KeylessArgs {
+    /// Audience to request OIDC tokens for, if it does not name the access key. Pass "" to remove
+    /// this setting
+    #[arg(long, value_name = "AUDIENCE")]
+    pub audience: Option<String>,
+    /// Login command that prints a token, in the format of kubectl's credential plugins. Pass "" to
+    /// remove the command
+    #[arg(long, value_name = "PROGRAM")]
+    pub exec_command: Option<String>,
+    /// Argument of the login command. Can be repeated
+    #[arg(long, value_name = "ARG", requires = "exec_command", allow_hyphen_values = true)]
+    pub exec_arg: Vec<Hidden>,
+    /// Environment variable of the login command. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "exec_command")]
+    pub exec_env: Vec<Hidden>,
+    /// Version of the ExecCredential that the login command prints. Default:
+    /// client.authentication.k8s.io/v1
+    #[arg(long, value_name = "VERSION", requires = "exec_command")]
+    pub exec_api_version: Option<String>,
+    /// Whether the login command gets the terminal's input: Never, IfAvailable (the default) or
+    /// Always
+    #[arg(long, value_name = "MODE", requires = "exec_command", value_parser = ["Never", "IfAvailable", "Always"])]
+    pub exec_interactive_mode: Option<String>,
+    /// Accept the login command in the file of --from-file without a prompt. It runs with your
+    /// permissions
+    #[arg(long, requires = "from_file", conflicts_with = "exec_command")]
+    pub allow_exec: bool,
+}
 
 /// Whether the user has accepted a file's commands in advance.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use serde_json::json;
 
 pub(super) use self::docker::{helper_of, parse, read_text};
 use self::target::PullSource;
-use crate::args::{IntegrateArgs, Puller};
+use super::{IntegrateArgs, Puller};
 use crate::failure::{Failure, Result, Tally};
 use crate::host::Host;
 use crate::output::{self, Table};

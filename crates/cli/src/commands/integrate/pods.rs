@@ -9,8 +9,11 @@ use pi_types::terminal::shell_word;
 use pi_types::{ClusterName, RegionName};
 use serde_json::json;
 
-use super::{Configuration, Inputs, NODE_CONFIG, PROVIDER, provider_config};
-use crate::args::{GlobalArgs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
+use super::{
+    Configuration, Inputs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, NODE_CONFIG, PROVIDER, Puller,
+    provider_config,
+};
+use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::{Kind, Resource};

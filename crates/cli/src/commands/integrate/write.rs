@@ -17,8 +17,8 @@ use serde_json::ser::{PrettyFormatter, Serializer};
 use zeroize::Zeroizing;
 
 use super::check::{helper_in_path, helper_of, parse, read_text};
-use super::{Entries, HELPER, Inputs, how_to_verify};
-use crate::args::{GlobalArgs, IntegrateArgs, Puller};
+use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, how_to_verify};
+use crate::args::GlobalArgs;
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
 use crate::host::Host;

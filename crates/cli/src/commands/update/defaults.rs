@@ -15,8 +15,8 @@ use pi_types::terminal::escaped;
 use pi_types::{DEFAULT_SERVER, RegionName};
 
 use super::{Stored, Update};
-use crate::args::CredentialArgs;
 use crate::commands::history::{self, registries};
+use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::Id;

@@ -39,7 +39,7 @@ impl Update<'_> {
             format!("kept the stored token, which expires {}", output::end(stored.expire_time_ms, now_ms));
         Ok(Some(Done {
             note: Some(note),
-            ..Done::from_secret(Some(stored), "unchanged", self.args.dry_run)?
+            ..Done::from_secret(Some(stored), "unchanged", self.args.preview.dry_run)?
         }))
     }
 
@@ -47,7 +47,7 @@ impl Update<'_> {
         let args = self.args;
         let has_other_change = self.labels.is_some() || self.annotations.is_some() || args.purge;
         let has_precondition = args.expect_uid.is_some() || args.expect_revision.is_some();
-        args.renew && !has_other_change && !has_precondition && args.output.is_none()
+        args.renew && !has_other_change && !has_precondition && args.output.format.is_none()
     }
 
     /// The secret without its labels. The role "write" cannot get a secret, but the answer to a dry

@@ -7,7 +7,7 @@ use pi_client::admin::{Credential, InspectRegionRequest, IssuerStatus, Tenant};
 use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
-use crate::args::CredentialName;
+use crate::commands::api_credential::names::CredentialName;
 use crate::commands::api_credential::{declared, fetch, list, names, restrictions, tenants};
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{API_VERSION, Declared, Quota};

@@ -9,7 +9,8 @@ use pi_cluster_file::Kubernetes;
 use pi_types::TenantId;
 
 use super::ClusterFile;
-use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
+use crate::args::GlobalArgs;
+use crate::commands::api_credential::create::ApiCredentialCreateArgs;
 use crate::commands::api_credential::{create, fetch};
 use crate::config;
 use crate::failure::{Failure, Result};

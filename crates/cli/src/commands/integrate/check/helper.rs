@@ -13,7 +13,7 @@ use super::login::Login;
 use super::plugin::Plugin;
 use super::podman::Podman;
 use super::{Check, PullSource, helper_in_path};
-use crate::args::Puller;
+use crate::commands::integrate::Puller;
 use crate::host::Host;
 
 /// A program that uses credential helpers.

@@ -13,7 +13,7 @@ use super::login::Login;
 use super::plugin::{Environment, Explanation, Plugin, executable};
 use super::providers::{self, Provider};
 use super::{Check, PullSource, pods};
-use crate::args::IntegrateArgs;
+use crate::commands::integrate::IntegrateArgs;
 use crate::host::Host;
 
 const REMEDY: &str = "To print a configuration: `pi integrate kubelet`";

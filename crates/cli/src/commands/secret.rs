@@ -1,0 +1,116 @@
+//! `pi secret …`: its verbs. Most of them also serve pods, or kubectl's spelling.
+
+use clap::{Args, Subcommand};
+
+use super::create::SecretCreateArgs;
+use super::delete::DeleteOptions;
+use super::history::{SecretHistoryArgs, SecretRollbackArgs};
+use super::import::SecretImportArgs;
+use super::input::Names;
+use super::read::{ReadOptions, Style};
+use super::readers::SecretReadersArgs;
+use super::update::SecretUpdateArgs;
+use super::verify::SecretVerifyArgs;
+use super::watch::WatchArgs;
+use super::{create, delete, history, import, read, readers, update, verify, watch};
+use crate::args::{GlobalArgs, SelectArgs};
+use crate::failure::Result;
+use crate::host::Host;
+use crate::object::Kind;
+
+/// `pi secret …`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SecretCommand {
+    /// Create a Docker registry secret
+    Create(SecretCreateArgs),
+    /// Store the pull secrets of a Kubernetes cluster, as kubectl prints them
+    ///
+    /// Each secret keeps its namespace, without the labels and annotations of the tool that managed
+    /// it. Secrets that Pi cannot store are named and skipped. No secret in Pi is overwritten, and
+    /// nothing is stored unless the quota is large enough for all.
+    Import(SecretImportArgs),
+    /// Show secrets; add --reveal to print a secret's payload
+    Get(SecretGetArgs),
+    /// List secrets
+    #[command(visible_alias = "ls")]
+    List(SecretGetArgs),
+    /// Show secrets in detail
+    Describe {
+        /// Names of secrets. Default: all secrets in the namespace
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        select: SelectArgs,
+    },
+    /// Update the password, payload, labels or annotations of a secret
+    ///
+    /// To change a password, pass --docker-server and the new password. Without --docker-server,
+    /// the secret's registry is used, unless there are several or another API credential changed
+    /// it. With --docker-username, --from-file or --from-docker-config, all stored logins are
+    /// replaced. With --labels, all labels are replaced. To keep the existing ones, add --merge.
+    Update(SecretUpdateArgs),
+    /// Delete secrets
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Names of secrets
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        delete: DeleteOptions,
+    },
+    /// List a secret's current and earlier payloads
+    ///
+    /// This also works for a deleted secret. A region keeps up to 3 earlier payloads of a
+    /// secret for 7 days.
+    History(SecretHistoryArgs),
+    /// Undo a change to a secret's payload, or restore a deleted secret
+    ///
+    /// Requires the "write" role, and works on one region at a time. The restored payload is saved
+    /// as a new revision, so a second rollback undoes the first.
+    Rollback(SecretRollbackArgs),
+    /// Test a secret's logins against their registries
+    ///
+    /// The test runs from this machine. The exit code is 0 if all logins work, 3 if some work,
+    /// and 1 if none work.
+    Verify(SecretVerifyArgs),
+    /// Show which clients fetched a secret, when, and which payload they got
+    ///
+    /// Requires the "admin" role. Nodes keep this list only in memory, so older reads may be
+    /// missing. A client may still be using an old password that it fetched earlier.
+    Readers(SecretReadersArgs),
+    /// List secrets, then print each change as it happens
+    Watch(WatchArgs),
+}
+
+/// `pi secret get`, `pi secret list`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretGetArgs {
+    /// Names of secrets. Default: all secrets in the namespace
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    #[command(flatten)]
+    pub read: ReadOptions,
+}
+
+pub(super) async fn run(command: SecretCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+    let secrets = |names| Names::new(Kind::Secret, names);
+    match command {
+        SecretCommand::Create(args) => create::run(&args, "pi secret create", global, host).await,
+        SecretCommand::Import(args) => import::run(&args, global, host).await,
+        SecretCommand::Get(args) | SecretCommand::List(args) => {
+            read::get(secrets(args.names)?, args.read, Style::Pi, global, host).await
+        }
+        SecretCommand::Describe { names, select } => {
+            read::describe(secrets(names)?, &select, global, host).await
+        }
+        SecretCommand::Update(args) => update::run(&args, global, host).await,
+        SecretCommand::Delete { names, delete } => {
+            delete::run(&[secrets(names)?], &delete, global, host).await
+        }
+        SecretCommand::History(args) => history::list(&args, global, host).await,
+        SecretCommand::Rollback(args) => history::roll_back(&args, global, host).await,
+        SecretCommand::Verify(args) => verify::run(&args, global, host).await,
+        SecretCommand::Readers(args) => readers::run(&args, global, host).await,
+        SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, global, host).await,
+    }
+}
