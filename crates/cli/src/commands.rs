@@ -51,10 +51,10 @@ use self::region::RegionCommand;
 use self::secret::SecretCommand;
 use self::sync::SyncArgs;
 use self::verb::Verb;
-use crate::args::{Cli, DataOutput, ManifestFiles, SelectArgs, help};
+use crate::args::{DataOutput, ManifestFiles, SelectArgs, help};
 use crate::complete;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
@@ -191,58 +191,55 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(cli: Cli, host: &mut Host) -> Result {
-    let global = &cli.global;
-    if global.secret_key.is_some() {
-        let safer = match cli.command {
+pub(crate) async fn run(command: Command, cx: &Context) -> Result {
+    if cx.global.secret_key.is_some() {
+        let safer = match command {
             Command::Config(_) => "Use --secret-key-stdin or --from-file, or type the key at the prompt",
             _ => "Use PI_SECRET_KEY or the configuration file",
         };
-        host.warn(&format!("--secret-key is visible in the process list and your shell history. {safer}"));
+        cx.warn(&format!("--secret-key is visible in the process list and your shell history. {safer}"));
     }
 
-    match cli.command {
-        Command::Secret(command) => secret::run(command, global, host).await,
-        Command::Pod(command) => pod::run(command, global, host).await,
-        Command::Create(args) => create::run_kubectl(args, global, host).await,
+    match command {
+        Command::Secret(command) => secret::run(command, cx).await,
+        Command::Pod(command) => pod::run(command, cx).await,
+        Command::Create(args) => create::run_kubectl(args, cx).await,
         Command::Apply(args) => {
             let verb = if args.force { Verb::Replace } else { Verb::Apply };
-            apply::run(verb, &args.files.paths, args.change, &args.verify, global, host).await
+            apply::run(verb, &args.files.paths, args.change, &args.verify, cx).await
         }
-        Command::Diff { files } => access::diff(&files.paths, global, host).await,
+        Command::Diff { files } => access::diff(&files.paths, cx).await,
         Command::Get { resources, read } => match access::Listing::from_words(&resources)? {
-            Some(listing) => listing.print(&read, global, host).await,
-            None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, global, host).await,
+            Some(listing) => listing.print(&read, cx).await,
+            None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, cx).await,
         },
         Command::Describe { resources, select } => {
-            read::describe(input::one_kind(&resources)?, &select, global, host).await
+            read::describe(input::one_kind(&resources)?, &select, cx).await
         }
         Command::Delete { files, delete, .. } if !files.is_empty() => {
-            delete::files(&files, &delete, global, host).await
+            delete::files(&files, &delete, cx).await
         }
         Command::Delete { resources, delete, .. } => {
             let mut kinds = input::resources(&resources)?;
             // Delete pods first, because they refer to secrets.
             kinds.reverse();
-            delete::run(&kinds, &delete, global, host).await
+            delete::run(&kinds, &delete, cx).await
         }
-        Command::Label(args) => label::run(&args, global, host).await,
-        Command::Region(RegionCommand::List { output }) => region::list(output, global, host).await,
-        Command::Info { output, stale } => region::info(output.format, stale, global, host).await,
-        Command::Credential(command) => api_credential::run(command, global, host).await,
-        Command::Auth(AuthCommand::Whoami { output }) => {
-            api_credential::whoami(output.format, global, host).await
-        }
-        Command::Auth(AuthCommand::Token) => api_credential::token(global, host).await,
-        Command::Machine(command) => machine::run(command, global, host).await,
-        Command::Cluster(command) => cluster::run(command, global, host).await,
-        Command::Config(command) => config::run(command, global, host),
-        Command::Integrate(args) => integrate::run(&args, global, host).await,
-        Command::Sync(args) => sync::run(&args, global, host).await,
-        Command::Completion { shell } => host.print(complete::script(shell)?),
-        Command::Version { client, output } => version::run(client, output.format, global, host).await,
-        Command::Options => host.print(help::global_options()),
+        Command::Label(args) => label::run(&args, cx).await,
+        Command::Region(RegionCommand::List { output }) => region::list(output, cx).await,
+        Command::Info { output, stale } => region::info(output.format, stale, cx).await,
+        Command::Credential(command) => api_credential::run(command, cx).await,
+        Command::Auth(AuthCommand::Whoami { output }) => api_credential::whoami(output.format, cx).await,
+        Command::Auth(AuthCommand::Token) => api_credential::token(cx).await,
+        Command::Machine(command) => machine::run(command, cx).await,
+        Command::Cluster(command) => cluster::run(command, cx).await,
+        Command::Config(command) => config::run(command, cx),
+        Command::Integrate(args) => integrate::run(&args, cx).await,
+        Command::Sync(args) => sync::run(&args, cx).await,
+        Command::Completion { shell } => cx.print(complete::script(shell)?),
+        Command::Version { client, output } => version::run(client, output.format, cx).await,
+        Command::Options => cx.print(help::global_options()),
         Command::InternalMan { dir } => man::write(&dir),
-        Command::InternalDocs => host.print(docs::reference()),
+        Command::InternalDocs => cx.print(docs::reference()),
     }
 }

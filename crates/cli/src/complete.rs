@@ -14,8 +14,8 @@ use pi_client::settings::Side;
 
 use crate::args::{Cli, GlobalArgs};
 use crate::config::{self, Config};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Kind;
 use crate::session::{self, Filter, Session};
 
@@ -74,8 +74,8 @@ fn with_completers(command: Command, path: &[&str]) -> Command {
 /// Completes the last region of a comma-separated list.
 fn regions(current: &str) -> Vec<String> {
     let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
-    query_cluster(async |host| {
-        let session = Session::anonymous(config::settings(&global(), Side::Tenant, host)?)?;
+    query_cluster(async |cx| {
+        let session = Session::anonymous(config::settings(Side::Tenant, cx)?)?;
         let names = session::region_names(&session.describe_cluster().await?)?;
         Ok(names.iter().map(|name| format!("{given}{name}")).collect())
     })
@@ -83,8 +83,8 @@ fn regions(current: &str) -> Vec<String> {
 
 /// Namespaces that hold secrets or pods. Regions keep no list of namespaces.
 fn namespaces() -> Vec<String> {
-    query_cluster(async |host| {
-        let session = Session::open(&global(), host).await?;
+    query_cluster(async |cx| {
+        let session = Session::open(cx).await?;
         let filter = Filter { stale: true, ..Filter::default() };
         let mut names = BTreeSet::new();
         for region in &session.targets.regions {
@@ -109,8 +109,8 @@ fn resources(current: &str) -> Vec<String> {
 }
 
 fn names(kind: Kind) -> Vec<String> {
-    query_cluster(async |host| {
-        let session = Session::open(&global(), host).await?;
+    query_cluster(async |cx| {
+        let session = Session::open(cx).await?;
         let filter = Filter { namespace: session.namespace(), stale: true, ..Filter::default() };
         let mut names = BTreeSet::new();
         for region in &session.targets.regions {
@@ -132,12 +132,12 @@ fn global() -> GlobalArgs {
 }
 
 fn configuration() -> Config {
-    let host = &mut Host::process().without_notes();
-    config::path(&global(), host).and_then(|path| config::load(&path, host)).unwrap_or_default().config
+    let cx = &Context::completing(global());
+    config::path(cx).and_then(|path| config::load(&path, cx)).unwrap_or_default().config
 }
 
-fn query_cluster(query: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {
-    let host = &mut Host::process().without_notes();
-    let names = async { tokio::time::timeout(TIMEOUT, query(host)).await.unwrap_or(Ok(Vec::new())) };
+fn query_cluster(query: impl AsyncFnOnce(&Context) -> Result<Vec<String>>) -> Vec<String> {
+    let cx = &Context::completing(global());
+    let names = async { tokio::time::timeout(TIMEOUT, query(cx)).await.unwrap_or(Ok(Vec::new())) };
     session::block_on(names).unwrap_or_default()
 }

@@ -7,8 +7,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use pi_auth::AccessKeyId;
-pub use pi_client::ConfigFile;
-pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{Hidden, KeyFile};
@@ -16,15 +14,17 @@ use pi_runtime::files;
 use pi_runtime::partial::Partial;
 use pi_types::terminal::shell_word;
 
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::typed;
 
+pub use pi_client::ConfigFile;
+pub use pi_client::config::Config;
+
 /// Merges the settings of a run. Options override the environment, which overrides the file.
-pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Result<Settings> {
-    let (file, path) = load_current(global, host)?;
-    let global = global.clone();
+pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
+    let (file, path) = load_current(cx)?;
+    let global = cx.global.clone();
     let options = Options {
         access_key: global.access_key,
         secret_key: global.secret_key,
@@ -42,8 +42,7 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Resu
         request_id: global.request_id,
     };
 
-    let settings =
-        file.resolved(&path).settings(&options, &|name| host.var(name).map(str::to_owned), side)?;
+    let settings = file.resolved(&path).settings(&options, &|name| cx.var(name).map(str::to_owned), side)?;
     if !settings.is_editable() && settings.has_login_command() {
         // The command is refused, with the advice to import this file into another.
         typed::forget_config();
@@ -55,9 +54,9 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Resu
 }
 
 /// Merges the settings, and checks that they have a server, a credential and a region.
-pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Result<Settings> {
-    let settings = settings(global, side, host)?;
-    let path = path(global, host)?;
+pub(crate) fn complete_settings(side: Side, cx: &Context) -> Result<Settings> {
+    let settings = settings(side, cx)?;
+    let path = path(cx)?;
     let Err(failure) = settings.check().map_err(Failure::from) else { return Ok(settings) };
     let missing = if path.exists() {
         ""
@@ -73,23 +72,26 @@ pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &mut Host
 }
 
 /// The path of the configuration: `--config`, else `PI_CONFIG`, else `~/.pi/config`.
-pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
-    match &global.config {
+pub(crate) fn path(cx: &Context) -> Result<PathBuf> {
+    match &cx.global.config {
         Some(path) if path.exists() => Ok(path.clone()),
         Some(path) => Err(Failure::local(format!("--config {}: no such file", path.display()))),
-        None => Ok(pi_client::config::path(&|name| host.var(name).map(str::to_owned))?),
+        None => Ok(pi_client::config::path(&|name| cx.var(name).map(str::to_owned))?),
     }
 }
 
 /// Reads the configuration that this run uses, and returns it with its path.
-pub(crate) fn load_current(global: &GlobalArgs, host: &mut Host) -> Result<(ConfigFile, PathBuf)> {
-    let path = path(global, host)?;
-    match load(&path, host) {
+pub(crate) fn load_current(cx: &Context) -> Result<(ConfigFile, PathBuf)> {
+    let path = path(cx)?;
+    match load(&path, cx) {
         Err(_) if path.is_file() && KeyFile::read(&path).is_ok_and(|file| file.connection.is_none()) => {
             typed::forget_config();
             let shown = path.display().to_string();
-            let (source, unset) =
-                if global.config.is_some() { ("--config", "") } else { ("PI_CONFIG", "unset PI_CONFIG; ") };
+            let (source, unset) = if cx.global.config.is_some() {
+                ("--config", "")
+            } else {
+                ("PI_CONFIG", "unset PI_CONFIG; ")
+            };
             Err(Failure::local(format!(
                 "{shown}: this credential file does not contain the cluster's address, so it does not work \
                  with {source}. To add the credential to your configuration: `{unset}pi config \
@@ -102,26 +104,26 @@ pub(crate) fn load_current(global: &GlobalArgs, host: &mut Host) -> Result<(Conf
 }
 
 /// Reads the configuration at `path`, and warns of ignored fields. A missing file counts as empty.
-pub(crate) fn load(path: &Path, host: &mut Host) -> Result<ConfigFile> {
+pub(crate) fn load(path: &Path, cx: &Context) -> Result<ConfigFile> {
     let file = ConfigFile::load(path, crate::manifest::syntax_error)?;
     if let Some(warning) = file.warning(path) {
-        host.warn_once(&warning);
+        cx.warn_once(&warning);
     }
     Ok(file)
 }
 
 /// Reads a credential file, and warns of ignored fields.
-pub(crate) fn load_key_file(path: &Path, host: &mut Host) -> Result<KeyFile> {
+pub(crate) fn load_key_file(path: &Path, cx: &Context) -> Result<KeyFile> {
     let file = KeyFile::read(path)?;
     if let Some(warning) = file.warning(path) {
-        host.warn_once(&warning);
+        cx.warn_once(&warning);
     }
     Ok(file)
 }
 
 /// Atomically replaces the configuration with a file of mode 0600. Each secret key that this
 /// removes is first saved in a file of its own, because it may be the only copy.
-pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
+pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
     if std::fs::read(path)
         .is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
     {
@@ -151,7 +153,7 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     {
         let saved = save_key(path, key, secret_key).map_err(failed)?.display().to_string();
         let restore = typed::with_connection("`pi config set-credentials`").replace('`', "");
-        host.warn(&format!(
+        cx.warn(&format!(
             "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file if \
              you do not need the key. The credential stays valid until it is disabled or deleted. To undo: \
              `cat {} | {restore} {} --access-key {key} --secret-key-stdin`",
@@ -214,7 +216,7 @@ mod tests {
         let message = |text: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(text.as_bytes()).unwrap();
-            load(file.path(), &mut Host::process()).unwrap_err().to_string()
+            load(file.path(), &Context::process()).unwrap_err().to_string()
         };
         let tabs = message("clusters:\n- name: dev\n  cluster:\n\tserver: g:1\n");
         assert!(tabs.contains("not with tabs"), "{tabs}");

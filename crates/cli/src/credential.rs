@@ -14,9 +14,9 @@ use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
 use zeroize::Zeroizing;
 
+use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_file};
 use crate::docker_login::{self, LeftOut};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
 pub(crate) use accept::{Accepted, accept, refusal};
 pub(crate) use doubts::{doubts, looks_wrong};
@@ -86,7 +86,7 @@ pub(crate) fn check_one_server(args: &CredentialArgs) -> Result {
 }
 
 /// Builds the payload that the options describe.
-pub(crate) async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted> {
+pub(crate) async fn prepare(args: &CredentialArgs, cx: &Context) -> Result<Accepted> {
     check_one_server(args)?;
     if let Some(from) = &args.from_file {
         if args.docker_server.is_some() {
@@ -95,8 +95,8 @@ pub(crate) async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Ac
                  addresses",
             ));
         }
-        let (place, bytes) = read_payload_file(from, host)?;
-        let mut prepared = finish(&bytes, &place, "", host)?;
+        let (place, bytes) = read_payload_file(from, cx)?;
+        let mut prepared = finish(&bytes, &place, "", cx)?;
         for warning in &mut prepared.warnings {
             *warning = format!("{place}: {warning}");
         }
@@ -104,9 +104,9 @@ pub(crate) async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Ac
     }
 
     let (credentials, left_out) = if args.from_docker_config {
-        docker_login::read(host, args.docker_server.as_deref()).await?
+        docker_login::read(cx, args.docker_server.as_deref()).await?
     } else {
-        (vec![read_options(args, host)?], LeftOut::default())
+        (vec![read_options(args, cx)?], LeftOut::default())
     };
 
     let advice = if credentials.len() > 1 { ". Choose one registry with --docker-server" } else { "" };
@@ -122,22 +122,22 @@ pub(crate) async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Ac
         bytes = logins.to_payload().map_err(refused)?;
     }
 
-    let accepted = finish(&bytes, place, advice, host)?;
+    let accepted = finish(&bytes, place, advice, cx)?;
     Ok(Accepted { left_out, ..accepted })
 }
 
 /// Validates the payload as a region would, and reports if it had to be shortened or looks wrong.
-fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Accepted> {
+fn finish(bytes: &[u8], place: &str, advice: &str, cx: &Context) -> Result<Accepted> {
     let accepted = accept(bytes, "").map_err(|invalid| Failure::local(refusal(place, &invalid) + advice))?;
     if let Some(shortened) = &accepted.shortened {
-        host.note(&format!("note: {place} {shortened}"));
+        cx.note(&format!("note: {place} {shortened}"));
     }
-    doubts(&accepted.payload).iter().for_each(|doubt| host.warn(doubt));
+    doubts(&accepted.payload).iter().for_each(|doubt| cx.warn(doubt));
     Ok(accepted)
 }
 
 /// Reads `[.dockerconfigjson=]PATH`. Returns its name for messages, and its content.
-fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<Vec<u8>>)> {
+fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<u8>>)> {
     let path = match from.split_once('=') {
         Some((PAYLOAD_KEY, path)) => path,
         // A path may contain `=`; a key cannot contain `/`.
@@ -151,12 +151,12 @@ fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<V
     };
 
     if path == "-" {
-        return Ok(("standard input".to_owned(), host.read_stdin(SECRET_INPUT_BYTES_MAX)?));
+        return Ok(("standard input".to_owned(), cx.read_stdin(SECRET_INPUT_BYTES_MAX)?));
     }
     Ok((path.to_owned(), read_file(std::path::Path::new(path), SECRET_INPUT_BYTES_MAX)?))
 }
 
-fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
+fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Credential> {
     let server = args.docker_server.clone().unwrap_or_else(|| DEFAULT_SERVER.to_owned());
     let username = args.docker_username.clone().unwrap_or_default();
     if !is_given(args) {
@@ -182,13 +182,13 @@ fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
         )));
     }
 
-    let password = read_password(args, &server, &username, host)?;
+    let password = read_password(args, &server, &username, cx)?;
     if password.is_empty() {
         return Err(Failure::usage(empty_password(args)));
     }
 
     if args.docker_server.is_none() {
-        host.note(&format!(
+        cx.note(&format!(
             "note: the login is for Docker Hub ({DEFAULT_SERVER}). For another registry, use \
              --docker-server"
         ));
@@ -218,14 +218,14 @@ fn read_password(
     args: &CredentialArgs,
     server: &str,
     username: &str,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<Zeroizing<String>> {
     let refused = |place: &str, why: &NotText| Failure::local(format!("the password from {place}: {why}"));
     let read = |place: &str, bytes: &[u8]| text::password(bytes).map_err(|why| refused(place, &why));
 
     // Reading stdin from a terminal would echo the password, so a terminal gets the prompt below.
-    if args.docker_password_stdin && !host.interactive() {
-        return read("standard input", &host.read_stdin(SECRET_INPUT_BYTES_MAX)?);
+    if args.docker_password_stdin && !cx.interactive() {
+        return read("standard input", &cx.read_stdin(SECRET_INPUT_BYTES_MAX)?);
     }
 
     if let Some(path) = &args.docker_password_file {
@@ -238,18 +238,18 @@ fn read_password(
                  use --docker-password-stdin",
             ));
         }
-        host.warn(
+        cx.warn(
             "--docker-password is visible in the process list and your shell history. Omit it to be \
              prompted, or use --docker-password-stdin",
         );
         if std::path::Path::new(password.expose()).is_file() {
-            host.warn(
+            cx.warn(
                 "the value of --docker-password is the path of a file, and that path becomes the password. \
                  To read the file, use --docker-password-file",
             );
         }
         ("--docker-password", Zeroizing::new(password.expose().to_owned()))
-    } else if host.interactive() {
+    } else if cx.interactive() {
         let typed = rpassword::prompt_password(escaped(&format!("Password for {username} at {server}: ")));
         let typed =
             typed.map_err(|cause| Failure::local(format!("cannot prompt for the password: {cause}")))?;
@@ -288,9 +288,9 @@ mod tests {
     /// Runs `prepare` and returns the payload and stderr.
     fn prepared(args: CredentialArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
         let err = Captured::default();
-        let mut host = Host::with(Box::new(stdin.as_bytes()), Box::new(err.clone()));
+        let cx = Context::with(Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let outcome = runtime.block_on(prepare(&args, &mut host));
+        let outcome = runtime.block_on(prepare(&args, &cx));
         let stderr = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();
         (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), stderr)
     }

@@ -13,8 +13,8 @@ use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, registry, same_registry};
 use zeroize::Zeroizing;
 
+use crate::context::{Context, read_file};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, read_file};
 
 use config::Auth;
 pub(crate) use config::DockerConfig;
@@ -53,16 +53,16 @@ impl LeftOut {
 
 /// Reads the credential of `server`, or all credentials. Prints a note for each entry that is
 /// skipped or that Docker would not use. Fails if none is usable.
-pub(crate) async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<Credential>, LeftOut)> {
+pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Credential>, LeftOut)> {
     let mut notes = Vec::new();
-    let variable = host.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
+    let variable = cx.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
         notes.push(format!(
             "the environment variable {VARIABLE} is invalid, so pi ignores it, as Docker does: {why}"
         ));
         None
     });
 
-    let (path, config) = read_config(host)?;
+    let (path, config) = read_config(cx)?;
     if !path.exists() && variable.is_none() {
         return Err(Failure::local(format!(
             "no Docker configuration at {}. Run `docker login` first, or set DOCKER_CONFIG to the \
@@ -71,7 +71,7 @@ pub(crate) async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<C
         )));
     }
 
-    let helpers = Helpers::new(host);
+    let helpers = Helpers::new(cx);
     let left_out = LeftOut::default();
     let mut sources = Sources { variable: variable.unwrap_or_default(), config, helpers, notes, left_out };
     let lookups = match server {
@@ -94,27 +94,26 @@ pub(crate) async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<C
     if credentials.is_empty() {
         return Err(sources.nothing_usable(&path));
     }
-    sources.notes.iter().for_each(|note| host.note(&format!("note: {note}")));
+    sources.notes.iter().for_each(|note| cx.note(&format!("note: {note}")));
     Ok((credentials, sources.left_out))
 }
 
 /// The registries for which `DOCKER_AUTH_CONFIG` has a login. Docker ignores an invalid value.
-pub(crate) fn registries_in_variable(host: &Host) -> Vec<String> {
-    let auths = host.var(VARIABLE).and_then(|text| config::parse_variable(text).ok());
+pub(crate) fn registries_in_variable(cx: &Context) -> Vec<String> {
+    let auths = cx.var(VARIABLE).and_then(|text| config::parse_variable(text).ok());
     auths.into_iter().flatten().map(|(registry, _)| registry).collect()
 }
 
 /// The path of Docker's configuration.
-pub(crate) fn config_path(host: &Host) -> Result<PathBuf> {
-    let directory =
-        host.var("DOCKER_CONFIG").map(PathBuf::from).or(host.home().map(|home| home.join(".docker")));
+pub(crate) fn config_path(cx: &Context) -> Result<PathBuf> {
+    let directory = cx.var("DOCKER_CONFIG").map(PathBuf::from).or(cx.home().map(|home| home.join(".docker")));
     let unknown = || Failure::local("cannot locate ~/.docker. Set HOME or DOCKER_CONFIG");
     Ok(directory.ok_or_else(unknown)?.join("config.json"))
 }
 
 /// Returns the path and content of Docker's configuration. A missing file counts as empty.
-fn read_config(host: &Host) -> Result<(PathBuf, DockerConfig)> {
-    let path = config_path(host)?;
+fn read_config(cx: &Context) -> Result<(PathBuf, DockerConfig)> {
+    let path = config_path(cx)?;
     if !path.exists() {
         return Ok((path, DockerConfig::default()));
     }

@@ -18,8 +18,8 @@ use pi_client::settings::{Regions, Settings};
 use pi_types::RegionName;
 use tokio::time::{Instant, sleep_until};
 
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally, error_line};
-use crate::host::Host;
 
 /// Delay before the "waiting for" note.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
@@ -77,30 +77,30 @@ impl Targets {
     /// Runs `work` in each region and passes each outcome to `done` as it arrives.
     pub(crate) async fn for_each_region<T>(
         &self,
-        host: &mut Host,
+        cx: &Context,
         work: impl AsyncFn(&RegionName) -> T,
-        mut done: impl FnMut(&mut Host, &RegionName, T) -> Result,
+        mut done: impl FnMut(&Context, &RegionName, T) -> Result,
     ) -> Result {
-        let handle = |host: &mut Host, event| match event {
-            Event::Done(index, outcome) => done(host, &self.regions[index], outcome),
+        let handle = |cx: &Context, event| match event {
+            Event::Done(index, outcome) => done(cx, &self.regions[index], outcome),
             Event::Quiet => Ok(()),
         };
-        self.run_concurrently(host, work, handle).await
+        self.run_concurrently(cx, work, handle).await
     }
 
     /// Runs `work` in each region and counts its outcomes as they arrive. Prints the failures, and
     /// passes each success to `print` with the label of its region.
     pub(crate) async fn change_all<T>(
         &self,
-        host: &mut Host,
+        cx: &Context,
         work: impl AsyncFn(&RegionName) -> Outcomes<T>,
-        mut print: impl FnMut(&mut Host, Option<&str>, T) -> Result,
+        mut print: impl FnMut(&Context, Option<&str>, T) -> Result,
     ) -> Result<Tally> {
         let mut tally = Tally::default();
-        self.for_each_region(host, work, |host, region, outcomes| {
+        self.for_each_region(cx, work, |cx, region, outcomes| {
             for outcome in outcomes {
-                if let Some(done) = tally.record(host, self.label(region), outcome) {
-                    print(host, self.label(region), done)?;
+                if let Some(done) = tally.record(cx, self.label(region), outcome) {
+                    print(cx, self.label(region), done)?;
                 }
             }
             Ok(())
@@ -113,9 +113,9 @@ impl Targets {
     /// done even if printing fails, so that `| head` does not cut a series of changes short.
     pub(crate) async fn change_all_streamed<'a, T, S: Stream<Item = Result<T>>>(
         &'a self,
-        host: &mut Host,
+        cx: &Context,
         work: impl Fn(&'a RegionName) -> S,
-        mut print: impl FnMut(&mut Host, Option<&str>, T) -> Result,
+        mut print: impl FnMut(&Context, Option<&str>, T) -> Result,
     ) -> Result<Tally> {
         // Each region's outcomes end with `None`.
         let outcomes_of = |region: &'a RegionName| {
@@ -133,14 +133,14 @@ impl Targets {
                 Ok(None) => return printed.map(|()| tally),
                 Ok(Some((region, None))) => waiting.retain(|name| *name != region.as_str()),
                 Ok(Some((region, Some(outcome)))) => {
-                    if let Some(done) = tally.record(host, self.label(region), outcome) {
-                        printed = printed.and_then(|()| print(host, self.label(region), done));
+                    if let Some(done) = tally.record(cx, self.label(region), outcome) {
+                        printed = printed.and_then(|()| print(cx, self.label(region), done));
                     }
                 }
                 Err(_) if has_noted => {}
                 Err(_) => {
                     has_noted = true;
-                    note_waiting(host, &waiting);
+                    note_waiting(cx, &waiting);
                 }
             }
         }
@@ -149,18 +149,18 @@ impl Targets {
     /// Reads from each region and prints failures. Returns the responses in region order.
     pub(crate) async fn read_all<T>(
         &self,
-        host: &mut Host,
+        cx: &Context,
         read: impl AsyncFn(&RegionName) -> Result<T>,
     ) -> Result<(Vec<(RegionName, T)>, Tally)> {
         let search = async |region: &RegionName| Ok(vec![Ok((region.clone(), read(region).await?))]);
-        self.find_objects(host, search, None).await
+        self.find_objects(cx, search, None).await
     }
 
     /// Looks for objects in each region. Returns them in the order of the regions, and prints
     /// failures. While a region is slow, `early` takes the objects of those that have answered.
     pub(crate) async fn find_objects<T>(
         &self,
-        host: &mut Host,
+        cx: &Context,
         search: impl AsyncFn(&RegionName) -> Result<Outcomes<T>>,
         mut early: Option<Show<'_, T>>,
     ) -> Result<(Vec<T>, Tally)> {
@@ -169,24 +169,24 @@ impl Targets {
         // The responses that have not been returned yet, by the index of their region.
         let mut responses = BTreeMap::new();
 
-        let handle = |host: &mut Host, event: Event<Result<Outcomes<T>>>| {
+        let handle = |cx: &Context, event: Event<Result<Outcomes<T>>>| {
             match (event, &mut early) {
                 (Event::Done(index, Ok(outcomes)), _) => _ = responses.insert(index, outcomes),
                 // The whole region failed, which counts once.
                 (Event::Done(index, failed), _) => {
-                    tally.record(host, self.label(&self.regions[index]), failed);
+                    tally.record(cx, self.label(&self.regions[index]), failed);
                 }
                 (Event::Quiet, Some(show)) => {
-                    show(self.take_objects(&mut responses, &mut tally, host), host)?;
+                    show(self.take_objects(&mut responses, &mut tally, cx), cx)?;
                 }
                 (Event::Quiet, None) => {}
             }
             Ok(())
         };
 
-        self.run_concurrently(host, search, handle).await?;
+        self.run_concurrently(cx, search, handle).await?;
 
-        Ok((self.take_objects(&mut responses, &mut tally, host), tally))
+        Ok((self.take_objects(&mut responses, &mut tally, cx), tally))
     }
 
     /// Empties `responses`. Returns their objects, and counts and prints their failures.
@@ -194,7 +194,7 @@ impl Targets {
         &self,
         responses: &mut BTreeMap<usize, Outcomes<T>>,
         tally: &mut Tally,
-        host: &mut Host,
+        cx: &Context,
     ) -> Vec<T> {
         let mut objects = Vec::new();
         for (index, outcomes) in std::mem::take(responses) {
@@ -202,7 +202,7 @@ impl Targets {
             tally.done += usize::from(outcomes.is_empty());
 
             let label = self.label(&self.regions[index]);
-            objects.extend(outcomes.into_iter().filter_map(|outcome| tally.record(host, label, outcome)));
+            objects.extend(outcomes.into_iter().filter_map(|outcome| tally.record(cx, label, outcome)));
         }
         objects
     }
@@ -210,9 +210,9 @@ impl Targets {
     /// Runs `work` in all regions concurrently, and passes each [`Event`] to `handle`.
     async fn run_concurrently<T>(
         &self,
-        host: &mut Host,
+        cx: &Context,
         work: impl AsyncFn(&RegionName) -> T,
-        mut handle: impl FnMut(&mut Host, Event<T>) -> Result,
+        mut handle: impl FnMut(&Context, Event<T>) -> Result,
     ) -> Result {
         let mut waiting: Vec<&str> = self.regions.iter().map(RegionName::as_str).collect();
         let work = async |index: usize| (index, work(&self.regions[index]).await);
@@ -228,15 +228,15 @@ impl Targets {
                 Some((index, outcome)) = running.next() => {
                     waiting.retain(|name| *name != self.regions[index].as_str());
                     quiet_at = Some(Instant::now() + SHOW_AFTER);
-                    handle(host, Event::Done(index, outcome))?;
+                    handle(cx, Event::Done(index, outcome))?;
                 }
                 () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => {
                     if next_at == quiet_at {
                         quiet_at = None;
-                        handle(host, Event::Quiet)?;
+                        handle(cx, Event::Quiet)?;
                     } else {
                         note_at = None;
-                        note_waiting(host, &waiting);
+                        note_waiting(cx, &waiting);
                     }
                 }
             }
@@ -245,28 +245,23 @@ impl Targets {
     }
 }
 
-fn note_waiting(host: &mut Host, waiting: &[&str]) {
+fn note_waiting(cx: &Context, waiting: &[&str]) {
     let regions = if waiting.len() == 1 { "region" } else { "regions" };
-    host.note(&format!("waiting for {regions} {} to respond", waiting.join(", ")));
+    cx.note(&format!("waiting for {regions} {} to respond", waiting.join(", ")));
 }
 
 /// Prints some of the objects that [`Targets::find_objects`] has found.
-pub(crate) type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &mut Host) -> Result;
+pub(crate) type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &Context) -> Result;
 
 impl Tally {
     /// Counts an outcome. Returns a success, and prints a failure.
-    pub(crate) fn record<T>(
-        &mut self,
-        host: &mut Host,
-        label: Option<&str>,
-        outcome: Result<T>,
-    ) -> Option<T> {
+    pub(crate) fn record<T>(&mut self, cx: &Context, label: Option<&str>, outcome: Result<T>) -> Option<T> {
         match &outcome {
             Ok(_) => self.done += 1,
             Err(failure) => {
                 self.failed += 1;
                 self.unknown += usize::from(failure.may_have_happened());
-                host.note(&error_line(label, failure));
+                cx.note(&error_line(label, failure));
             }
         }
         outcome.ok()
@@ -274,12 +269,12 @@ impl Tally {
 }
 
 /// Awaits the answer of `server`, with a note if that takes long.
-pub(crate) async fn wait_for<T>(host: &mut Host, server: &str, answer: impl Future<Output = T>) -> T {
+pub(crate) async fn wait_for<T>(cx: &Context, server: &str, answer: impl Future<Output = T>) -> T {
     let mut answer = std::pin::pin!(answer);
     if let Ok(answer) = tokio::time::timeout(NOTE_AFTER, &mut answer).await {
         return answer;
     }
-    host.note(&format!("waiting for {server} to respond"));
+    cx.note(&format!("waiting for {server} to respond"));
     answer.await
 }
 

@@ -16,16 +16,15 @@ mod args;
 mod commands;
 mod complete;
 pub mod config;
+mod context;
 mod credential;
 mod docker_login;
 mod failure;
 mod fanout;
-mod host;
 mod jsonpath;
 pub mod manifest;
 mod object;
 mod output;
-
 mod session;
 mod typed;
 
@@ -34,8 +33,8 @@ use std::process::ExitCode;
 
 #[doc(hidden)]
 pub use crate::commands::sync::sync_into;
+use crate::context::Context;
 use crate::failure::{EXIT_OK, EXIT_USAGE, Failure, error_line};
-use crate::host::Host;
 
 /// Runs `pi` with the process's streams and environment.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -46,12 +45,13 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
     let args = args::rewrite_legacy_server(args.collect());
     let typed = typed::remember(&args);
-    let mut host = Host::process();
+    let mut cx = Context::process();
     let has_controls = args.iter().any(|arg| arg.to_string_lossy().contains(pi_types::terminal::is_control));
     let outcome = match args::parse(args.clone()) {
-        Ok(mut cli) => {
-            cli.global.typed = typed;
-            session::block_on(commands::run(cli, &mut host))
+        Ok(cli) => {
+            cx.global = cli.global;
+            cx.global.typed = typed;
+            session::block_on(commands::run(cli.command, &cx))
         }
         Err(error) => match args::meant_argument(&error, &args)
             .or_else(|| args::better_message(&error))
@@ -60,7 +60,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             Some(text) => Err(Failure::usage(text)),
             // clap would repeat an invalid argument unescaped.
             None if has_controls && error.use_stderr() => {
-                host.note(error.to_string().trim_end());
+                cx.note(error.to_string().trim_end());
                 return ExitCode::from(EXIT_USAGE);
             }
             None => {
@@ -73,7 +73,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
     let Err(failure) = outcome else { return ExitCode::from(EXIT_OK) };
     if !failure.is_silent() {
-        host.note(&error_line(None, &failure));
+        cx.note(&error_line(None, &failure));
     }
 
     ExitCode::from(failure.exit_code())

@@ -16,9 +16,9 @@ use pi_types::pod::Manifest;
 use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
 use self::access::Declaration;
+use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{self, Kind, Object};
 
 pub use source::ManifestFile;
@@ -113,21 +113,21 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 }
 
 /// Reads and checks every object of the files, and prints their warnings.
-pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Manifests> {
-    let sources = source::collect(paths, host)?;
+pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
+    let sources = source::collect(paths, cx)?;
     let mut yaml_warnings = Vec::new();
     let documents = objects(&sources, &read_object, &mut yaml_warnings);
 
     // A warning can explain an error: `on` and `yes` are the same key.
-    yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| host.warn(warning));
+    yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| cx.warn(warning));
     if yaml_warnings.len() > MESSAGES_MAX {
-        host.warn(&format!("{} more YAML warnings are not shown", yaml_warnings.len() - MESSAGES_MAX));
+        cx.warn(&format!("{} more YAML warnings are not shown", yaml_warnings.len() - MESSAGES_MAX));
     }
 
     let documents =
         documents.map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
-    let mut warn = |place: &str, warnings: &[String]| {
-        warnings.iter().for_each(|warning| host.warn(&format!("{place}: {warning}")));
+    let warn = |place: &str, warnings: &[String]| {
+        warnings.iter().for_each(|warning| cx.warn(&format!("{place}: {warning}")));
     };
     match &documents {
         Manifests::Objects(all) => all.iter().for_each(|it| warn(&it.header.place, &it.warnings)),
@@ -137,10 +137,10 @@ pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Manifests> {
 }
 
 /// Reads only the identity of each secret and pod, without validating its content.
-pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Manifests<Header>> {
+pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Manifests<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    objects(&source::collect(paths, host)?, read, &mut Vec::new()).map_err(Failure::Local)
+    objects(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
 }
 
 /// Concatenates the results. If any failed, returns the first errors, one per line.

@@ -14,11 +14,10 @@ use pi_client::settings::{Regions, Settings, Side};
 use pi_client::{CallOptions, Client, Error};
 use pi_types::RegionName;
 
-use crate::args::GlobalArgs;
 use crate::config;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
-use crate::host::Host;
 
 pub(crate) use change::{Completion, ObjectOrigin};
 pub(crate) use objects::Filter;
@@ -47,18 +46,18 @@ pub(crate) struct Session {
 
 impl Session {
     /// Opens a tenant's session.
-    pub(crate) async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
-        Session::open_as(Side::Tenant, global, host).await
+    pub(crate) async fn open(cx: &Context) -> Result<Session> {
+        Session::open_as(Side::Tenant, cx).await
     }
 
     /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
-    pub(crate) async fn open_as(side: Side, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
-        let mut session = Session::anonymous(config::complete_settings(global, side, host)?)?;
-        session.typed.clone_from(&global.typed);
+    pub(crate) async fn open_as(side: Side, cx: &Context) -> Result<Session> {
+        let mut session = Session::anonymous(config::complete_settings(side, cx)?)?;
+        session.typed.clone_from(&cx.global.typed);
 
         let several = !matches!(session.settings.regions()?, Regions::One(_));
         let discovery = session.client.discover(&session.settings, session.settings.read_timeout());
-        let cluster = fanout::wait_for(host, "the gateway", discovery).await?.unwrap_or_default();
+        let cluster = fanout::wait_for(cx, "the gateway", discovery).await?.unwrap_or_default();
         let regions = region_names(&cluster)?;
         if several && !session.settings.has_timeout() {
             session.down = cluster
@@ -71,16 +70,16 @@ impl Session {
 
         session.sign_in(&cluster.cluster)?;
         session.targets = Targets::resolve(&session.settings, regions)?;
-        session.log_in(host).await?;
+        session.log_in(cx).await?;
         Ok(session)
     }
 
     /// Runs the user's login command, if there is one, before a request's deadline starts.
-    async fn log_in(&self, host: &Host) -> Result {
+    async fn log_in(&self, cx: &Context) -> Result {
         if !self.settings.has_login_command() {
             return Ok(());
         }
-        if host.is_completing() {
+        if cx.is_completing {
             return Err(Failure::local("completion runs no login command, which could open a browser"));
         }
 

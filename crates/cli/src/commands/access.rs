@@ -16,39 +16,38 @@ pub(super) use self::delete::run as delete;
 pub(super) use self::diff::run as diff;
 pub(super) use self::get::Listing;
 use super::slips;
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared};
 use crate::object::Object;
 use crate::session::{Completion, Session};
 
 /// Opens the session of a command that reads manifests.
-async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
-    if global.request_id.is_some() {
+async fn open(cx: &Context) -> Result<Session> {
+    if cx.global.request_id.is_some() {
         return Err(Failure::usage(
             "--request-id cannot be used with credentials and quotas. The command is safe to rerun without it",
         ));
     }
 
-    let session = Session::open_as(Side::Operator, global, host).await?;
-    slips::check_empty_options(global, &session, false, host)?;
-    if global.namespace.is_some() {
-        host.warn("-n is ignored here. To limit a credential to namespaces, list them in spec.namespaces");
+    let session = Session::open_as(Side::Operator, cx).await?;
+    slips::check_empty_options(&session, false, cx)?;
+    if cx.global.namespace.is_some() {
+        cx.warn("-n is ignored here. To limit a credential to namespaces, list them in spec.namespaces");
     }
-    if global.region.is_empty() && !global.all_regions && host.var("PI_REGION").is_none() {
-        note_other_regions(&session, host).await;
+    if cx.global.region.is_empty() && !cx.global.all_regions && cx.var("PI_REGION").is_none() {
+        note_other_regions(&session, cx).await;
     }
     Ok(session)
 }
 
 /// `pi credential` acts in all regions, so a user may expect that a manifest takes rights away in
 /// all of them too.
-async fn note_other_regions(session: &Session, host: &mut Host) {
+async fn note_other_regions(session: &Session, cx: &Context) {
     let Ok(cluster) = session.describe_cluster().await else { return };
     if cluster.regions.len() > session.targets.regions.len() {
         let regions = session.targets.join(",");
-        host.note(&format!(
+        cx.note(&format!(
             "note: this command covers only {regions}, from the context. For the whole cluster, add \
              --all-regions. To hide this note, add -r {regions}"
         ));
@@ -56,8 +55,8 @@ async fn note_other_regions(session: &Session, host: &mut Host) {
 }
 
 /// Every change here is safe to repeat.
-fn completion(global: &GlobalArgs) -> Completion {
-    global.typed.clone().map_or(Completion::Typed, Completion::Repeat)
+fn completion(cx: &Context) -> Completion {
+    cx.global.typed.clone().map_or(Completion::Typed, Completion::Repeat)
 }
 
 fn object(declared: &Declared) -> Object {

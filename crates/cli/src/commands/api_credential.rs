@@ -27,10 +27,10 @@ use self::list::ApiCredentialListArgs;
 use self::names::{CredentialName, Resolved, Unanswered};
 pub(super) use self::token::run as token;
 pub(super) use self::whoami::run as whoami;
-use crate::args::{DataOutput, GlobalArgs};
+use crate::args::DataOutput;
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::manifest::access;
 use crate::session::{Completion, Session, required};
 
@@ -120,11 +120,11 @@ enum Change {
 }
 
 /// Runs `pi credential …`.
-pub(super) async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
     let (named, change) = match command {
-        ApiCredentialCommand::Create(args) => return create::run(&args, global, host).await,
-        ApiCredentialCommand::List(args) => return list::run(&args, global, host).await,
-        ApiCredentialCommand::Export { name } => return export::run(&name, global, host).await,
+        ApiCredentialCommand::Create(args) => return create::run(&args, cx).await,
+        ApiCredentialCommand::List(args) => return list::run(&args, cx).await,
+        ApiCredentialCommand::Export { name } => return export::run(&name, cx).await,
         ApiCredentialCommand::Disable(args) => {
             (args.names, Change::SetDisabled { disabled: true, force: args.force })
         }
@@ -134,9 +134,9 @@ pub(super) async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host
     };
 
     // A change that takes rights away must report every region in which it was not made.
-    let mut session = open(global.region.clone(), global, host).await?;
+    let mut session = open(cx.global.region.clone(), cx).await?;
     if matches!(change, Change::SetDisabled { disabled: false, .. }) {
-        keep_own_regions(&mut session, global, host).await;
+        keep_own_regions(&mut session, cx).await;
     }
 
     // After a leak, a region that is down must not delay the revocation in the others.
@@ -144,22 +144,21 @@ pub(super) async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host
         Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
         _ => Unanswered::Refuse,
     };
-    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session, host).await?;
-    change.apply(&credentials, &session, host).await?.with_failures_of(lookups).outcome()
+    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session, cx).await?;
+    change.apply(&credentials, &session, cx).await?.with_failures_of(lookups).outcome()
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
 /// region of the context and the environment, because credentials are cluster-wide.
-async fn open(region: Vec<String>, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
-    let global = GlobalArgs { all_regions: region.is_empty(), region, ..global.clone() };
-    Session::open_as(Side::Operator, &global, host).await
+async fn open(region: Vec<String>, cx: &Context) -> Result<Session> {
+    Session::open_as(Side::Operator, &cx.in_regions(region)).await
 }
 
 /// Drops the regions that do not have the caller's own credential, unless the user has selected
 /// them. Returns whether it has dropped any. Wrong keys drop none, because all regions refuse them.
-async fn keep_own_regions(session: &mut Session, global: &GlobalArgs, host: &mut Host) -> bool {
+async fn keep_own_regions(session: &mut Session, cx: &Context) -> bool {
     let regions = &session.targets.regions;
-    if global.all_regions || !global.region.is_empty() || regions.len() < 2 {
+    if cx.global.all_regions || !cx.global.region.is_empty() || regions.len() < 2 {
         return false;
     }
 
@@ -174,7 +173,7 @@ async fn keep_own_regions(session: &mut Session, global: &GlobalArgs, host: &mut
 
     session.targets.regions.retain(|region| !foreign.contains(region));
     let names = foreign.iter().map(RegionName::as_str).collect::<Vec<_>>().join(", ");
-    host.note(&format!("note: skipping {names}, where your own credential does not exist"));
+    cx.note(&format!("note: skipping {names}, where your own credential does not exist"));
     true
 }
 
@@ -183,7 +182,7 @@ impl Change {
     ///
     /// "Not found" counts as success if another region had the credential, because a credential
     /// need not exist everywhere. A misspelt access key still fails in every region.
-    async fn apply(self, credentials: &[Resolved], session: &Session, host: &mut Host) -> Result<Tally> {
+    async fn apply(self, credentials: &[Resolved], session: &Session, cx: &Context) -> Result<Tally> {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
             Change::SetDisabled { disabled: false, .. } => "enabled",
@@ -212,17 +211,17 @@ impl Change {
         let mut found = Vec::new();
         let mut replaced = BTreeMap::<_, Vec<String>>::new();
         let mut in_manifests = BTreeSet::new();
-        let sent = targets.for_each_region(host, work, |host, region, outcomes| {
+        let sent = targets.for_each_region(cx, work, |cx, region, outcomes| {
             for (Resolved { key, label }, old, outcome) in outcomes {
                 if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
                     missing.push((region.clone(), key, label, outcome.map(drop)));
-                } else if let Some(stored) = tally.record(host, targets.label(region), outcome) {
+                } else if let Some(stored) = tally.record(cx, targets.label(region), outcome) {
                     in_manifests.extend(declared(&stored).map(|it| it.name));
                     found.push(key);
                     if let Some(old) = old {
                         replaced.entry((key, old.bits())).or_default().push(region.to_string());
                     }
-                    host.line(labelled(targets.label(region), &format!("credential/{label} {done}")))?;
+                    cx.line(labelled(targets.label(region), &format!("credential/{label} {done}")))?;
                 }
             }
             Ok(())
@@ -233,31 +232,31 @@ impl Change {
         for ((key, old), mut regions) in replaced {
             if let (Change::SetRoles(new), Some(old)) = (self, Roles::from_bits(old)) {
                 regions.sort();
-                note_removed_roles(key, old, new, &regions.join(","), host);
+                note_removed_roles(key, old, new, &regions.join(","), cx);
             }
         }
 
         for name in in_manifests {
-            self.note_manifest(&name, host);
+            self.note_manifest(&name, cx);
         }
 
         for (region, key, label, not_found) in missing {
             let outcome = if found.contains(&key) { Ok(()) } else { not_found };
-            if tally.record(host, targets.label(&region), outcome).is_some() {
-                host.line(labelled(targets.label(&region), &format!("credential/{label} was not there")))?;
+            if tally.record(cx, targets.label(&region), outcome).is_some() {
+                cx.line(labelled(targets.label(&region), &format!("credential/{label} was not there")))?;
             }
         }
         Ok(tally)
     }
 
     /// Points out a change that the credential's manifest would undo.
-    fn note_manifest(self, name: &DeclaredName, host: &mut Host) {
+    fn note_manifest(self, name: &DeclaredName, cx: &Context) {
         let effect = match self {
             Change::SetDisabled { .. } => return,
             Change::SetRoles(_) => "restores its roles. Change them there too",
             Change::Delete { .. } => "creates it again, enabled. Remove it there too",
         };
-        host.note(&format!(
+        cx.note(&format!(
             "note: credential {name} comes from a manifest. The next apply of that file {effect}"
         ));
     }
@@ -293,11 +292,11 @@ impl Change {
 }
 
 /// Names the roles that a credential has lost, because the user may have meant to add a role.
-fn note_removed_roles(key: &AccessKeyId, roles: Roles, new: Roles, regions: &str, host: &mut Host) {
+fn note_removed_roles(key: &AccessKeyId, roles: Roles, new: Roles, regions: &str, cx: &Context) {
     let removed: Roles =
         Role::ALL.into_iter().filter(|role| roles.contains(*role) && !new.allow(*role)).collect();
     if !removed.is_empty() {
-        host.note(&format!(
+        cx.note(&format!(
             "note: credential {key} lost the role(s) {removed}, because --role replaces all roles. To add a \
              role, list the others too. To undo: `pi credential set-roles {key} --role {roles} -r {regions}`"
         ));

@@ -18,10 +18,10 @@ use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
 use super::verb::Verb;
 use super::{access, create, history, input, pod, slips};
-use crate::args::{ChangeOptions, DryRun, GlobalArgs, IgnoredInChanges, ManifestFiles};
+use crate::args::{ChangeOptions, DryRun, IgnoredInChanges, ManifestFiles};
+use crate::context::Context;
 use crate::credential;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::{self, Content, Document, Header, Manifests, NewSecret};
 use crate::object::{self, Id, Kind};
 use crate::session::{ObjectOrigin, Session};
@@ -51,25 +51,24 @@ pub(super) async fn run(
     files: &[PathBuf],
     options: ChangeOptions,
     verify: &VerifyArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result {
     let (dry_run, output) = (options.dry_run, options.output.format);
     let one_change = "--request-id can only be used with a single create, update or delete. `pi apply` is safe to rerun \
          without it";
-    if global.request_id.is_some() && verb != Verb::Create {
+    if cx.global.request_id.is_some() && verb != Verb::Create {
         return Err(Failure::usage(one_change));
     }
 
     // Validate every document first, so that a mistake in one of them changes nothing.
-    let precheck = Precheck::new(verify, global)?;
-    let documents = match manifest::read(files, host)? {
+    let precheck = Precheck::new(verify, cx)?;
+    let documents = match manifest::read(files, cx)? {
         Manifests::Access(_) if verify.is_wanted() => {
             return Err(Failure::usage(
                 "--verify tests registry passwords, so it can only be used with secrets",
             ));
         }
-        Manifests::Access(all) => return access::apply(verb, &all, &options, global, host).await,
+        Manifests::Access(all) => return access::apply(verb, &all, &options, cx).await,
         Manifests::Objects(_) if verb == Verb::Replace => {
             return Err(Failure::usage(
                 "--force can only be used with credentials. Run the command without it",
@@ -77,14 +76,14 @@ pub(super) async fn run(
         }
         Manifests::Objects(documents) => documents,
     };
-    if global.request_id.is_some() && documents.len() != 1 {
+    if cx.global.request_id.is_some() && documents.len() != 1 {
         return Err(Failure::usage(one_change));
     }
 
-    precheck.all(&new_payloads(&documents), host).await?;
+    precheck.all(&new_payloads(&documents), cx).await?;
     if dry_run == DryRun::Client {
         let objects = documents.iter().map(|Document { header, content, .. }| {
-            let namespace = namespace(header, global)?;
+            let namespace = namespace(header, cx)?;
             let region = header.region.as_deref();
             match content {
                 Content::Secret(secret) => Ok(secret.unsent(namespace, region)),
@@ -92,24 +91,23 @@ pub(super) async fn run(
             }
         });
         // Only the region knows whether an applied secret exists.
-        return print::unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, host);
+        return print::unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, cx);
     }
 
     // The source decides which command is suggested after an unknown outcome.
-    let mut session = Session::open(global, host).await?;
+    let mut session = Session::open(cx).await?;
     session.source = match verb {
         Verb::Apply | Verb::Replace => ObjectOrigin::Applied,
         Verb::Create if documents.len() == 1 => ObjectOrigin::CommandLine,
         Verb::Create => ObjectOrigin::Created,
     };
 
-    let objects =
-        documents.iter().map(|document| Ok((locate(&document.header, &session, global)?, document)));
+    let objects = documents.iter().map(|document| Ok((locate(&document.header, &session, cx)?, document)));
     let objects = objects.collect::<Result<Vec<_>>>()?;
-    slips::check_empty_options(global, &session, false, host)?;
-    warn_of_copies(&documents, &session, global, host);
+    slips::check_empty_options(&session, false, cx)?;
+    warn_of_copies(&documents, &session, cx);
     if verb == Verb::Apply {
-        warn_of_duplicates(&objects, host);
+        warn_of_duplicates(&objects, cx);
     }
 
     let batch = Batch::new(dry_run);
@@ -122,7 +120,7 @@ pub(super) async fn run(
             (Content::Secret(secret), _) => {
                 let written = write_secret(verb, &session, region, id, secret, &batch).await;
                 written.map_err(|failure| {
-                    create::if_exists(failure, region, id, &how_to_apply(files, global, region))
+                    create::if_exists(failure, region, id, &how_to_apply(files, cx, region))
                 })
             }
             (Content::Pod(manifest), Verb::Create) => pod::send(&session, region, id, manifest, &batch).await,
@@ -132,13 +130,13 @@ pub(super) async fn run(
         if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }
     };
 
-    print::series(&session, &objects, output, host, change).await
+    print::series(&session, &objects, output, cx, change).await
 }
 
 /// The advice for a secret of these files that exists.
-fn how_to_apply(files: &[PathBuf], global: &GlobalArgs, region: &RegionName) -> String {
+fn how_to_apply(files: &[PathBuf], cx: &Context, region: &RegionName) -> String {
     let files = files.iter().map(|file| format!("-f {}", shell_word(&file.to_string_lossy())));
-    let namespace = global.namespace.iter().map(|namespace| format!("-n {}", shell_word(namespace)));
+    let namespace = cx.global.namespace.iter().map(|namespace| format!("-n {}", shell_word(namespace)));
     let options = files.chain(namespace).collect::<Vec<_>>().join(" ");
     format!("To replace it: `pi apply {options} -r {region}`")
 }
@@ -152,13 +150,13 @@ fn new_payloads(documents: &[Document]) -> Vec<NewPayload<'_>> {
 }
 
 /// Warns of each object that an earlier document also defines. As in kubectl, both are applied.
-fn warn_of_duplicates(objects: &[(Id, &Document)], host: &mut Host) {
+fn warn_of_duplicates(objects: &[(Id, &Document)], cx: &Context) {
     let mut places = BTreeMap::new();
     for (id, Document { header, .. }) in objects {
         if let Some(earlier) = places.insert(id, &header.place).filter(|it| **it != header.place) {
             let Id { kind, namespace, name } = id;
             let effect = if *kind == Kind::Secret { ", so the second replaces the first" } else { "" };
-            host.warn(&format!(
+            cx.warn(&format!(
                 "{earlier} and {} both define {kind} \"{name}\" in namespace {namespace}{effect}. Rename or \
                  remove one of them, and apply the files again",
                 header.place
@@ -169,10 +167,10 @@ fn warn_of_duplicates(objects: &[(Id, &Document)], host: &mut Host) {
 
 /// Warns once for each other region that the documents were exported from. Scripts copy objects
 /// between regions in this way, so it is not an error.
-fn warn_of_copies(documents: &[Document], session: &Session, global: &GlobalArgs, host: &mut Host) {
+fn warn_of_copies(documents: &[Document], session: &Session, cx: &Context) {
     let mut places_by_region = BTreeMap::<&str, Vec<&str>>::new();
     for Document { header, .. } in documents {
-        if let Some(own) = other_region(header, session, global, host) {
+        if let Some(own) = other_region(header, session, cx) {
             places_by_region.entry(own).or_default().push(&header.place);
         }
     }
@@ -180,7 +178,7 @@ fn warn_of_copies(documents: &[Document], session: &Session, global: &GlobalArgs
     let targets = session.targets.join(",");
     for (own, places) in places_by_region {
         let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
-        host.warn(&format!(
+        cx.warn(&format!(
             "{}{more}: this command copies a manifest from region {own} to {targets}. To apply the manifest \
              in its original region, add -r {own}. To hide this warning, add -r {targets}",
             places[0]
@@ -190,27 +188,22 @@ fn warn_of_copies(documents: &[Document], session: &Session, global: &GlobalArgs
 
 /// Returns the region that a manifest was exported from, if the command acts in another one that
 /// the user did not choose with `-r`, `--all-regions` or `PI_REGION`.
-pub(super) fn other_region<'a>(
-    header: &'a Header,
-    session: &Session,
-    global: &GlobalArgs,
-    host: &Host,
-) -> Option<&'a str> {
+pub(super) fn other_region<'a>(header: &'a Header, session: &Session, cx: &Context) -> Option<&'a str> {
     let own = header.region.as_deref()?;
-    let is_explicit = !global.region.is_empty() || global.all_regions || host.var("PI_REGION").is_some();
+    let is_explicit = !cx.global.region.is_empty() || cx.global.all_regions || cx.var("PI_REGION").is_some();
     let differs = session.targets.regions.iter().any(|region| region.as_str() != own);
     (differs && !is_explicit).then_some(own)
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.
-pub(super) fn locate(header: &Header, session: &Session, global: &GlobalArgs) -> Result<Id> {
-    let namespace = namespace(header, global)?.map_or_else(|| session.namespace(), str::to_owned);
+pub(super) fn locate(header: &Header, session: &Session, cx: &Context) -> Result<Id> {
+    let namespace = namespace(header, cx)?.map_or_else(|| session.namespace(), str::to_owned);
     Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
 }
 
 /// Returns the namespace of the document or of `-n`. Fails if both are given and differ.
-fn namespace<'a>(header: &'a Header, global: &'a GlobalArgs) -> Result<Option<&'a str>> {
-    match (header.namespace.as_ref().map(|own| own.as_str()), input::explicit_namespace(global)?) {
+fn namespace<'a>(header: &'a Header, cx: &'a Context) -> Result<Option<&'a str>> {
+    match (header.namespace.as_ref().map(|own| own.as_str()), input::explicit_namespace(cx)?) {
         // Same message as kubectl.
         (Some(own), Some(explicit)) if own != explicit => Err(Failure::local(format!(
             "{}: the namespace from the provided object {own:?} does not match the namespace {explicit:?}. \

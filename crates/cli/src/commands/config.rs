@@ -18,10 +18,10 @@ use zeroize::Zeroizing;
 use self::keyless::Consent;
 use self::user::SetCredentialsArgs;
 use super::input;
-use crate::args::{Format, GlobalArgs, formats};
+use crate::args::{Format, formats};
 use crate::config::{Config, ConfigFile, load, load_current, store};
+use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, unreadable};
 use crate::output::{self, Table};
 use crate::typed;
 
@@ -118,23 +118,23 @@ pub(crate) enum ConfigCommand {
 }
 
 /// Runs `pi config …`.
-pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let (mut loaded, path) = load_current(global, host)?;
+pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
+    let (mut loaded, path) = load_current(cx)?;
     let is_switch = matches!(command, ConfigCommand::UseContext { operator: false, .. });
     let before = if is_switch { Config::default() } else { loaded.config.clone() };
     let config = &mut loaded.config;
     let file = path.display();
     let message = match command {
-        ConfigCommand::View { output, raw } => return view(&loaded, output, raw, host),
+        ConfigCommand::View { output, raw } => return view(&loaded, output, raw, cx),
         ConfigCommand::GetContexts { output, no_headers } => {
-            return get_contexts(config, output, no_headers, host);
+            return get_contexts(config, output, no_headers, cx);
         }
-        ConfigCommand::CurrentContext => return host.line(current_context(config)?),
-        ConfigCommand::SetCredentials(args) => user::set_credentials(&mut loaded, &args, global, host)?,
+        ConfigCommand::CurrentContext => return cx.line(current_context(config)?),
+        ConfigCommand::SetCredentials(args) => user::set_credentials(&mut loaded, &args, cx)?,
         ConfigCommand::Import { file, allow_exec } => {
-            import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), host)?
+            import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), cx)?
         }
-        ConfigCommand::SetCluster { name } => set_cluster(config, &name, global)?,
+        ConfigCommand::SetCluster { name } => set_cluster(config, &name, cx)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
             let name = match (name, current) {
                 (Some(name), false) => name,
@@ -146,18 +146,19 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
             for secret in secrets.filter(|secret| !secret.is_empty()) {
                 input::secret_name(secret)?;
             }
-            let options = [&cluster, &pull_secrets, &login_secret, &global.user, &global.namespace];
-            let sets_nothing =
-                options.iter().all(|it| it.is_none()) && global.region.is_empty() && !global.all_regions;
-            let message = set_context(config, &name, cluster, global)?;
+            let options = [&cluster, &pull_secrets, &login_secret, &cx.global.user, &cx.global.namespace];
+            let sets_nothing = options.iter().all(|it| it.is_none())
+                && cx.global.region.is_empty()
+                && !cx.global.all_regions;
+            let message = set_context(config, &name, cluster, cx)?;
             if sets_nothing && config.current_context != name {
-                host.note(&format!(
+                cx.note(&format!(
                     "note: the current context is still {:?}. To switch, run use-context instead of set-context",
                     config.current_context
                 ));
             }
             if let Some(secret) = login_secret.as_ref().filter(|secret| !secret.is_empty()) {
-                host.note(&format!(
+                cx.note(&format!(
                     "note: docker login and docker logout replace and remove logins in secret {secret:?}, so \
                      it must not be a secret that others rely on"
                 ));
@@ -180,7 +181,7 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
             }
             if config.current_context == name {
                 // Same message as kubectl.
-                host.warn(
+                cx.warn(
                     "this removed your active context, use `pi config use-context` to select a different one",
                 );
             }
@@ -188,24 +189,24 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
         }
     };
 
-    store(&path, &loaded, host)?;
-    overrides::warn(&before, &loaded.config, global, host);
-    host.line(typed::with_connection(&message))
+    store(&path, &loaded, cx)?;
+    overrides::warn(&before, &loaded.config, cx);
+    cx.line(typed::with_connection(&message))
 }
 
-fn view(file: &ConfigFile, output: Option<Format>, raw: bool, host: &mut Host) -> Result {
+fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
     let shown = if raw { file.clone() } else { file.redacted() };
     match output {
-        Some(Format::Json) => host.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
-        _ => host.print(shown.to_yaml()?.as_bytes()),
+        Some(Format::Json) => cx.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
+        _ => cx.print(shown.to_yaml()?.as_bytes()),
     }
 }
 
-fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, host: &mut Host) -> Result {
+fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, cx: &Context) -> Result {
     let mut contexts: Vec<&NamedContext> = config.contexts.iter().collect();
     contexts.sort_by(|a, b| a.name.cmp(&b.name));
     if output.is_some() {
-        return host.lines(contexts.iter().map(|entry| entry.name.clone()));
+        return cx.lines(contexts.iter().map(|entry| entry.name.clone()));
     }
 
     let table = Table::new(contexts)
@@ -216,7 +217,7 @@ fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, host:
         .column("USER", |entry| &entry.context.user)
         .column("REGION", |entry| entry.context.region.as_deref().unwrap_or_default())
         .column("NAMESPACE", |entry| entry.context.namespace.as_deref().unwrap_or_default());
-    host.print(table.render_part(&mut Vec::new(), no_headers))
+    cx.print(table.render_part(&mut Vec::new(), no_headers))
 }
 
 fn current_context(config: &Config) -> Result<String> {
@@ -235,13 +236,13 @@ fn import(
     path: &Path,
     file: &Path,
     consent: Consent,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
     let directory = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    let source = load(file, host)?.resolved(&directory);
+    let source = load(file, cx)?.resolved(&directory);
 
     // An entry may be merged into an equivalent one, which would drop a restriction.
     source.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
@@ -255,7 +256,7 @@ fn import(
     }
 
     if is_kubeconfig(&other) {
-        host.warn(&format!(
+        cx.warn(&format!(
             "{} looks like a kubeconfig, and pi cannot use a Kubernetes cluster's address or credential. \
              Import the credential file from your Pi operator instead. To undo this import, use the \
              subcommands delete-context and delete-credentials",
@@ -267,7 +268,7 @@ fn import(
     for NamedUser { name, .. } in &other.users {
         let keyless = source.keyless(name);
         keyless.check().map_err(|why| Failure::local(format!("{}: user {name:?}: {why}", file.display())))?;
-        keyless.command.iter().try_for_each(|command| consent.check(command, file, &servers, host))?;
+        keyless.command.iter().try_for_each(|command| consent.check(command, file, &servers, cx))?;
     }
 
     target.config.name_only_cluster();
@@ -395,10 +396,10 @@ fn add_cluster(
     Ok(name)
 }
 
-fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<String> {
+fn set_cluster(config: &mut Config, name: &str, cx: &Context) -> Result<String> {
     check_name("cluster", name)?;
-    let server = given(&global.server);
-    let cluster_name = given(&global.cluster_name);
+    let server = given(&cx.global.server);
+    let cluster_name = given(&cx.global.cluster_name);
     if let Some(text) = &cluster_name {
         text.parse::<pi_types::ClusterName>()
             .map_err(|invalid| Failure::usage(format!("invalid cluster name {text:?}: {invalid}")))?;
@@ -406,7 +407,7 @@ fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<S
 
     let is_new = config.cluster(name).is_none();
     let others =
-        global.certificate_authority.is_some() || global.insecure_plaintext || cluster_name.is_some();
+        cx.global.certificate_authority.is_some() || cx.global.insecure_plaintext || cluster_name.is_some();
     if server.is_none() && (is_new || !others) {
         return Err(Failure::usage(
             "the gateway's address is required: `pi config set-cluster NAME --server HOST:PORT`",
@@ -415,15 +416,15 @@ fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<S
 
     // Store an absolute path, because later commands run in other directories.
     let absolute = |file: &Path| file.canonicalize().map_err(unreadable(file.display()));
-    let certificate_authority = global.certificate_authority.as_deref().map(absolute).transpose()?;
+    let certificate_authority = cx.global.certificate_authority.as_deref().map(absolute).transpose()?;
     let cluster = config.cluster_entry(name);
     if let Some(server) = server {
         cluster.server = server;
     }
 
     // Plaintext and a CA are mutually exclusive, so setting one clears the other.
-    if global.insecure_plaintext || certificate_authority.is_some() {
-        cluster.insecure_plaintext = global.insecure_plaintext;
+    if cx.global.insecure_plaintext || certificate_authority.is_some() {
+        cluster.insecure_plaintext = cx.global.insecure_plaintext;
         cluster.certificate_authority_data = None;
         cluster.certificate_authority = certificate_authority;
     }
@@ -432,22 +433,17 @@ fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<S
     Ok(format!("Cluster {name:?} set."))
 }
 
-fn set_context(
-    config: &mut Config,
-    name: &str,
-    cluster: Option<String>,
-    global: &GlobalArgs,
-) -> Result<String> {
+fn set_context(config: &mut Config, name: &str, cluster: Option<String>, cx: &Context) -> Result<String> {
     check_name("context", name)?;
-    let namespace = input::explicit_namespace(global)?.map(str::to_owned);
-    let region = regions(global)?;
+    let namespace = input::explicit_namespace(cx)?.map(str::to_owned);
+    let region = regions(cx)?;
     let verb = if config.context(name).is_some() { "modified" } else { "created" };
     let context = config.context_entry(name);
     if let Some(cluster) = cluster {
         context.cluster = cluster;
     }
 
-    if let Some(user) = &global.user {
+    if let Some(user) = &cx.global.user {
         context.user.clone_from(user);
     }
     set(&mut context.namespace, namespace);
@@ -481,11 +477,11 @@ fn set<T>(field: &mut Option<T>, value: Option<T>) {
 }
 
 /// Validates `--region` and returns it as the comma-separated list that the file stores.
-fn regions(global: &GlobalArgs) -> Result<Option<String>> {
-    for region in &global.region {
+fn regions(cx: &Context) -> Result<Option<String>> {
+    for region in &cx.global.region {
         input::region(region)?;
     }
-    Ok((!global.region.is_empty()).then(|| global.region.join(",")))
+    Ok((!cx.global.region.is_empty()).then(|| cx.global.region.join(",")))
 }
 
 fn check_name(what: &str, name: &str) -> Result {

@@ -15,11 +15,11 @@ use super::precheck::{Precheck, VerifyArgs};
 use super::print::{self, Done};
 use super::verb::Verb;
 use super::{apply, input, pod};
-use crate::args::{ChangeOptions, DryRun, GlobalArgs, IgnoredInChanges};
+use crate::args::{ChangeOptions, DryRun, IgnoredInChanges};
+use crate::context::Context;
 use crate::credential;
 use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::NewSecret;
 use crate::object::{Id, Kind};
 use crate::session::Session;
@@ -114,60 +114,55 @@ pub(crate) struct SecretCreateArgs {
 }
 
 /// `pi create -f …`, `pi create secret …` and `pi create pod …`.
-pub(super) async fn run_kubectl(args: CreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run_kubectl(args: CreateArgs, cx: &Context) -> Result {
     match (args.kind, args.files.as_slice()) {
         (None, []) => Err(Failure::usage("must specify -f FILE or a resource type. See `pi create -h`")),
-        (None, files) => apply::run(Verb::Create, files, args.change, &args.verify, global, host).await,
+        (None, files) => apply::run(Verb::Create, files, args.change, &args.verify, cx).await,
         (Some(_), []) if args.verify.is_wanted() => Err(Failure::usage(
             "put --verify after the secret's name: `pi create secret docker-registry NAME --verify`",
         )),
         (Some(CreateKind::Secret(kind)), []) => match kind {
             CreateSecretKind::DockerRegistry(args) => {
-                run(&args, "pi create secret docker-registry", global, host).await
+                run(&args, "pi create secret docker-registry", cx).await
             }
             CreateSecretKind::Generic(args) => {
-                run(&from_generic(args)?, "pi create secret generic", global, host).await
+                run(&from_generic(args)?, "pi create secret generic", cx).await
             }
             CreateSecretKind::Tls { .. } => Err(Failure::usage(ONLY_TYPE)),
         },
-        (Some(CreateKind::Pod(args)), []) => pod::create(&args, "pi create pod", global, host).await,
+        (Some(CreateKind::Pod(args)), []) => pod::create(&args, "pi create pod", cx).await,
         (Some(_), _) => Err(Failure::usage("-f cannot be used with a resource type")),
     }
 }
 
 /// Creates one secret in each region. `command` is the command's name in error messages.
-pub(super) async fn run(
-    args: &SecretCreateArgs,
-    command: &str,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, command)?;
     let labels = input::metadata(&args.metadata.labels, "label")?;
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?;
-    let precheck = Precheck::new(&args.verify, global)?;
+    let precheck = Precheck::new(&args.verify, cx)?;
     if args.change.dry_run == DryRun::Client {
-        let namespace = input::explicit_namespace(global)?;
-        let prepared = credential::prepare(&args.credential, host).await?;
-        prepared.warnings.iter().for_each(|warning| host.warn(warning));
-        precheck.one(&prepared.payload, host).await?;
-        let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, host));
+        let namespace = input::explicit_namespace(cx)?;
+        let prepared = credential::prepare(&args.credential, cx).await?;
+        prepared.warnings.iter().for_each(|warning| cx.warn(warning));
+        precheck.one(&prepared.payload, cx).await?;
+        let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, cx));
         let secret = NewSecret { name, labels, annotations, payload: prepared.payload };
-        let object = secret.unsent(namespace, input::explicit_region(global));
-        return print::unsent([Ok(object)], "created", args.change.output.format, host);
+        let object = secret.unsent(namespace, input::explicit_region(cx));
+        return print::unsent([Ok(object)], "created", args.change.output.format, cx);
     }
 
     // Open the session first, so that configuration errors come before the password prompt.
-    let session = Session::open(global, host).await?;
-    super::slips::check_empty_options(global, &session, false, host)?;
-    let payload = credential::prepare(&args.credential, host).await?.payload;
-    precheck.one(&payload, host).await?;
-    let annotations = annotations.map(|given| input::without_credentials(given, &payload, host));
+    let session = Session::open(cx).await?;
+    super::slips::check_empty_options(&session, false, cx)?;
+    let payload = credential::prepare(&args.credential, cx).await?.payload;
+    precheck.one(&payload, cx).await?;
+    let annotations = annotations.map(|given| input::without_credentials(given, &payload, cx));
     let secret = NewSecret { name, labels, annotations, payload };
 
     let id = session.id(Kind::Secret, secret.name.as_str());
     let Id { namespace, name, .. } = &id;
-    let options = same_credential(&args.credential, host);
+    let options = same_credential(&args.credential, cx);
     let work = async |region: &RegionName| {
         let advice = format!(
             "To replace its payload: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
@@ -184,7 +179,7 @@ pub(super) async fn run(
         }
         vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]
     };
-    print::changes(&session, args.change.output.format, host, work).await
+    print::changes(&session, args.change.output.format, cx, work).await
 }
 
 /// Replaces the region's advice for an existing secret, because the region does not know the user's
@@ -201,7 +196,7 @@ pub(super) fn if_exists(failure: Failure, region: &RegionName, id: &Id, advice: 
 
 /// The options that give an update the same credential. They always name the registry, or the
 /// update would store this password for the secret's current one.
-fn same_credential(args: &CredentialArgs, host: &Host) -> String {
+fn same_credential(args: &CredentialArgs, cx: &Context) -> String {
     let option = |name: &str, value: &str| format!("--{name}={}", shell_word(value));
     if let Some(file) = &args.from_file {
         return option("from-file", file);
@@ -222,7 +217,7 @@ fn same_credential(args: &CredentialArgs, host: &Host) -> String {
     options.extend(args.docker_username.as_deref().map(|user| option("docker-username", user)));
     if let Some(file) = &args.docker_password_file {
         options.push(option("docker-password-file", &file.to_string_lossy()));
-    } else if args.docker_password_stdin || !host.interactive() {
+    } else if args.docker_password_stdin || !cx.interactive() {
         options.push("--docker-password-stdin".to_owned());
     }
     options.join(" ")

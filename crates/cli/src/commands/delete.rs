@@ -10,9 +10,9 @@ use pi_types::RegionName;
 use super::input::{self, Names};
 use super::print::{self, Done};
 use super::{access, apply, history, slips};
-use crate::args::{DryRun, Format, GlobalArgs, IgnoredInDeletions, SelectArgs, formats};
+use crate::args::{DryRun, Format, IgnoredInDeletions, SelectArgs, formats};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::{self, Header, Manifests};
 use crate::object::{Id, Kind, Resource};
 use crate::session::{Completion, Session, required};
@@ -48,12 +48,7 @@ pub(crate) struct DeleteOptions {
 
 /// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
 /// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.
-pub(super) async fn run(
-    kinds: &[Names],
-    options: &DeleteOptions,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn run(kinds: &[Names], options: &DeleteOptions, cx: &Context) -> Result {
     // Reject an empty selector. It matches everything, and usually comes from an unset variable.
     let selects =
         options.all || options.select.selector.as_ref().is_some_and(|selector| !selector.trim().is_empty());
@@ -68,17 +63,17 @@ pub(super) async fn run(
         _ => input::check_selector(&options.select),
     }?;
 
-    let session = Session::open(global, host).await?;
-    slips::check_empty_options(global, &session, options.purge, host)?;
+    let session = Session::open(cx).await?;
+    slips::check_empty_options(&session, options.purge, cx)?;
     if selects {
-        return delete_selected(kinds, options, &session, host).await;
+        return delete_selected(kinds, options, &session, cx).await;
     }
 
     let ids = Vec::from_iter(
         kinds.iter().flat_map(|group| group.names.iter().map(|name| session.id(group.kind, name))),
     );
-    slips::check_no_region_is_a_name(&ids, global, &session).await?;
-    print::changes(&session, options.output, host, async |region| {
+    slips::check_no_region_is_a_name(&ids, cx, &session).await?;
+    print::changes(&session, options.output, cx, async |region| {
         delete_all(&session, region, &ids, options).await
     })
     .await
@@ -87,33 +82,28 @@ pub(super) async fn run(
 /// Deletes the secrets and pods that manifests name. Refuses an export of another region unless the
 /// user names the region: the object of that name here is a different one, and the manifest cannot
 /// restore it.
-pub(super) async fn files(
-    files: &[PathBuf],
-    options: &DeleteOptions,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn files(files: &[PathBuf], options: &DeleteOptions, cx: &Context) -> Result {
     if options.all || options.select.selector.is_some() || options.select.all_namespaces {
         return Err(Failure::usage("--all, --selector and --all-namespaces cannot be used with -f"));
     }
-    let headers = match manifest::read_headers(files, host)? {
+    let headers = match manifest::read_headers(files, cx)? {
         Manifests::Objects(headers) => headers,
-        Manifests::Access(all) => return access::delete(&all, options, global, host).await,
+        Manifests::Access(all) => return access::delete(&all, options, cx).await,
     };
-    let session = Session::open(global, host).await?;
-    slips::check_empty_options(global, &session, options.purge, host)?;
+    let session = Session::open(cx).await?;
+    slips::check_empty_options(&session, options.purge, cx)?;
     let targets = session.targets.join(",");
-    let locate = |header: &Header| match apply::other_region(header, &session, global, host) {
+    let locate = |header: &Header| match apply::other_region(header, &session, cx) {
         Some(own) => Err(Failure::usage(format!(
             "{}: the manifest was exported from region {own}, but this command would delete in {targets}. \
              Choose where to delete the object: add -r {own} or -r {targets}",
             header.place
         ))),
-        None => apply::locate(header, &session, global),
+        None => apply::locate(header, &session, cx),
     };
 
     let ids = headers.iter().map(locate).collect::<Result<Vec<Id>>>()?;
-    print::changes(&session, options.output, host, async |region| {
+    print::changes(&session, options.output, cx, async |region| {
         delete_all(&session, region, &ids, options).await
     })
     .await
@@ -123,17 +113,17 @@ async fn delete_selected(
     kinds: &[Names],
     options: &DeleteOptions,
     session: &Session,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result {
     let filter = session.filter(&options.select);
     let everywhere = options.select.all_namespaces;
 
     // Deleting everything in several namespaces or regions needs a confirmation on a terminal.
     let is_sweeping = filter.selector.is_empty() && (everywhere || session.targets.regions.len() > 1);
-    if is_sweeping && options.dry_run == DryRun::None && !options.yes && host.interactive() {
+    if is_sweeping && options.dry_run == DryRun::None && !options.yes && cx.interactive() {
         let place = if everywhere { "all namespaces" } else { &format!("namespace {}", filter.namespace) };
         let objects = Vec::from_iter(kinds.iter().map(|group| format!("{}s", group.kind))).join(" and ");
-        if !host.confirm(&format!("Delete all {objects} in {place} of {}?", session.targets.join(", "))) {
+        if !cx.confirm(&format!("Delete all {objects} in {place} of {}?", session.targets.join(", "))) {
             return Err(Failure::local("nothing was deleted"));
         }
     }
@@ -153,7 +143,7 @@ async fn delete_selected(
         outcomes
     };
 
-    print::changes(session, options.output, host, work).await
+    print::changes(session, options.output, cx, work).await
 }
 
 async fn delete_all(

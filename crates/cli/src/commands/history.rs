@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::print::{self, Done};
 use super::{input, slips};
-use crate::args::{ChangeOutput, DataOutput, DryRun, GlobalArgs};
+use crate::args::{ChangeOutput, DataOutput, DryRun};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
 use crate::session::{Completion, Session, required};
@@ -73,22 +73,22 @@ pub(super) fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) ->
 }
 
 /// Prints the versions of a secret in each region, oldest first.
-pub(super) async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret history")?;
-    let session = &Session::open(global, host).await?;
+    let session = &Session::open(cx).await?;
     let id = &session.id(Kind::Secret, name.as_str());
     let read = async |region: &RegionName| {
         versions(session, region, id).await.map_err(|failure| if_older(failure, region, ""))
     };
 
-    let (found, tally) = session.targets.read_all(host, read).await?;
+    let (found, tally) = session.targets.read_all(cx, read).await?;
 
     let rows = found
         .iter()
         .flat_map(|(region, history)| history.versions.iter().map(move |version| (region, version)));
     if let Some(format) = args.output.format {
         let items = Value::from_iter(rows.map(|(region, version)| value(region, version)));
-        print::value(json!({ "versions": items }), format, host)?;
+        print::value(json!({ "versions": items }), format, cx)?;
     } else if !found.is_empty() {
         let or_unknown = |text: String| if text.is_empty() { UNKNOWN.to_owned() } else { text };
         let table = Table::new(rows)
@@ -101,11 +101,11 @@ pub(super) async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &m
             .column("TIME", |(_, version)| timestamp(version.time_ms))
             .column("AUTHOR", |(_, version)| or_unknown(version.author.clone()))
             .column("REGISTRIES", |(_, version)| or_unknown(registries(version).join(",")));
-        host.print(table.render())?;
+        cx.print(table.render())?;
     }
 
     for (region, _) in found.iter().filter(|(_, history)| !history.enabled) {
-        host.note(&format!(
+        cx.note(&format!(
             "note: secret history is disabled in region {region}. An operator can enable it with `pi cluster \
              history on -r {region}`"
         ));
@@ -156,14 +156,14 @@ fn value(region: &RegionName, version: &Version) -> Value {
 }
 
 /// Rolls a secret back in one region.
-pub(super) async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret rollback")?;
-    let session = &Session::open(global, host).await?;
+    let session = &Session::open(cx).await?;
 
     // After an update that missed a region, a rollback there would undo a good password.
     session.targets.only("each region has its own secret history. Specify one region with -r REGION")?;
-    slips::check_empty_options(global, session, false, host)?;
-    let now_ms = host.now_ms();
+    slips::check_empty_options(session, false, cx)?;
+    let now_ms = cx.now_ms();
 
     let roll_back = async |region: &RegionName| -> Result<Done> {
         let request = RollbackRequest {
@@ -209,7 +209,7 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, ho
         })
     };
 
-    print::changes(session, args.output.format, host, async |region| vec![roll_back(region).await]).await
+    print::changes(session, args.output.format, cx, async |region| vec![roll_back(region).await]).await
 }
 
 /// Sends the update of `pi secret update --purge`.

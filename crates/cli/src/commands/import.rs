@@ -13,9 +13,9 @@ use pi_types::RegionName;
 
 use super::print::{self, Done};
 use super::{apply, create, slips};
-use crate::args::{DryRun, GlobalArgs, ManifestFiles, ServerDryRun};
+use crate::args::{DryRun, ManifestFiles, ServerDryRun};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::NewSecret;
 use crate::manifest::import::{self, Candidate};
 use crate::object::{self, Id};
@@ -39,23 +39,23 @@ enum Stored {
 }
 
 /// Imports the Secrets of the files into each region.
-pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    if global.request_id.is_some() {
+pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
+    if cx.global.request_id.is_some() {
         return Err(Failure::usage("an import needs no --request-id, because it is safe to rerun"));
     }
-    let candidates = import::read(&args.files.paths, host)?;
-    let mut session = Session::open(global, host).await?;
+    let candidates = import::read(&args.files.paths, cx)?;
+    let mut session = Session::open(cx).await?;
     session.source = ObjectOrigin::Applied;
-    slips::check_empty_options(global, &session, false, host)?;
+    slips::check_empty_options(&session, false, cx)?;
 
     let total = candidates.len();
-    let secrets = choose(candidates, &session, global, host)?;
+    let secrets = choose(candidates, &session, cx)?;
     if secrets.is_empty() {
         return Err(Failure::local("the input has no secret that Pi can store. Nothing was changed"));
     }
 
     let check = async |region: &RegionName| check_quota(&session, region, &secrets).await;
-    let (_, checked) = session.targets.read_all(host, check).await?;
+    let (_, checked) = session.targets.read_all(cx, check).await?;
     if checked.failed > 0 {
         // Also if only one region of several failed, which would otherwise be a partial success.
         return Err(Failure::local("nothing was imported"));
@@ -65,9 +65,9 @@ pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut
         let stored = store(&session, region, id, secret, args.preview.dry_run).await;
         stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
     };
-    let outcome = print::series(&session, &secrets, None, host, store).await;
+    let outcome = print::series(&session, &secrets, None, cx, store).await;
     if secrets.len() < total {
-        host.note(&format!(
+        cx.note(&format!(
             "note: skipped {} of {total} objects. The warnings name them",
             total - secrets.len()
         ));
@@ -76,23 +76,18 @@ pub(super) async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut
 }
 
 /// The secrets to store, in the order of their namespaces and names. Warns of all others.
-fn choose(
-    candidates: Vec<Candidate>,
-    session: &Session,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<Vec<(Id, NewSecret)>> {
+fn choose(candidates: Vec<Candidate>, session: &Session, cx: &Context) -> Result<Vec<(Id, NewSecret)>> {
     let mut chosen = BTreeMap::new();
     for Candidate { header, secret, warnings } in candidates {
-        let id = apply::locate(&header, session, global)?;
+        let id = apply::locate(&header, session, cx)?;
         let subject = format!("{}: {}/{}", id.namespace, id.kind, id.name);
         match secret {
-            Err(reason) => host.warn(&format!("{subject} is skipped: {reason}")),
+            Err(reason) => cx.warn(&format!("{subject} is skipped: {reason}")),
             Ok(_) if chosen.contains_key(&id) => {
-                host.warn(&format!("{subject} is skipped in {}: it appears twice", header.place));
+                cx.warn(&format!("{subject} is skipped in {}: it appears twice", header.place));
             }
             Ok(secret) => {
-                warnings.iter().for_each(|warning| host.warn(&format!("{subject}: {warning}")));
+                warnings.iter().for_each(|warning| cx.warn(&format!("{subject}: {warning}")));
                 chosen.insert(id, secret);
             }
         }

@@ -6,9 +6,9 @@ use clap::Args;
 use pi_types::docker_config::drop_revealing;
 use pi_types::{Annotations, Invalid, Namespace, Payload, RegionName, SecretName, Selector};
 
-use crate::args::{GlobalArgs, SelectArgs};
+use crate::args::SelectArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Kind;
 
 /// kubectl's error for names together with a selector.
@@ -152,13 +152,9 @@ where
 
 /// Drops the annotations that reveal a credential of `payload`, with a warning for each. Regions do
 /// the same, except those of earlier releases.
-pub(super) fn without_credentials(
-    annotations: Annotations,
-    payload: &Payload,
-    host: &mut Host,
-) -> Annotations {
+pub(super) fn without_credentials(annotations: Annotations, payload: &Payload, cx: &Context) -> Annotations {
     let mut map = annotations.into();
-    drop_revealing(&mut map, payload.expose()).iter().for_each(|warning| host.warn(warning));
+    drop_revealing(&mut map, payload.expose()).iter().for_each(|warning| cx.warn(warning));
     Annotations::from_map(map).expect("a subset of valid annotations is valid")
 }
 
@@ -181,15 +177,15 @@ pub(super) fn check_selector(select: &SelectArgs) -> Result {
 }
 
 /// The namespace of `-n`. Ignores the configured namespace, as kubectl does in a client dry run.
-pub(super) fn explicit_namespace(global: &GlobalArgs) -> Result<Option<&str>> {
-    let given = global.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+pub(super) fn explicit_namespace(cx: &Context) -> Result<Option<&str>> {
+    let given = cx.global.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     given.map(str::parse::<Namespace>).transpose().map_err(usage)?;
     Ok(given)
 }
 
 /// The region of `-r`, if it names exactly one.
-pub(super) fn explicit_region(global: &GlobalArgs) -> Option<&str> {
-    if let [only] = global.region.as_slice() { Some(only) } else { None }
+pub(super) fn explicit_region(cx: &Context) -> Option<&str> {
+    if let [only] = cx.global.region.as_slice() { Some(only) } else { None }
 }
 
 /// Checks a value of `-r`.

@@ -17,8 +17,8 @@ use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
 use serde_json::{Map, Value, json};
 
 use crate::args::{Format, GlobalArgs, formats};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{Kind, Resource};
 use crate::session::{Filter, Session};
 use crate::{config, output};
@@ -98,9 +98,9 @@ struct Configuration {
 }
 
 /// Prints a configuration, or verifies one.
-pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     if args.check {
-        let GlobalArgs { namespace, region, config, context, .. } = global;
+        let GlobalArgs { namespace, region, config, context, .. } = &cx.global;
         if namespace.is_some() || !region.is_empty() || config.is_some() || context.is_some() {
             return Err(Failure::usage(
                 "--check cannot be used with -n, -r, --config or --context. Set the environment variables \
@@ -108,31 +108,31 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
                  `env` in the CredentialProviderConfig",
             ));
         }
-        return check::run(args, host).await;
+        return check::run(args, cx).await;
     }
     if args.write {
-        return write::run(args, global, host).await;
+        return write::run(args, cx).await;
     }
 
     let configuration = match args.puller {
-        _ if let Some(file) = &args.pods => pods::configuration(file, args, global, host).await?,
+        _ if let Some(file) = &args.pods => pods::configuration(file, args, cx).await?,
         Puller::Podman if !args.per_registry => podman(),
-        Puller::Kubelet => kubelet(&Inputs::of(args, global, host).await?)?,
-        Puller::Kubernetes => kubernetes(&Inputs::of(args, global, host).await?)?,
+        Puller::Kubelet => kubelet(&Inputs::of(args, cx).await?)?,
+        Puller::Kubernetes => kubernetes(&Inputs::of(args, cx).await?)?,
         Puller::Docker | Puller::Containerd | Puller::Podman => {
-            per_registry(&Inputs::of(args, global, host).await?, args.puller)?
+            per_registry(&Inputs::of(args, cx).await?, args.puller)?
         }
     };
 
     if args.output.is_some() {
         let value = json!({"configuration": configuration.text, "notes": configuration.notes});
-        return host.print(output::json(&value)?);
+        return cx.print(output::json(&value)?);
     }
 
     for note in &configuration.notes {
-        host.note(&format!("note: {note}"));
+        cx.note(&format!("note: {note}"));
     }
-    host.print(configuration.text)
+    cx.print(configuration.text)
 }
 
 /// The inputs from which a configuration is generated.
@@ -147,8 +147,8 @@ struct Inputs {
 }
 
 impl Inputs {
-    async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Inputs> {
-        let merged = config::settings(global, Side::Tenant, host)?;
+    async fn of(args: &IntegrateArgs, cx: &Context) -> Result<Inputs> {
+        let merged = config::settings(Side::Tenant, cx)?;
         let needs_region =
             args.registries.is_empty() || matches!(args.puller, Puller::Kubelet | Puller::Kubernetes);
         let regions = match merged.regions().cloned() {
@@ -181,14 +181,14 @@ impl Inputs {
         }
 
         if args.registries.is_empty() {
-            inputs.read_secrets(&Session::open(global, host).await?, host).await?;
+            inputs.read_secrets(&Session::open(cx).await?, cx).await?;
         }
         Ok(inputs)
     }
 
     /// Takes the registries from the first region's secrets, and warns of those that a later region
     /// could not serve.
-    async fn read_secrets(&mut self, session: &Session, host: &mut Host) -> Result {
+    async fn read_secrets(&mut self, session: &Session, cx: &Context) -> Result {
         let first = &self.regions[0];
         let namespace = &self.namespace;
         let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
@@ -199,7 +199,7 @@ impl Inputs {
 
         self.secrets = list(first).await?;
         for Secret { name, .. } in self.secrets.iter().filter(|secret| secret.registries.is_empty()) {
-            host.warn(&format!(
+            cx.warn(&format!(
                 "skipped secret {name}, because its registry address is unknown. Possible fixes:\n  \
                  - Check that the secret contains a valid address.\n  \
                  - If the region was upgraded from version 0.1.0, ask an operator to finalize the \
@@ -226,7 +226,7 @@ impl Inputs {
                 .iter()
                 .filter(|registry| !there.iter().any(|other| same_registry(registry, other)))
             {
-                host.warn_once(&format!(
+                cx.warn_once(&format!(
                     "fallback region {region} has no secret for registry {lacking}. Pulls from this registry \
                      may fail if region {first} is down. To create the secret: `pi secret create NAME -n \
                      {namespace} -r {region}`"

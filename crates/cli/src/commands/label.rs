@@ -9,9 +9,9 @@ use pi_types::{Labels, RegionName};
 use super::input::{self, Names};
 use super::print::{self, Done};
 use super::update::{replacement, retry_on_conflict};
-use crate::args::{ChangeOutput, DryRun, GlobalArgs};
+use crate::args::{ChangeOutput, DryRun};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Kind;
 use crate::session::{ObjectOrigin, Session};
 
@@ -36,7 +36,7 @@ struct Edit {
 }
 
 /// Labels secrets by name.
-pub(super) async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &LabelArgs, cx: &Context) -> Result {
     let mut edit = Edit { set: BTreeMap::new(), remove: Vec::new(), overwrite: args.overwrite };
     let mut resources = Vec::new();
     for word in &args.words {
@@ -59,13 +59,13 @@ pub(super) async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) 
     }
 
     edit.check()?;
-    let mut session = Session::open(global, host).await?;
+    let mut session = Session::open(cx).await?;
     session.source = ObjectOrigin::Applied;
     let change = async |region: &RegionName, name: &String| {
         retry_on_conflict(|| edit.apply(&session, region, name)).await
     };
 
-    print::series(&session, names, args.output.format, host, change).await
+    print::series(&session, names, args.output.format, cx, change).await
 }
 
 impl Edit {

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::print;
 use super::version::release;
-use crate::args::{Format, GlobalArgs, formats};
+use crate::args::{Format, formats};
+use crate::context::Context;
 use crate::failure::Result;
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::output::{self, Table, age, or_none, timestamp};
 use crate::session::{Completion, PAGE_SIZE, Session, all_pages};
 
@@ -52,38 +52,38 @@ pub(crate) enum MachineCommand {
 type Row<'a> = (&'a str, &'a Node);
 
 /// Runs `pi machine …`.
-pub(super) async fn run(command: MachineCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let session = Session::open_as(Side::Operator, global, host).await?;
+pub(super) async fn run(command: MachineCommand, cx: &Context) -> Result {
+    let session = Session::open_as(Side::Operator, cx).await?;
     match command {
-        MachineCommand::List { output, no_headers } => list(output, no_headers, &session, host).await,
-        MachineCommand::Delete { names, force } => delete(&names, force, &session, host).await,
+        MachineCommand::List { output, no_headers } => list(output, no_headers, &session, cx).await,
+        MachineCommand::Delete { names, force } => delete(&names, force, &session, cx).await,
     }
 }
 
-async fn list(format: Option<Format>, no_headers: bool, session: &Session, host: &mut Host) -> Result {
+async fn list(format: Option<Format>, no_headers: bool, session: &Session, cx: &Context) -> Result {
     let (answers, tally) =
-        session.targets.read_all(host, async |region| machines(session, region).await).await?;
+        session.targets.read_all(cx, async |region| machines(session, region).await).await?;
     let rows = answers.iter().flat_map(|(region, all)| all.iter().map(|machine| (region.as_str(), machine)));
     let rows: Vec<Row<'_>> = rows.collect();
     match format {
         Some(Format::Name) => {
-            host.lines(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))?
+            cx.lines(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))?
         }
         Some(format @ (Format::Json | Format::Yaml)) => {
-            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, host)?;
+            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, cx)?;
         }
         _ if !rows.is_empty() => {
             let is_ambiguous = rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS);
-            let table = table(rows, session.targets.named, format.is_some(), host.now_ms());
-            host.print(table.render_part(&mut Vec::new(), no_headers))?;
+            let table = table(rows, session.targets.named, format.is_some(), cx.now_ms());
+            cx.print(table.render_part(&mut Vec::new(), no_headers))?;
             if is_ambiguous {
-                host.note(
+                cx.note(
                     "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 \
                      reports the wrong version",
                 );
             }
         }
-        _ if tally.failed == 0 => host.note("No machines found. No pi-kubelet has registered."),
+        _ if tally.failed == 0 => cx.note("No machines found. No pi-kubelet has registered."),
         _ => {}
     }
     tally.outcome()
@@ -129,7 +129,7 @@ fn value((region, machine): &Row<'_>) -> Value {
     })
 }
 
-async fn delete(names: &[NodeName], force: bool, session: &Session, host: &mut Host) -> Result {
+async fn delete(names: &[NodeName], force: bool, session: &Session, cx: &Context) -> Result {
     let work = async |region: &RegionName| {
         let mut outcomes = Vec::new();
         for name in names {
@@ -142,13 +142,14 @@ async fn delete(names: &[NodeName], force: bool, session: &Session, host: &mut H
         outcomes
     };
 
-    let tally = session.targets.change_all(host, work, |host, label, (name, pods)| {
-        host.line(labelled(label, &format!("machine \"{name}\" deleted")))?;
+    let tally = session.targets.change_all(cx, work, |cx, label, (name, pods)| {
+        cx.line(labelled(label, &format!("machine \"{name}\" deleted")))?;
         match pods {
             0 => {}
-            1 => host.note("note: 1 pod from the deleted machine is waiting to be rescheduled"),
-            _ => host
-                .note(&format!("note: {pods} pods from the deleted machine are waiting to be rescheduled")),
+            1 => cx.note("note: 1 pod from the deleted machine is waiting to be rescheduled"),
+            _ => {
+                cx.note(&format!("note: {pods} pods from the deleted machine are waiting to be rescheduled"))
+            }
         }
         Ok(())
     });

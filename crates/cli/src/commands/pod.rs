@@ -16,9 +16,9 @@ use super::print::{self, Done};
 use super::read::{ReadOptions, Style, TableOptions};
 use super::watch::WatchArgs;
 use super::{delete, input, read, watch};
-use crate::args::{ChangeOptions, DryRun, Format, GlobalArgs, SelectArgs, object_formats};
+use crate::args::{ChangeOptions, DryRun, Format, SelectArgs, object_formats};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{Id, Kind, pod};
 use crate::session::{Session, required};
 
@@ -121,38 +121,33 @@ impl From<PodReadOptions> for ReadOptions {
     }
 }
 
-pub(super) async fn run(command: PodCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: PodCommand, cx: &Context) -> Result {
     let pods = |names| Names::new(Kind::Pod, names);
     match command {
-        PodCommand::Create(args) => create(&args, "pi pod create", global, host).await,
+        PodCommand::Create(args) => create(&args, "pi pod create", cx).await,
         PodCommand::Get(args) | PodCommand::List(args) => {
-            read::get(pods(args.names)?, args.read.into(), Style::Pi, global, host).await
+            read::get(pods(args.names)?, args.read.into(), Style::Pi, cx).await
         }
-        PodCommand::Describe { names, select } => read::describe(pods(names)?, &select, global, host).await,
-        PodCommand::Delete { names, delete } => delete::run(&[pods(names)?], &delete, global, host).await,
-        PodCommand::Watch(args) => watch::run(Kind::Pod, &args, global, host).await,
+        PodCommand::Describe { names, select } => read::describe(pods(names)?, &select, cx).await,
+        PodCommand::Delete { names, delete } => delete::run(&[pods(names)?], &delete, cx).await,
+        PodCommand::Watch(args) => watch::run(Kind::Pod, &args, cx).await,
     }
 }
 
 /// Creates a pod with one container. `command` is the command's name in error messages.
-pub(super) async fn create(
-    args: &PodCreateArgs,
-    command: &str,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn create(args: &PodCreateArgs, command: &str, cx: &Context) -> Result {
     let name = input::only_name(&args.names, command)?;
     let manifest = manifest_of(name, args)?;
-    let namespace = input::explicit_namespace(global)?;
+    let namespace = input::explicit_namespace(cx)?;
     if args.change.dry_run == DryRun::Client {
-        let object = pod::unsent(&manifest, namespace, input::explicit_region(global));
-        return print::unsent([object], "created", args.change.output.format, host);
+        let object = pod::unsent(&manifest, namespace, input::explicit_region(cx));
+        return print::unsent([object], "created", args.change.output.format, cx);
     }
-    let session = Session::open(global, host).await?;
+    let session = Session::open(cx).await?;
     let id = session.id(Kind::Pod, name);
     let batch = Batch::new(args.change.dry_run);
     let work = async |region: &RegionName| vec![send(&session, region, &id, &manifest, &batch).await];
-    print::changes(&session, args.change.output.format, host, work).await
+    print::changes(&session, args.change.output.format, cx, work).await
 }
 
 /// Creates one pod in one region.

@@ -9,10 +9,9 @@ use pi_types::Payload;
 use pi_types::docker_config::{Entry, Keyring, untestable};
 
 use super::verify::{RegistryArgs, Subject, Verifier};
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{self, labelled};
-use crate::host::Host;
 use crate::output;
 
 /// How many credentials are tried concurrently.
@@ -61,7 +60,7 @@ struct Trial<'a> {
 
 impl Precheck {
     /// Validates the options. Call it before prompting for a password.
-    pub(super) fn new(args: &VerifyArgs, global: &GlobalArgs) -> Result<Precheck> {
+    pub(super) fn new(args: &VerifyArgs, cx: &Context) -> Result<Precheck> {
         if !args.is_wanted() {
             if args.registries != RegistryArgs::default() {
                 return Err(Failure::usage(
@@ -70,14 +69,13 @@ impl Precheck {
             }
             return Ok(Precheck { verifier: None });
         }
-        let verifier =
-            Verifier::new(&args.registries, args.verify_image.as_deref(), "--verify-image", global)?;
+        let verifier = Verifier::new(&args.registries, args.verify_image.as_deref(), "--verify-image", cx)?;
         Ok(Precheck { verifier: Some(verifier) })
     }
 
     /// Checks the only payload of a command.
-    pub(super) async fn one(&self, payload: &Payload, host: &mut Host) -> Result {
-        self.all(&[NewPayload { label: None, payload }], host).await
+    pub(super) async fn one(&self, payload: &Payload, cx: &Context) -> Result {
+        self.all(&[NewPayload { label: None, payload }], cx).await
     }
 
     /// Whether the registries accept every login of a stored payload. True without `--verify`.
@@ -89,13 +87,13 @@ impl Precheck {
     }
 
     /// Fails unless the registries accept every login of every payload.
-    pub(super) async fn all(&self, payloads: &[NewPayload<'_>], host: &mut Host) -> Result {
+    pub(super) async fn all(&self, payloads: &[NewPayload<'_>], cx: &Context) -> Result {
         // The warning about expired tokens needs no network, so it does not depend on `--verify`.
         let mut keyrings = Vec::new();
         for new in payloads {
             let keyring = Keyring::parse([new.payload.expose()])
                 .map_err(|invalid| Failure::local(invalid.to_string()))?;
-            warn_of_expiry(new.label, &keyring, host);
+            warn_of_expiry(new.label, &keyring, cx);
             keyrings.push(keyring);
         }
 
@@ -123,27 +121,27 @@ impl Precheck {
             )));
         }
 
-        try_all(verifier, &trials, host).await
+        try_all(verifier, &trials, cx).await
     }
 }
 
-async fn try_all(verifier: &Verifier, trials: &[Trial<'_>], host: &mut Host) -> Result {
-    let now_ms = host.now_ms();
+async fn try_all(verifier: &Verifier, trials: &[Trial<'_>], cx: &Context) -> Result {
+    let now_ms = cx.now_ms();
     let tried = trials.iter().map(|trial| {
         let image = if trial.covers_image { verifier.image() } else { None };
         verifier.verify_one(trial.login, image, Subject::New, now_ms)
     });
 
     let outcomes = stream::iter(tried).buffered(CONCURRENT_MAX).collect::<Vec<_>>();
-    let outcomes = fanout::wait_for(host, "the registries", outcomes).await;
+    let outcomes = fanout::wait_for(cx, "the registries", outcomes).await;
 
     let mut tally = Tally::default();
     for (trial, outcome) in trials.iter().zip(outcomes) {
-        match tally.record(host, trial.label, outcome) {
+        match tally.record(cx, trial.label, outcome) {
             Some(verified) if verified.was_tried => {
-                host.note(&format!("note: {}", labelled(trial.label, &verified.line)))
+                cx.note(&format!("note: {}", labelled(trial.label, &verified.line)))
             }
-            Some(verified) => host.warn(&labelled(trial.label, &verified.line)),
+            Some(verified) => cx.warn(&labelled(trial.label, &verified.line)),
             None => {}
         }
     }
@@ -168,15 +166,15 @@ fn check_all_can_be_tried(new: &NewPayload<'_>) -> Result {
     Err(Failure::local(labelled(new.label, &text)))
 }
 
-fn warn_of_expiry(label: Option<&str>, keyring: &Keyring, host: &mut Host) {
-    let now_ms = host.now_ms();
+fn warn_of_expiry(label: Option<&str>, keyring: &Keyring, cx: &Context) {
+    let now_ms = cx.now_ms();
     for login in keyring.entries() {
         if let Some(end_ms) = login.expire_time_ms().filter(|end_ms| *end_ms <= now_ms) {
             let registry = login.shown_registry().unwrap_or_else(|| "a registry".to_owned());
             let ago = output::age(now_ms - end_ms);
             let text =
                 format!("the registry token for {registry} expired {ago} ago, so pulls with it will fail");
-            host.warn(&labelled(label, &text));
+            cx.warn(&labelled(label, &text));
         }
     }
 }

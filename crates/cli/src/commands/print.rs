@@ -5,9 +5,9 @@ use pi_types::RegionName;
 use serde_json::Value;
 
 use crate::args::{DryRun, Format};
+use crate::context::Context;
 use crate::failure::{Result, Tally};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::object::{self, Object};
 use crate::output;
 use crate::session::{Session, required};
@@ -38,16 +38,16 @@ impl Done {
     }
 
     /// Prints the result. For JSON and YAML, returns the object for [`objects`] to print.
-    fn print(self, label: Option<&str>, format: Option<Format>, host: &mut Host) -> Result<Option<Object>> {
+    fn print(self, label: Option<&str>, format: Option<Format>, cx: &Context) -> Result<Option<Object>> {
         for warning in &self.warnings {
-            host.warn(&labelled(label, warning));
+            cx.warn(&labelled(label, warning));
         }
         if let Some(note) = &self.note {
-            host.note(&format!("note: {}", labelled(label, note)));
+            cx.note(&format!("note: {}", labelled(label, note)));
         }
         match format {
-            None => host.line(labelled(label, &self.line))?,
-            Some(Format::Name) => host.line(labelled(label, &self.object.reference))?,
+            None => cx.line(labelled(label, &self.line))?,
+            Some(Format::Name) => cx.line(labelled(label, &self.object.reference))?,
             Some(_) => return Ok(Some(self.object)),
         }
         Ok(None)
@@ -58,15 +58,15 @@ impl Done {
 pub(super) async fn changes(
     session: &Session,
     format: Option<Format>,
-    host: &mut Host,
+    cx: &Context,
     work: impl AsyncFn(&RegionName) -> Vec<Result<Done>>,
 ) -> Result {
     let mut changed = Vec::new();
-    let tally = session.targets.change_all(host, work, |host, label, done| {
-        done.print(label, format, host).map(|object| changed.extend(object))
+    let tally = session.targets.change_all(cx, work, |cx, label, done| {
+        done.print(label, format, cx).map(|object| changed.extend(object))
     });
     let tally = tally.await?;
-    objects(&changed, format, host)?;
+    objects(&changed, format, cx)?;
     tally.outcome()
 }
 
@@ -75,10 +75,10 @@ pub(super) async fn series<I>(
     session: &Session,
     items: &[I],
     format: Option<Format>,
-    host: &mut Host,
+    cx: &Context,
     change: impl AsyncFn(&RegionName, &I) -> Result<Done>,
 ) -> Result {
-    counted_series(session, items, format, host, change).await?.outcome()
+    counted_series(session, items, format, cx, change).await?.outcome()
 }
 
 /// Like [`series`], for a command that has other outcomes to count.
@@ -86,17 +86,17 @@ pub(super) async fn counted_series<I>(
     session: &Session,
     items: &[I],
     format: Option<Format>,
-    host: &mut Host,
+    cx: &Context,
     change: impl AsyncFn(&RegionName, &I) -> Result<Done>,
 ) -> Result<Tally> {
     let change = &change;
     let mut changed = Vec::new();
     let work = |region| session.outcomes(items, move |item| change(region, item));
-    let tally = session.targets.change_all_streamed(host, work, |host, label, done: Done| {
-        done.print(label, format, host).map(|object| changed.extend(object))
+    let tally = session.targets.change_all_streamed(cx, work, |cx, label, done: Done| {
+        done.print(label, format, cx).map(|object| changed.extend(object))
     });
     let tally = tally.await?;
-    objects(&changed, format, host)?;
+    objects(&changed, format, cx)?;
     Ok(tally)
 }
 
@@ -105,27 +105,27 @@ pub(super) fn unsent(
     unsent: impl IntoIterator<Item = Result<Object>>,
     verb: &str,
     format: Option<Format>,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result {
     let mut all = Vec::new();
     for object in unsent {
-        all.extend(Done::new(object?, verb, DryRun::Client).print(None, format, host)?);
+        all.extend(Done::new(object?, verb, DryRun::Client).print(None, format, cx)?);
     }
-    objects(&all, format, host)
+    objects(&all, format, cx)
 }
 
 /// Prints a single object directly, and wraps several in a `List`.
-fn objects(objects: &[Object], format: Option<Format>, host: &mut Host) -> Result {
+fn objects(objects: &[Object], format: Option<Format>, cx: &Context) -> Result {
     match (objects, format) {
         ([], _) | (_, None) => Ok(()),
-        ([only], Some(format)) => value(only.value.clone(), format, host),
-        (several, Some(format)) => value(object::list(several), format, host),
+        ([only], Some(format)) => value(only.value.clone(), format, cx),
+        (several, Some(format)) => value(object::list(several), format, cx),
     }
 }
 
 /// Prints a value as JSON, as YAML or through a JSONPath template.
-pub(super) fn value(value: Value, format: Format, host: &mut Host) -> Result {
-    host.print(match format {
+pub(super) fn value(value: Value, format: Format, cx: &Context) -> Result {
+    cx.print(match format {
         Format::Yaml => output::sorted_yaml(value)?,
         Format::JsonPath(template) => template.render(&value),
         _ => output::json(&value)?,

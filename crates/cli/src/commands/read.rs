@@ -7,10 +7,10 @@ use pi_types::RegionName;
 use super::input::{self, Names};
 use super::watch::WatchArgs;
 use super::{print, watch};
-use crate::args::{Format, GlobalArgs, IgnoredInReads, SelectArgs, secret_formats};
+use crate::args::{Format, IgnoredInReads, SelectArgs, secret_formats};
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{Show, labelled};
-use crate::host::Host;
 use crate::jsonpath::Template;
 use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
 use crate::session::{Filter, Session};
@@ -76,66 +76,55 @@ struct Query {
 }
 
 /// Prints objects as a table or in the format of `-o`.
-pub(super) async fn get(
-    names: Names,
-    read: ReadOptions,
-    style: Style,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Context) -> Result {
     check_get(&names, &read)?;
     if read.watch {
-        return watch::run(names.kind, &watch_args(names.names, read)?, global, host).await;
+        return watch::run(names.kind, &watch_args(names.names, read)?, cx).await;
     }
 
-    let query = Query::new(Session::open(global, host).await?, names, read);
+    let query = Query::new(Session::open(cx).await?, names, read);
     let read = &query.read;
     let targets = &query.session.targets;
     let (tally, is_empty_table) = match read.output {
         None if read.reveal => {
             targets.only("--reveal with several regions requires -o json or -o yaml")?;
-            let (found, tally) = query.find(host, None).await?;
+            let (found, tally) = query.find(cx, None).await?;
             // Print the exact bytes without a newline, so that scripts can compare or pipe them.
-            found.iter().filter_map(Resource::payload).try_for_each(|payload| host.print(payload))?;
+            found.iter().filter_map(Resource::payload).try_for_each(|payload| cx.print(payload))?;
             (tally, false)
         }
-        None | Some(Format::Wide) => query.print_table(style, host).await?,
-        Some(format) => (query.print_objects(format, host).await?, false),
+        None | Some(Format::Wide) => query.print_table(style, cx).await?,
+        Some(format) => (query.print_objects(format, cx).await?, false),
     };
 
     if read.stale && tally.done > 0 {
-        host.note(print::STALE_NOTE);
+        cx.note(print::STALE_NOTE);
     }
     if is_empty_table {
-        query.note_nothing_found(tally, host);
+        query.note_nothing_found(tally, cx);
     }
     tally.outcome()
 }
 
 /// Prints objects in detail.
-pub(super) async fn describe(
-    names: Names,
-    select: &SelectArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn describe(names: Names, select: &SelectArgs, cx: &Context) -> Result {
     check_selection(&names.names, select)?;
     let read = ReadOptions { select: select.clone(), ..ReadOptions::default() };
-    let mut query = Query::new(Session::open(global, host).await?, names, read);
+    let mut query = Query::new(Session::open(cx).await?, names, read);
     query.in_full = query.kind == Kind::Pod;
-    let (found, tally) = query.find(host, None).await?;
+    let (found, tally) = query.find(cx, None).await?;
     if found.is_empty() {
-        query.note_nothing_found(tally, host);
+        query.note_nothing_found(tally, cx);
     }
 
     let show_region = query.session.targets.named;
-    let now_ms = host.now_ms();
+    let now_ms = cx.now_ms();
     let texts = found.iter().map(|resource| match resource {
         Resource::Secret(found, _) => Ok(secret::describe(found, show_region, now_ms)),
         Resource::Pod(found) => pod::describe(found, show_region, now_ms),
     });
 
-    host.text(&texts.collect::<Result<Vec<_>>>()?.join("\n\n"))?;
+    cx.text(&texts.collect::<Result<Vec<_>>>()?.join("\n\n"))?;
     tally.outcome()
 }
 
@@ -148,17 +137,13 @@ impl Query {
     }
 
     /// Finds the objects of all regions, in the order of `--sort-by`.
-    async fn find(
-        &self,
-        host: &mut Host,
-        early: Option<Show<'_, Resource>>,
-    ) -> Result<(Vec<Resource>, Tally)> {
+    async fn find(&self, cx: &Context, early: Option<Show<'_, Resource>>) -> Result<(Vec<Resource>, Tally)> {
         let targets = &self.session.targets;
         let search = async |region: &RegionName| self.find_in(region).await;
         let Some(path) = &self.read.table.sort_by else {
-            return targets.find_objects(host, search, early).await;
+            return targets.find_objects(cx, search, early).await;
         };
-        let (found, tally) = targets.find_objects(host, search, None).await?;
+        let (found, tally) = targets.find_objects(cx, search, None).await?;
         let with_key = |resource| {
             Ok((path.first(&self.object(&resource)?.value).cloned().unwrap_or_default(), resource))
         };
@@ -198,7 +183,7 @@ impl Query {
 
     /// A terminal gets rows without waiting for slow regions. A program always gets them in the
     /// order of the regions. The returned flag is true if no row was printed.
-    async fn print_table(&self, style: Style, host: &mut Host) -> Result<(Tally, bool)> {
+    async fn print_table(&self, style: Style, cx: &Context) -> Result<(Tally, bool)> {
         let columns = Columns {
             region: self.session.targets.named,
             namespace: self.read.select.all_namespaces,
@@ -208,25 +193,25 @@ impl Query {
         };
 
         let mut widths = Vec::new();
-        let now_ms = host.now_ms();
+        let now_ms = cx.now_ms();
         let no_headers = self.read.table.no_headers;
-        let mut show = |found: Vec<Resource>, host: &mut Host| {
+        let mut show = |found: Vec<Resource>, cx: &Context| {
             let secrets = found.iter().filter_map(Resource::as_secret);
             let pods = found.iter().filter_map(Resource::as_pod);
-            host.print(match self.kind {
+            cx.print(match self.kind {
                 _ if found.is_empty() => return Ok(()),
                 Kind::Secret => secret::table(secrets, columns, now_ms).render_part(&mut widths, no_headers),
                 Kind::Pod => pod::table(pods, columns, now_ms).render_part(&mut widths, no_headers),
             })
         };
 
-        let early = host.prints_to_terminal().then_some::<Show<'_, Resource>>(&mut show);
-        let (rest, tally) = self.find(host, early).await?;
-        show(rest, host)?;
+        let early = cx.prints_to_terminal().then_some::<Show<'_, Resource>>(&mut show);
+        let (rest, tally) = self.find(cx, early).await?;
+        show(rest, cx)?;
         Ok((tally, widths.is_empty()))
     }
 
-    async fn print_objects(&self, format: Format, host: &mut Host) -> Result<Tally> {
+    async fn print_objects(&self, format: Format, cx: &Context) -> Result<Tally> {
         let targets = &self.session.targets;
         if format == Format::Kubernetes {
             targets.only(
@@ -235,22 +220,20 @@ impl Query {
             )?;
         }
 
-        let (found, tally) = self.find(host, None).await?;
+        let (found, tally) = self.find(cx, None).await?;
         let objects = found.iter().map(|resource| self.object(resource)).collect::<Result<Vec<_>>>()?;
         match format {
-            Format::Name => host.lines(found.iter().zip(&objects).map(|(resource, object)| {
+            Format::Name => cx.lines(found.iter().zip(&objects).map(|(resource, object)| {
                 labelled(targets.named.then(|| resource.region()), &object.reference)
             }))?,
             // Separate documents, because Kubernetes does not validate the fields in a `List`.
             Format::Kubernetes => {
                 let manifests = objects.into_iter().map(|object| output::sorted_yaml(object.value));
-                host.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"))?;
+                cx.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"))?;
             }
-            _ if self.names.len() != 1 || targets.named => {
-                print::value(object::list(&objects), format, host)?
-            }
+            _ if self.names.len() != 1 || targets.named => print::value(object::list(&objects), format, cx)?,
             // A single name prints no `List`. A missing object has already been reported.
-            _ => objects.into_iter().try_for_each(|object| print::value(object.value, format, host))?,
+            _ => objects.into_iter().try_for_each(|object| print::value(object.value, format, cx))?,
         }
         Ok(tally)
     }
@@ -265,11 +248,11 @@ impl Query {
     }
 
     /// Prints kubectl's note for an empty list. Skips it if a region failed and may have objects.
-    fn note_nothing_found(&self, tally: Tally, host: &mut Host) {
+    fn note_nothing_found(&self, tally: Tally, cx: &Context) {
         match self.filter.namespace.as_str() {
             _ if !self.names.is_empty() || tally.failed > 0 => {}
-            "" => host.note("No resources found"),
-            namespace => host.note(&format!("No resources found in {namespace} namespace.")),
+            "" => cx.note("No resources found"),
+            namespace => cx.note(&format!("No resources found in {namespace} namespace.")),
         }
     }
 }

@@ -10,10 +10,10 @@ use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::{input, print};
-use crate::args::{DataOutput, GlobalArgs};
+use crate::args::DataOutput;
+use crate::context::Context;
 use crate::failure::Result;
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
 use crate::session::Session;
 
@@ -38,9 +38,9 @@ struct Row<'a> {
 }
 
 /// Prints the readers of one secret in each region.
-pub(super) async fn run(args: &SecretReadersArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
     let name = input::secret_name(&args.name)?;
-    let session = Session::open(global, host).await?;
+    let session = Session::open(cx).await?;
     let list = async |region: &RegionName| {
         let request = ListReadersRequest {
             region: region.to_string(),
@@ -50,23 +50,23 @@ pub(super) async fn run(args: &SecretReadersArgs, global: &GlobalArgs, host: &mu
         session.read(region, Client::list_readers, request).await
     };
 
-    let (lists, tally) = session.targets.read_all(host, list).await?;
+    let (lists, tally) = session.targets.read_all(cx, list).await?;
 
-    let now_ms = host.now_ms();
+    let now_ms = cx.now_ms();
     match args.output.format {
         Some(format) => {
-            print::value(json!({ "regions": Value::from_iter(lists.iter().map(value)) }), format, host)?
+            print::value(json!({ "regions": Value::from_iter(lists.iter().map(value)) }), format, cx)?
         }
         None if lists.iter().all(|(_, list)| list.readers.is_empty()) => {}
-        None => host.print(table(&lists, session.targets.named, now_ms))?,
+        None => cx.print(table(&lists, session.targets.named, now_ms))?,
     }
 
     for (region, list) in &lists {
         let label = session.targets.label(region);
         if list.unanswered_nodes.is_empty() {
-            host.note(&format!("note: {}", labelled(label, &completeness(list, now_ms))));
+            cx.note(&format!("note: {}", labelled(label, &completeness(list, now_ms))));
         } else {
-            host.warn(&labelled(label, &gap(list)));
+            cx.warn(&labelled(label, &gap(list)));
         }
     }
     tally.outcome()

@@ -6,10 +6,10 @@ use pi_client::settings::Side;
 use serde_json::{Value, json};
 
 use super::print;
-use crate::args::{Format, GlobalArgs, formats};
+use crate::args::{Format, formats};
 use crate::config;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::output::Table;
 use crate::session::{Session, region_names};
 
@@ -27,46 +27,40 @@ pub(crate) enum RegionCommand {
 }
 
 /// Prints the regions of the cluster. Needs no credential, because new users start here.
-pub(super) async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
-    let cluster =
-        Session::anonymous(config::settings(global, Side::Tenant, host)?)?.describe_cluster().await?;
+pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
+    let cluster = Session::anonymous(config::settings(Side::Tenant, cx)?)?.describe_cluster().await?;
     let names = region_names(&cluster)?;
     match format {
-        Some(Format::Name) => host.lines(names.iter().map(|name| format!("region/{name}"))),
+        Some(Format::Name) => cx.lines(names.iter().map(|name| format!("region/{name}"))),
         Some(format @ (Format::Json | Format::Yaml)) => {
             let items = cluster
                 .regions
                 .iter()
                 .map(|region| json!({"name": region.name, "available": region.available}));
-            print::value(json!({"regions": Value::from_iter(items)}), format, host)
+            print::value(json!({"regions": Value::from_iter(items)}), format, cx)
         }
         _ => {
             let table = Table::new(&cluster.regions).column("NAME", |region| &region.name);
-            host.print(table.column("AVAILABLE", |region| region.available).render())
+            cx.print(table.column("AVAILABLE", |region| region.available).render())
         }
     }
 }
 
 /// Prints region, tenant and quota.
-pub(super) async fn info(
-    format: Option<Format>,
-    stale: bool,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
-    let session = Session::open(global, host).await?;
+pub(super) async fn info(format: Option<Format>, stale: bool, cx: &Context) -> Result {
+    let session = Session::open(cx).await?;
     let (infos, tally) =
-        session.targets.read_all(host, async |region| session.describe_region(region, stale).await).await?;
+        session.targets.read_all(cx, async |region| session.describe_region(region, stale).await).await?;
     if stale && tally.done > 0 {
-        host.note(print::STALE_NOTE);
+        cx.note(print::STALE_NOTE);
     }
 
     let mut values: Vec<Value> = infos.iter().map(|(_, info)| value(info)).collect();
     match format {
-        None => host.text(&infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n"))?,
+        None => cx.text(&infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n"))?,
         Some(_) if values.is_empty() => {}
-        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, host)?,
-        Some(format) => print::value(values.remove(0), format, host)?,
+        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
+        Some(format) => print::value(values.remove(0), format, cx)?,
     }
     tally.outcome()
 }

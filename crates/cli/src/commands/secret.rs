@@ -13,9 +13,9 @@ use super::update::SecretUpdateArgs;
 use super::verify::SecretVerifyArgs;
 use super::watch::WatchArgs;
 use super::{create, delete, history, import, read, readers, update, verify, watch};
-use crate::args::{GlobalArgs, SelectArgs};
+use crate::args::SelectArgs;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::object::Kind;
 
 /// `pi secret …`.
@@ -92,25 +92,21 @@ pub(crate) struct SecretGetArgs {
     pub read: ReadOptions,
 }
 
-pub(super) async fn run(command: SecretCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(command: SecretCommand, cx: &Context) -> Result {
     let secrets = |names| Names::new(Kind::Secret, names);
     match command {
-        SecretCommand::Create(args) => create::run(&args, "pi secret create", global, host).await,
-        SecretCommand::Import(args) => import::run(&args, global, host).await,
+        SecretCommand::Create(args) => create::run(&args, "pi secret create", cx).await,
+        SecretCommand::Import(args) => import::run(&args, cx).await,
         SecretCommand::Get(args) | SecretCommand::List(args) => {
-            read::get(secrets(args.names)?, args.read, Style::Pi, global, host).await
+            read::get(secrets(args.names)?, args.read, Style::Pi, cx).await
         }
-        SecretCommand::Describe { names, select } => {
-            read::describe(secrets(names)?, &select, global, host).await
-        }
-        SecretCommand::Update(args) => update::run(&args, global, host).await,
-        SecretCommand::Delete { names, delete } => {
-            delete::run(&[secrets(names)?], &delete, global, host).await
-        }
-        SecretCommand::History(args) => history::list(&args, global, host).await,
-        SecretCommand::Rollback(args) => history::roll_back(&args, global, host).await,
-        SecretCommand::Verify(args) => verify::run(&args, global, host).await,
-        SecretCommand::Readers(args) => readers::run(&args, global, host).await,
-        SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, global, host).await,
+        SecretCommand::Describe { names, select } => read::describe(secrets(names)?, &select, cx).await,
+        SecretCommand::Update(args) => update::run(&args, cx).await,
+        SecretCommand::Delete { names, delete } => delete::run(&[secrets(names)?], &delete, cx).await,
+        SecretCommand::History(args) => history::list(&args, cx).await,
+        SecretCommand::Rollback(args) => history::roll_back(&args, cx).await,
+        SecretCommand::Verify(args) => verify::run(&args, cx).await,
+        SecretCommand::Readers(args) => readers::run(&args, cx).await,
+        SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, cx).await,
     }
 }

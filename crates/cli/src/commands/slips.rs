@@ -2,25 +2,19 @@
 
 use pi_client::reason;
 
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Id;
 use crate::session::Session;
 
 /// An empty option selects the default, as in kubectl, but usually comes from an unset variable.
 /// Refuses it if the command `purges`, and warns otherwise. An empty `-r` never selects a default.
-pub(super) fn check_empty_options(
-    global: &GlobalArgs,
-    session: &Session,
-    purges: bool,
-    host: &mut Host,
-) -> Result {
+pub(super) fn check_empty_options(session: &Session, purges: bool, cx: &Context) -> Result {
     let options = [
-        ("--namespace", &global.namespace),
-        ("--context", &global.context),
-        ("--user", &global.user),
-        ("--server", &global.server),
+        ("--namespace", &cx.global.namespace),
+        ("--context", &cx.global.context),
+        ("--user", &cx.global.user),
+        ("--server", &cx.global.server),
     ];
 
     for (option, _) in options.iter().filter(|(_, value)| value.as_deref() == Some("")) {
@@ -32,14 +26,14 @@ pub(super) fn check_empty_options(
                  Nothing was changed. {advice}"
             )));
         }
-        host.warn(&format!("{option} is empty, so this command uses the default ({place}). {advice}"));
+        cx.warn(&format!("{option} is empty, so this command uses the default ({place}). {advice}"));
     }
     Ok(())
 }
 
 /// Refuses `NAME -r A B`, in which region B became a name. An existing object may have that name.
-pub(super) async fn check_no_region_is_a_name(ids: &[Id], global: &GlobalArgs, session: &Session) -> Result {
-    if ids.len() < 2 || global.region.is_empty() {
+pub(super) async fn check_no_region_is_a_name(ids: &[Id], cx: &Context, session: &Session) -> Result {
+    if ids.len() < 2 || cx.global.region.is_empty() {
         return Ok(());
     }
 

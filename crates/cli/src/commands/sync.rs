@@ -1,8 +1,6 @@
 //! `pi sync`: gives the controller in `pi_sync` its options, its configuration and its output.
 
-use std::cell::RefCell;
 use std::ffi::OsString;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -14,10 +12,9 @@ use pi_types::{RegionName, SecretName, Selector};
 use tokio::sync::mpsc;
 
 use super::Command;
-use crate::args::GlobalArgs;
 use crate::config;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::session::Session;
 
 /// `pi sync`.
@@ -53,23 +50,23 @@ pub(crate) struct SyncArgs {
 }
 
 /// Runs until SIGTERM or SIGINT, unless it cannot start or its output is closed.
-pub(crate) async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(args: &SyncArgs, cx: &Context) -> Result {
     // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;
     // A write to a full pipe blocks the thread that would notice the signal.
     shutdown.exit_within(shutdown::CLOSING_MAX);
 
-    let proxies = proxy::Rules::new(|name| host.var(name).map(str::to_owned));
+    let proxies = proxy::Rules::new(|name| cx.var(name).map(str::to_owned));
     for (variable, cause) in proxies.ignored() {
-        host.warn(&format!("{variable} is ignored: {cause}"));
+        cx.warn(&format!("{variable} is ignored: {cause}"));
     }
 
     let cluster = Cluster::open(args.kubeconfig.as_deref(), proxies);
     tokio::select! {
         // Cancelling is safe, because each change is a single request.
         () = shutdown.requested() => Ok(()),
-        failed = sync(args, global, host, cluster) => failed,
+        failed = sync(args, cx, cluster) => failed,
     }
 }
 
@@ -79,18 +76,18 @@ pub async fn sync_into(kubernetes: KubeClient, args: Vec<OsString>) -> Result<()
     let cli = crate::args::parse(args).map_err(|error| error.to_string())?;
     let Command::Sync(args) = &cli.command else { return Err("expected `pi sync`".to_owned()) };
 
-    let mut host = Host::with(Box::new(io::empty()), Box::new(io::sink()));
+    let mut cx = Context::default();
+    cx.global = cli.global;
     let cluster = async { Ok(Cluster::with_client(kubernetes)) };
-    sync(args, &cli.global, &mut host, cluster).await.map_err(|failure| failure.to_string())
+    sync(args, &cx, cluster).await.map_err(|failure| failure.to_string())
 }
 
 async fn sync(
     args: &SyncArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
+    cx: &Context,
     cluster: impl Future<Output = Result<Cluster, pi_sync::Error>>,
 ) -> Result {
-    if global.namespace.is_some() {
+    if cx.global.namespace.is_some() {
         return Err(Failure::usage("-n cannot be used with `pi sync`. Use --namespaces"));
     }
     let options = Options {
@@ -103,10 +100,10 @@ async fn sync(
     };
 
     let cluster = cluster.await?;
-    let region = only_region(global, host).await?;
+    let region = only_region(cx).await?;
 
     let (output_failed, mut failure) = mpsc::channel(1);
-    let console = Console { global, host: RefCell::new(host), output_failed };
+    let console = Console { cx, output_failed };
     tokio::select! {
         ended = pi_sync::run(&options, &region, &cluster, &console) => Ok(ended?),
         Some(failure) = failure.recv() => Err(failure),
@@ -114,36 +111,35 @@ async fn sync(
 }
 
 /// Asks the gateway only if the settings name no single region.
-async fn only_region(global: &GlobalArgs, host: &mut Host) -> Result<RegionName> {
-    if let Regions::One(region) = config::complete_settings(global, Side::Tenant, host)?.regions()? {
+async fn only_region(cx: &Context) -> Result<RegionName> {
+    if let Regions::One(region) = config::complete_settings(Side::Tenant, cx)?.regions()? {
         return Ok(region.clone());
     }
     let several = "`pi sync` supports only one region, because secrets from different regions could have \
          the same name. Specify one region with -r";
-    Session::open(global, host).await?.targets.only(several).cloned()
+    Session::open(cx).await?.targets.only(several).cloned()
 }
 
 struct Console<'a> {
-    global: &'a GlobalArgs,
-    host: RefCell<&'a mut Host>,
+    cx: &'a Context,
     output_failed: mpsc::Sender<Failure>,
 }
 
 impl Frontend for Console<'_> {
     fn settings(&self) -> Result<Settings, String> {
-        let settings = config::complete_settings(self.global, Side::Tenant, &mut self.host.borrow_mut());
+        let settings = config::complete_settings(Side::Tenant, self.cx);
         settings.map_err(|failure| failure.to_string())
     }
 
     fn change(&self, line: &str) {
-        if let Err(failure) = self.host.borrow_mut().line(line.to_owned()) {
+        if let Err(failure) = self.cx.line(line.to_owned()) {
             // The first failure ends the command.
             let _ = self.output_failed.try_send(failure);
         }
     }
 
     fn note(&self, line: &str) {
-        self.host.borrow_mut().note(line);
+        self.cx.note(line);
     }
 }
 

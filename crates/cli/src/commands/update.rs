@@ -23,11 +23,11 @@ use super::input::MetadataArgs;
 use super::precheck::{Precheck, VerifyArgs};
 use super::print::{self, Done};
 use super::{history, input, slips};
-use crate::args::{ChangeOutput, DryRun, GlobalArgs, ServerDryRun};
+use crate::args::{ChangeOutput, DryRun, ServerDryRun};
+use crate::context::Context;
 use crate::credential::{self, CredentialArgs, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{Id, Kind};
 use crate::session::Session;
 
@@ -99,7 +99,7 @@ struct Stored {
 }
 
 /// Changes one secret in each region.
-pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret update")?;
     let labels = input::metadata(&args.metadata.labels, "label")?.or(args.clear_labels.then(Labels::default));
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?
@@ -109,7 +109,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
     let has_no_other_work = no_metadata && !args.purge;
 
     // On a terminal, the command without options prompts for a new password.
-    let has_payload = credential::is_given(&args.credential) || (has_no_other_work && host.interactive());
+    let has_payload = credential::is_given(&args.credential) || (has_no_other_work && cx.interactive());
     if !has_payload && has_no_other_work {
         return Err(Failure::usage(
             "nothing to update. Specify at least one change:\n  \
@@ -130,9 +130,9 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
     }
 
     credential::check_one_server(&args.credential)?;
-    let precheck = &Precheck::new(&args.verify, global)?;
-    let session = &Session::open(global, host).await?;
-    slips::check_empty_options(global, session, args.purge, host)?;
+    let precheck = &Precheck::new(&args.verify, cx)?;
+    let session = &Session::open(cx).await?;
+    slips::check_empty_options(session, args.purge, cx)?;
     let id = session.id(Kind::Secret, name.as_str());
 
     // Options that the user omitted are taken from the stored login.
@@ -153,18 +153,17 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
     };
 
     if is_password_only || (is_by_options && options.docker_server.is_none()) {
-        update.fill_in(&mut options, host).await?;
+        update.fill_in(&mut options, cx).await?;
     }
 
     // Do not prompt for a password if every region has already failed.
     let failed = update.prefetched.get_mut().values().filter(|stored| stored.is_err()).count();
     if has_payload && failed < session.targets.regions.len() {
-        let prepared = credential::prepare(&options, host).await?;
+        let prepared = credential::prepare(&options, cx).await?;
         let payload = prepared.payload;
-        precheck.one(&payload, host).await?;
+        precheck.one(&payload, cx).await?;
         let logins = logins_of(payload.expose())?;
-        update.annotations =
-            update.annotations.map(|given| input::without_credentials(given, &payload, host));
+        update.annotations = update.annotations.map(|given| input::without_credentials(given, &payload, cx));
         update.left_out = prepared.left_out;
         update.payload = Some((payload, logins));
     }
@@ -174,7 +173,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut
     }
 
     let work = async |region: &RegionName| vec![retry_on_conflict(|| update.attempt(region)).await];
-    print::changes(session, args.output.format, host, work).await
+    print::changes(session, args.output.format, cx, work).await
 }
 
 impl Update<'_> {

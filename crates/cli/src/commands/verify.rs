@@ -15,10 +15,9 @@ use pi_types::RegionName;
 use pi_types::docker_config::{self, Entry, Keyring};
 
 use super::input;
-use crate::args::GlobalArgs;
+use crate::context::{self, Context};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{self, labelled};
-use crate::host::{self, Host};
 use crate::object::{Id, Kind};
 use crate::output;
 use crate::session::Session;
@@ -90,25 +89,25 @@ pub(super) struct Verified {
 }
 
 /// Checks every credential of a secret, in each region.
-pub(super) async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &SecretVerifyArgs, cx: &Context) -> Result {
     let name = input::secret_name(&args.name)?;
-    let verifier = Verifier::new(&args.registries, args.image.as_deref(), "--image", global)?;
-    let session = Session::open(global, host).await?;
+    let verifier = Verifier::new(&args.registries, args.image.as_deref(), "--image", cx)?;
+    let session = Session::open(cx).await?;
     let secret = session.id(Kind::Secret, &name);
     let targets = &session.targets;
     let (payloads, accessed) =
-        targets.read_all(host, async |region| session.access(region, &secret).await).await?;
+        targets.read_all(cx, async |region| session.access(region, &secret).await).await?;
 
     // Only the checks count as successes, but a failed read counts as a failure.
     let mut tally = Tally { done: 0, ..accessed };
     for (region, (_, payload)) in payloads {
         for line in verifier.untested(&payload) {
-            host.note(&format!("note: {}", labelled(targets.label(&region), &line)));
+            cx.note(&format!("note: {}", labelled(targets.label(&region), &line)));
         }
-        let checks = verifier.verify_stored(&payload, &secret, &region, host.now_ms());
-        for checked in fanout::wait_for(host, "the registries", checks).await {
-            if let Some(verified) = tally.record(host, targets.label(&region), checked) {
-                host.line(labelled(targets.label(&region), &verified.line))?;
+        let checks = verifier.verify_stored(&payload, &secret, &region, cx.now_ms());
+        for checked in fanout::wait_for(cx, "the registries", checks).await {
+            if let Some(verified) = tally.record(cx, targets.label(&region), checked) {
+                cx.line(labelled(targets.label(&region), &verified.line))?;
             }
         }
     }
@@ -140,7 +139,7 @@ fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<u8>> {
-    let pem = pi_runtime::files::decode(path, &host::read_file(path, CA_BYTES_MAX)?)
+    let pem = pi_runtime::files::decode(path, &context::read_file(path, CA_BYTES_MAX)?)
         .map_err(|error| Failure::local(format!("--registry-ca: {error}")))?
         .to_vec();
     if !String::from_utf8_lossy(&pem).contains("BEGIN CERTIFICATE") {
@@ -174,10 +173,10 @@ impl Verifier {
         args: &RegistryArgs,
         image: Option<&str>,
         image_option: &'static str,
-        global: &GlobalArgs,
+        cx: &Context,
     ) -> Result<Verifier> {
         let image = image.map(|text| parse_image(text, image_option)).transpose()?;
-        let timeout = global.request_timeout.unwrap_or(TIMEOUT);
+        let timeout = cx.global.request_timeout.unwrap_or(TIMEOUT);
         Ok(Verifier { connections: connections(args, timeout)?, image, image_option, timeout })
     }
 

@@ -13,11 +13,11 @@ use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::print;
-use crate::args::{Format, GlobalArgs};
+use crate::args::Format;
 use crate::config::settings;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
-use crate::host::Host;
 use crate::session::{Session, region_names};
 
 const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -34,51 +34,48 @@ struct Servers {
 }
 
 /// Prints the versions. With `client_only`, contacts no server.
-pub(super) async fn run(
-    client_only: bool,
-    format: Option<Format>,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(super) async fn run(client_only: bool, format: Option<Format>, cx: &Context) -> Result {
     if format.is_none() {
-        host.print(format!("pi {CLIENT_VERSION}\n"))?;
+        cx.print(format!("pi {CLIENT_VERSION}\n"))?;
     }
     let mut servers = Servers::default();
     if !client_only {
-        match servers.query(global, host).await {
+        match servers.query(cx).await {
             Ok(()) => {}
             Err(usage @ Failure::Usage(_)) => return Err(usage),
             Err(failure) => {
                 let subject = if servers.answered { "regions" } else { "servers" };
-                host.warn(&format!("cannot get the versions of the {subject}: {failure}"));
+                cx.warn(&format!("cannot get the versions of the {subject}: {failure}"));
             }
         }
     }
 
     if let Some(format) = format {
-        return print::value(servers.value(), format, host);
+        return print::value(servers.value(), format, cx);
     }
-    host.text(&servers.text())?;
+    cx.text(&servers.text())?;
     for note in servers.notes() {
-        host.note(&format!("note: {note}"));
+        cx.note(&format!("note: {note}"));
     }
     Ok(())
 }
 
 impl Servers {
     /// Queries the servers. On error, `self` keeps the versions received so far.
-    async fn query(&mut self, global: &GlobalArgs, host: &mut Host) -> Result {
-        let global =
-            GlobalArgs { request_timeout: global.request_timeout.or(Some(TIMEOUT)), ..global.clone() };
-        let settings = settings(&global, Side::Tenant, host)?;
+    async fn query(&mut self, cx: &Context) -> Result {
+        let mut cx = cx.clone();
+        cx.global.request_timeout.get_or_insert(TIMEOUT);
+        let cx = &cx;
+
+        let settings = settings(Side::Tenant, cx)?;
         if settings.endpoints().is_err() {
-            host.note("note: no server is configured, so only the client version is shown");
+            cx.note("note: no server is configured, so only the client version is shown");
             return Ok(());
         }
 
         // The gateway reports its version and the regions without a credential.
         let mut session = Session::anonymous(settings)?;
-        let cluster = fanout::wait_for(host, "the gateway", session.describe_cluster()).await?;
+        let cluster = fanout::wait_for(cx, "the gateway", session.describe_cluster()).await?;
         let mut targets = Targets { regions: region_names(&cluster)?, named: true };
 
         // A gateway of 0.1.0 sends neither its version nor the cluster's name.
@@ -87,7 +84,7 @@ impl Servers {
         self.gateway = (!is_node).then_some(cluster.gateway_version);
 
         // List every region first, so that one that fails is shown as unknown.
-        if !global.region.is_empty() {
+        if !cx.global.region.is_empty() {
             targets = Targets::resolve(&session.settings, Vec::new())?;
         }
 
@@ -96,8 +93,8 @@ impl Servers {
         session.sign_in(&cluster.cluster)?;
         let query = async |region: &RegionName| session.describe_region(region, true).await;
         targets
-            .for_each_region(host, query, |host, region, answer| {
-                let answer = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
+            .for_each_region(cx, query, |cx, region, answer| {
+                let answer = answer.inspect_err(|failure| cx.warn(&format!("{region}: {failure}")));
                 self.regions.insert(region.to_string(), answer.ok().map(|region| region.version));
                 Ok(())
             })

@@ -15,10 +15,10 @@ use serde_json::json;
 use tokio::sync::watch::Receiver;
 
 use super::input;
-use crate::args::{Format, GlobalArgs, SelectArgs, formats};
+use crate::args::{Format, SelectArgs, formats};
+use crate::context::Context;
 use crate::failure::{Result, Tally};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::object::{Id, Kind, Resource, pod};
 use crate::output;
 use crate::session::{Filter, Session};
@@ -47,28 +47,22 @@ struct Watcher<'a> {
     kind: Kind,
     args: &'a WatchArgs,
     session: Session,
-    host: RefCell<&'a mut Host>,
+    cx: &'a Context,
     tally: RefCell<Tally>,
     has_header: Cell<bool>,
 }
 
 /// Prints events until every region's watch has ended. Without `--once`, only a non-retryable error
 /// ends a watch.
-pub(super) async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
     input::check_selector(&args.select)?;
     args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
-    let session = Session::open(global, host).await?;
+    let session = Session::open(cx).await?;
 
     // A program gets a listing in the order of the regions.
-    let concurrent = (args.once && !host.prints_to_terminal()).then_some(1);
-    let watcher = Watcher {
-        kind,
-        args,
-        session,
-        host: RefCell::new(host),
-        tally: RefCell::default(),
-        has_header: Cell::new(false),
-    };
+    let concurrent = (args.once && !cx.prints_to_terminal()).then_some(1);
+    let watcher =
+        Watcher { kind, args, session, cx, tally: RefCell::default(), has_header: Cell::new(false) };
     let regions = stream::iter(&watcher.session.targets.regions).map(Ok);
     regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)).await?;
     watcher.tally.take().outcome()
@@ -104,7 +98,7 @@ impl Watcher<'_> {
         split: impl Fn(R::Answer) -> (i32, Option<Resource>),
     ) -> Result {
         let once = self.args.once;
-        let note = |line: &str| self.host.borrow_mut().note(line);
+        let note = |line: &str| self.cx.note(line);
         let mut watch = start()?;
         let mut printed = Printed::default();
         let mut outages = std::pin::pin!(report_outages(region, watch.link(), note));
@@ -139,27 +133,22 @@ impl Watcher<'_> {
             }
         };
 
-        self.tally.borrow_mut().record(
-            &mut self.host.borrow_mut(),
-            self.session.targets.label(region),
-            outcome,
-        );
+        self.tally.borrow_mut().record(self.cx, self.session.targets.label(region), outcome);
         Ok(())
     }
 
     fn print(&self, event: &str, resource: &Resource) -> Result {
         let Id { kind, namespace, name } = resource.id();
         let region = resource.region();
-        let mut host = self.host.borrow_mut();
+        let cx = self.cx;
         if self.args.output == Some(Format::Json) {
             // Same format as a Kubernetes watch event.
-            return host
-                .print(output::json_line(&json!({"type": event, "object": resource.object()?.value})));
+            return cx.print(output::json_line(&json!({"type": event, "object": resource.object()?.value})));
         }
 
         if self.args.output == Some(Format::Name) {
             let label = self.session.targets.named.then_some(region);
-            return host.line(labelled(label, &format!("{kind}/{name} {event}")));
+            return cx.line(labelled(label, &format!("{kind}/{name} {event}")));
         }
 
         let (titles, cells, uid) = match resource {
@@ -178,7 +167,7 @@ impl Watcher<'_> {
         // The first event of any region prints the header.
         let header = ["EVENT", "REGION", "NAMESPACE", "NAME", titles, "UID"];
         let header = (!self.has_header.replace(true)).then(|| self.row(header));
-        host.lines(header.into_iter().chain([self.row([event, region, &namespace, &name, &cells, uid])]))
+        cx.lines(header.into_iter().chain([self.row([event, region, &namespace, &name, &cells, uid])]))
     }
 
     /// Columns have fixed widths, because later rows are unknown when the header is printed.

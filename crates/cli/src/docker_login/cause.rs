@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use zeroize::Zeroizing;
 
-use crate::host::Host;
+use crate::context::Context;
 
 /// Reports every error as "not found", and writes the cause to [`EcrLog`].
 pub(super) const ECR_HELPER: &str = "ecr-login";
@@ -27,10 +27,10 @@ pub(super) struct EcrLog {
 }
 
 impl EcrLog {
-    pub(super) fn path(host: &Host) -> Option<PathBuf> {
-        let directory = host.var("AWS_ECR_CACHE_DIR").unwrap_or("~/.ecr");
+    pub(super) fn path(cx: &Context) -> Option<PathBuf> {
+        let directory = cx.var("AWS_ECR_CACHE_DIR").unwrap_or("~/.ecr");
         let directory = match directory.strip_prefix("~/") {
-            Some(below) => host.home()?.join(below),
+            Some(below) => cx.home()?.join(below),
             None => PathBuf::from(directory),
         };
         Some(directory.join("log/ecr-login.log"))

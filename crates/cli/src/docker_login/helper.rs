@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use self::HelperFailure::{Broken, NotFound};
 use super::cause::{self, EcrLog};
-use crate::host::{Host, SECRET_INPUT_BYTES_MAX};
+use crate::context::{Context, SECRET_INPUT_BYTES_MAX};
 
 /// Long enough for the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,12 +45,8 @@ pub(super) struct Helpers {
 }
 
 impl Helpers {
-    pub(super) fn new(host: &Host) -> Self {
-        Self {
-            path: host.var("PATH").map(str::to_owned),
-            ecr_log: EcrLog::path(host),
-            has_cloud_failed: false,
-        }
+    pub(super) fn new(cx: &Context) -> Self {
+        Self { path: cx.var("PATH").map(str::to_owned), ecr_log: EcrLog::path(cx), has_cloud_failed: false }
     }
 
     /// Fetches the credential for `server` from the helper `name`.

@@ -8,9 +8,9 @@ use pi_types::document::Node;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 
 use super::{Content, Document, Header, Manifests, NewSecret, objects, read_header, secret, source};
+use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Kind;
 
 /// The type of pull secrets in the format of `~/.dockercfg`.
@@ -25,9 +25,9 @@ pub(crate) struct Candidate {
 }
 
 /// Reads every object of the files. Fails only if they do not consist of Secrets and pods.
-pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Candidate>> {
+pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<Candidate>> {
     let failed = |cause: &str| Failure::local(format!("{cause}\nNothing was changed"));
-    match objects(&source::collect(paths, host)?, &candidate, &mut Vec::new()) {
+    match objects(&source::collect(paths, cx)?, &candidate, &mut Vec::new()) {
         Ok(Manifests::Objects(candidates)) => Ok(candidates),
         Ok(Manifests::Access(_)) => Err(failed("only secrets can be imported, not credentials or quotas")),
         Err(refusals) => Err(failed(&refusals)),

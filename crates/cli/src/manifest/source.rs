@@ -7,8 +7,8 @@ use pi_types::terminal::shell_word;
 use pi_types::text;
 
 use super::{scalar, yaml};
+use crate::context::{Context, read_file, unreadable};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, read_file, unreadable};
 
 /// Maximum file size. It fits hundreds of secrets, but keeps a wrong file from exhausting memory.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -31,7 +31,7 @@ impl ManifestFile {
 
 /// Reads the arguments of `-f`. `-` is stdin. A directory yields its .yaml, .yml and .json files,
 /// sorted by name.
-pub(super) fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<ManifestFile>> {
+pub(super) fn collect(paths: &[PathBuf], cx: &Context) -> Result<Vec<ManifestFile>> {
     let mut sources = Vec::new();
 
     // As in kubectl, `-f a.yaml,b.yaml` names two files, unless a file has that exact name.
@@ -44,7 +44,7 @@ pub(super) fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Manifest
         let shown = path.display().to_string();
         if shown == "-" {
             sources
-                .push(ManifestFile::new("standard input".to_owned(), &host.read_stdin(MANIFEST_BYTES_MAX)?)?);
+                .push(ManifestFile::new("standard input".to_owned(), &cx.read_stdin(MANIFEST_BYTES_MAX)?)?);
         } else if shown.starts_with("http://") || shown.starts_with("https://") {
             return Err(Failure::usage(format!(
                 "-f {shown}: URLs are not supported. If you trust the URL, run `curl -fsS {} | pi … -f -`",

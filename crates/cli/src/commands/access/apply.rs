@@ -11,11 +11,11 @@ use pi_types::RegionName;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
-use crate::args::{ChangeOptions, ChangeOutput, DryRun, GlobalArgs};
+use crate::args::{ChangeOptions, ChangeOutput, DryRun};
 use crate::commands::print::{self, Done};
 use crate::commands::verb::Verb;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared, Quota};
 use crate::output::timestamp;
 use crate::session::Session;
@@ -24,16 +24,15 @@ pub(crate) async fn run(
     verb: Verb,
     declarations: &[Declaration],
     &ChangeOptions { dry_run, output: ChangeOutput { format: output } }: &ChangeOptions,
-    global: &GlobalArgs,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result {
-    warn_of_expired(declarations, host);
+    warn_of_expired(declarations, cx);
     if dry_run == DryRun::Client {
-        return print::unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, host);
+        return print::unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, cx);
     }
 
-    let mut session = open(global, host).await?;
-    let (survey, lookups) = Survey::take(declarations, &mut session, host).await?;
+    let mut session = open(cx).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session, cx).await?;
 
     // The notes at the end name each credential and tenant once, however many regions changed.
     let created = RefCell::new(BTreeSet::new());
@@ -43,7 +42,7 @@ pub(crate) async fn run(
         let Plan { step, warnings, .. } = survey.plan(verb, region, declaration)?;
         match (dry_run, step) {
             (_, Step::Keep) => {}
-            (DryRun::None, _) => send(&session, region, declared, step, global).await?,
+            (DryRun::None, _) => send(&session, region, declared, step, cx).await?,
             _ => plan::validate(&session, region, declared, step).await?,
         }
 
@@ -59,18 +58,18 @@ pub(crate) async fn run(
     let change = async |region: &RegionName, declaration: &Declaration| {
         apply(region, declaration).await.map_err(in_document(declaration))
     };
-    let tally = print::counted_series(&session, declarations, output, host, change).await?;
+    let tally = print::counted_series(&session, declarations, output, cx, change).await?;
 
     if let Ok(cluster) = session.cluster_name.parse() {
         for name in created.take() {
-            host.note(&format!(
+            cx.note(&format!(
                 "note: the audience of credential {name} is {}",
                 oidc::audience(&cluster, None, &name)
             ));
         }
     }
     for tenant in changed_tenants.take().iter().filter_map(|tenant| survey.new_tenant(tenant)) {
-        tenant.report("If so, correct the manifest, and delete the credentials that it has created", host);
+        tenant.report("If so, correct the manifest, and delete the credentials that it has created", cx);
     }
     tally.with_failures_of(lookups).outcome()
 }
@@ -80,12 +79,12 @@ async fn send(
     region: &RegionName,
     declared: &Declared,
     step: Step,
-    global: &GlobalArgs,
+    cx: &Context,
 ) -> Result {
     match declared {
         Declared::Credential(wanted) => {
             let request = plan::request(region, wanted, step);
-            session.change(region, completion(global), Client::apply_credential, request).await.map(drop)
+            session.change(region, completion(cx), Client::apply_credential, request).await.map(drop)
         }
         Declared::Quota(Quota { tenant, secrets, pods }) => {
             let request = SetQuotaRequest {
@@ -94,7 +93,7 @@ async fn send(
                 secrets_max: *secrets,
                 pods_max: *pods,
             };
-            session.change(region, completion(global), Client::set_quota, request).await.map(drop)
+            session.change(region, completion(cx), Client::set_quota, request).await.map(drop)
         }
     }
 }
@@ -110,12 +109,12 @@ fn outcome(step: Step) -> &'static str {
 }
 
 /// An expired credential is no error, because it would fail every later apply of the same files.
-fn warn_of_expired(declarations: &[Declaration], host: &mut Host) {
+fn warn_of_expired(declarations: &[Declaration], cx: &Context) {
     for Declaration { place, declared, .. } in declarations {
         if let Declared::Credential(credential) = declared
-            && let Some(time_ms) = credential.grant.expire_time_ms().filter(|it| *it <= host.now_ms())
+            && let Some(time_ms) = credential.grant.expire_time_ms().filter(|it| *it <= cx.now_ms())
         {
-            host.warn(&format!("{place}: credential {} expired at {}", credential.name, timestamp(time_ms)));
+            cx.warn(&format!("{place}: credential {} expired at {}", credential.name, timestamp(time_ms)));
         }
     }
 }

@@ -6,26 +6,21 @@ use pi_types::RegionName;
 
 use super::plan::Survey;
 use super::{completion, in_document, object, open};
-use crate::args::{DryRun, GlobalArgs};
+use crate::args::DryRun;
 use crate::commands::delete::DeleteOptions;
 use crate::commands::print::{self, Done};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared};
 
-pub(crate) async fn run(
-    declarations: &[Declaration],
-    options: &DeleteOptions,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result {
+pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, cx: &Context) -> Result {
     if options.purge {
         return Err(Failure::usage(
             "--purge erases the history of a secret, so it can only be used with secrets",
         ));
     }
-    let mut session = open(global, host).await?;
-    let (survey, lookups) = Survey::take(declarations, &mut session, host).await?;
+    let mut session = open(cx).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session, cx).await?;
 
     let delete = async |region: &RegionName, declared: &Declared| -> Result<&'static str> {
         let Declared::Credential(wanted) = declared else { return Ok("kept: a quota cannot be deleted") };
@@ -37,7 +32,7 @@ pub(crate) async fn run(
                 let access_key_id = wanted.name.access_key().to_string();
                 let request =
                     DeleteCredentialRequest { region: region.to_string(), access_key_id, force: false };
-                session.change(region, completion(global), Client::delete_credential, request).await?;
+                session.change(region, completion(cx), Client::delete_credential, request).await?;
                 Ok("deleted")
             }
         }
@@ -47,6 +42,6 @@ pub(crate) async fn run(
         let outcome = delete(region, &declaration.declared).await.map_err(in_document(declaration))?;
         Ok(Done::new(object(&declaration.declared), outcome, options.dry_run))
     };
-    let tally = print::counted_series(&session, declarations, options.output, host, change).await?;
+    let tally = print::counted_series(&session, declarations, options.output, cx, change).await?;
     tally.with_failures_of(lookups).outcome()
 }

@@ -8,23 +8,22 @@ use pi_types::RegionName;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{in_document, open};
-use crate::args::GlobalArgs;
 use crate::commands::verb::Verb;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::manifest::access::{Declaration, Declared};
 use crate::manifest::{self, Manifests};
 
-pub(crate) async fn run(files: &[PathBuf], global: &GlobalArgs, host: &mut Host) -> Result {
-    let Manifests::Access(declarations) = manifest::read(files, host)? else {
+pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
+    let Manifests::Access(declarations) = manifest::read(files, cx)? else {
         return Err(Failure::usage(
             "only credentials and quotas can be compared, because a diff of secrets would show passwords. To \
              see which secrets and pods would change: `pi apply -f FILE --dry-run=server`",
         ));
     };
-    let mut session = open(global, host).await?;
-    let (survey, lookups) = Survey::take(&declarations, &mut session, host).await?;
+    let mut session = open(cx).await?;
+    let (survey, lookups) = Survey::take(&declarations, &mut session, cx).await?;
 
     let check = async |region: &RegionName, declaration: &Declaration| -> Result<Plan> {
         let plan = survey.plan(Verb::Replace, region, declaration)?;
@@ -42,17 +41,17 @@ pub(crate) async fn run(files: &[PathBuf], global: &GlobalArgs, host: &mut Host)
         }
         Ok(plans)
     };
-    let (plans, tally) = session.targets.find_objects(host, check_all, None).await?;
+    let (plans, tally) = session.targets.find_objects(cx, check_all, None).await?;
 
     for (region, declaration, plan) in &plans {
         let label = session.targets.label(region);
-        plan.warnings.iter().for_each(|warning| host.warn(&labelled(label, warning)));
+        plan.warnings.iter().for_each(|warning| cx.warn(&labelled(label, warning)));
         if plan.step != Step::Keep {
-            host.text(&difference(region, declaration, plan.current.as_ref())?)?;
+            cx.text(&difference(region, declaration, plan.current.as_ref())?)?;
         }
         if plan.step == Step::Replace {
             let needs_force = format!("this change of {} needs --force", declaration.declared.reference());
-            host.note(&format!("note: {}", labelled(label, &needs_force)));
+            cx.note(&format!("note: {}", labelled(label, &needs_force)));
         }
     }
 

@@ -10,11 +10,11 @@ use pi_types::RegionName;
 use serde_json::Value;
 
 use self::rows::{Row, Type};
-use crate::args::{Format, GlobalArgs};
+use crate::args::Format;
 use crate::commands::print;
 use crate::commands::read::ReadOptions;
+use crate::context::Context;
 use crate::failure::{Failure, Result, error_line};
-use crate::host::Host;
 use crate::jsonpath;
 use crate::object::{self, Object};
 use crate::output::Table;
@@ -52,12 +52,12 @@ impl Listing {
     }
 
     /// Prints the objects as a table or in the format of `-o`.
-    pub(crate) async fn print(&self, read: &ReadOptions, global: &GlobalArgs, host: &mut Host) -> Result {
+    pub(crate) async fn print(&self, read: &ReadOptions, cx: &Context) -> Result {
         check_options(read)?;
-        let session = Session::open_as(Side::Operator, global, host).await?;
-        let now_ms = host.now_ms();
+        let session = Session::open_as(Side::Operator, cx).await?;
+        let now_ms = cx.now_ms();
         let list = async |region: &RegionName| self.of.rows(&session, region, now_ms).await;
-        let (answers, mut tally) = session.targets.read_all(host, list).await?;
+        let (answers, mut tally) = session.targets.read_all(cx, list).await?;
         if answers.is_empty() {
             return tally.outcome();
         }
@@ -74,7 +74,7 @@ impl Listing {
             if !read.ignore_not_found {
                 let missing =
                     format!("{} {name:?} not found in {}", self.of.as_str(), session.targets.join(", "));
-                host.note(&error_line(None, &missing));
+                cx.note(&error_line(None, &missing));
                 tally.failed += 1;
                 tally.done = rows.len();
             }
@@ -83,17 +83,17 @@ impl Listing {
         match read.output {
             None | Some(Format::Wide) if rows.is_empty() => {
                 if tally.failed == 0 && self.names.is_empty() {
-                    host.note("No resources found");
+                    cx.note("No resources found");
                 }
             }
             None | Some(Format::Wide) => {
-                host.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))?
+                cx.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))?
             }
             Some(Format::Name) => {
                 rows.dedup_by(|(a, _), (b, _)| a.id == b.id);
-                host.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)))?;
+                cx.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)))?;
             }
-            Some(format) => self.print_manifests(rows, format, host)?,
+            Some(format) => self.print_manifests(rows, format, cx)?,
         }
         tally.outcome()
     }
@@ -120,10 +120,10 @@ impl Listing {
         table.column_if(session.targets.named, "REGIONS", |(_, regions)| regions.join(","))
     }
 
-    fn print_manifests(&self, rows: Vec<Merged>, format: Format, host: &mut Host) -> Result {
+    fn print_manifests(&self, rows: Vec<Merged>, format: Format, cx: &Context) -> Result {
         let without_manifest = rows.iter().filter(|(row, _)| row.value.is_none()).count();
         if without_manifest > 0 {
-            host.note(&format!(
+            cx.note(&format!(
                 "note: {without_manifest} credential(s) are left out, because no manifest created them. To see \
                  all: `pi credential list -o yaml`"
             ));
@@ -137,8 +137,8 @@ impl Listing {
         let objects = Vec::from_iter(rows.into_iter().filter_map(object));
         match (objects.as_slice(), self.names.len()) {
             ([], 1) => Ok(()),
-            ([only], 1) => print::value(only.value.clone(), format, host),
-            (all, _) => print::value(object::list(all), format, host),
+            ([only], 1) => print::value(only.value.clone(), format, cx),
+            (all, _) => print::value(object::list(all), format, cx),
         }
     }
 }

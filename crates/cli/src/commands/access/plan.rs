@@ -12,8 +12,8 @@ use pi_types::{RegionName, TenantId};
 use crate::commands::api_credential::tenants::{self, NewTenant};
 use crate::commands::api_credential::{declared, fetch, list, wire_roles};
 use crate::commands::verb::Verb;
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::host::Host;
 use crate::manifest::access::{Credential, Declaration, Declared, Quota};
 use crate::session::{Completion, Session};
 
@@ -49,7 +49,7 @@ impl Survey {
     pub(super) async fn take(
         declarations: &[Declaration],
         session: &mut Session,
-        host: &mut Host,
+        cx: &Context,
     ) -> Result<(Self, Tally)> {
         let with_credentials =
             declarations.iter().filter(|it| matches!(it.declared, Declared::Credential(_)));
@@ -66,7 +66,7 @@ impl Survey {
             })
         };
 
-        let (answers, tally) = session.targets.read_all(host, read).await?;
+        let (answers, tally) = session.targets.read_all(cx, read).await?;
         let survey = Self(answers.into_iter().collect());
         session.targets.regions.retain(|region| survey.0.contains_key(region));
         Ok((survey, tally))

@@ -16,12 +16,12 @@ use pi_types::{PrincipalName, RegionName, TenantId};
 use super::restrictions::RestrictionArgs;
 use super::tenants::NewTenant;
 use super::{keep_own_regions, open, restrictions, wire_roles};
-use crate::args::{GlobalArgs, output_file};
+use crate::args::output_file;
 use crate::commands::input;
 use crate::config::{self, ConfigFile};
+use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::host::{Host, unreadable};
 use crate::session::{Completion, Session, required};
 
 /// The name under which a region stores the credential of its `[operator]` section.
@@ -66,15 +66,15 @@ pub(crate) struct ApiCredentialCreateArgs {
 }
 
 /// Creates a credential, or with `--resume` registers an existing one again.
-pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     let mut new = match (&args.resume, &args.name) {
-        (Some(file), _) => config::load_key_file(file, host)?,
-        (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, global, host.now_ms())?)?,
+        (Some(file), _) => config::load_key_file(file, cx)?,
+        (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, cx)?)?,
         (None, None) => return Err(Failure::usage("a NAME is required for the credential")),
     };
 
-    if global.namespace.is_some() {
-        host.warn(
+    if cx.global.namespace.is_some() {
+        cx.warn(
             "-n is ignored by this command. To limit a tenant's credential to one namespace, create it with \
              --namespaces NAMESPACE",
         );
@@ -83,17 +83,17 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, hos
     if args.resume.is_none()
         && let Some(time_ms) = new.grant.expire_time_ms()
     {
-        restrictions::note_short_life(time_ms, host);
+        restrictions::note_short_life(time_ms, cx);
     }
 
     if args.offline {
-        return offline(&new, args, global, host);
+        return offline(&new, args, cx);
     }
 
     // `--resume` completes a credential, so it reports every region that it does not reach.
-    let mut session = open_for(&new, args.set_credentials.as_deref(), global, host).await?;
+    let mut session = open_for(&new, args.set_credentials.as_deref(), cx).await?;
     if args.resume.is_none() {
-        keep_own_regions(&mut session, global, host).await;
+        keep_own_regions(&mut session, cx).await;
     }
     let new_tenant = OptionFuture::from(new.grant.tenant().map(|tenant| NewTenant::find(&session, tenant)));
     let new_tenant = new_tenant.await.flatten();
@@ -101,9 +101,9 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, hos
     // A user's file also gets the connection settings, so that it works with `--config` alone.
     if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
     {
-        let connection = connection(&session, global).await?;
+        let connection = connection(&session, cx).await?;
         if connection.region.is_none() && args.output.is_some() {
-            host.note(
+            cx.note(
                 "note: the credential file has no default region, so commands that use it need -r REGION",
             );
         }
@@ -117,12 +117,12 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, hos
 
     let file = args.resume.as_deref().or(args.output.as_deref());
     let is_printed = file.is_none() && args.set_credentials.is_none();
-    let tally = register(&new, &session, is_printed, host).await?;
+    let tally = register(&new, &session, is_printed, cx).await?;
     if tally.done > 0 {
-        note_audience(&new, &session, host);
+        note_audience(&new, &session, cx);
         if let Some(tenant) = new_tenant {
             let remedy = format!("If so, delete this credential: `pi credential delete {}`", new.access_key);
-            tenant.report(&remedy, host);
+            tenant.report(&remedy, cx);
         }
     }
 
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, hos
         if let Some(file) = &args.output
             && let Err(cause) = std::fs::remove_file(file)
         {
-            host.note(&format!(
+            cx.note(&format!(
                 "note: the credential was not created, and its unused file {} cannot be removed: {cause}. \
                  Delete the file manually",
                 file.display()
@@ -141,29 +141,29 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, hos
     }
 
     // Some region may accept the key, so the user needs it even after a partial failure.
-    hand_out(&new, args, global, host)?;
+    hand_out(&new, args, cx)?;
     if tally.failed > 0 {
         let file = file.unwrap_or(Path::new("FILE")).display().to_string();
         let command = format!("pi credential create --resume {}", shell_word(&file));
         let saved =
             if is_printed { ". FILE must contain the printed credential and have mode 0600" } else { "" };
-        host.note(&format!("note: to retry in the regions that failed, run `{command}`{saved}"));
+        cx.note(&format!("note: to retry in the regions that failed, run `{command}`{saved}"));
     }
     tally.outcome()
 }
 
 /// Saves a registered key in the configuration, or prints it if it has no file either.
-fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     let has_file = args.resume.is_some() || args.output.is_some();
     let handed_out = match &args.set_credentials {
-        Some(user) => write_user(user, new, global, host),
-        None if !has_file => host.print(new.to_yaml()?.as_bytes()),
+        Some(user) => write_user(user, new, cx),
+        None if !has_file => cx.print(new.to_yaml()?.as_bytes()),
         None => Ok(()),
     };
 
     if handed_out.is_err() && !has_file {
         let key = &new.access_key;
-        host.note(&format!(
+        cx.note(&format!(
             "note: the secret key of credential {key} could not be saved, so the credential is unusable. \
              Delete it: `pi credential delete {key}`"
         ));
@@ -172,21 +172,21 @@ fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, 
 }
 
 /// Names the audience that the holder must request its tokens for.
-fn note_audience(new: &KeyFile, session: &Session, host: &mut Host) {
+fn note_audience(new: &KeyFile, session: &Session, cx: &Context) {
     let cluster =
         new.connection.as_ref().map_or(&session.cluster_name, |connection| &connection.cluster_name);
     if let (Some(_), Ok(cluster)) = (new.grant.binding(), cluster.parse()) {
         let region = if let [only] = session.targets.regions.as_slice() { Some(only) } else { None };
         let audience = oidc::audience(&cluster, region, &new.access_key);
-        host.note(&format!(
+        cx.note(&format!(
             "note: this credential uses OIDC tokens instead of a secret key. Request tokens with the \
              audience {audience}"
         ));
     }
 }
 
-fn grant(args: &ApiCredentialCreateArgs, global: &GlobalArgs, now_ms: i64) -> Result<Grant> {
-    let raw = restrictions::read(&args.restrictions, now_ms)?;
+fn grant(args: &ApiCredentialCreateArgs, cx: &Context) -> Result<Grant> {
+    let raw = restrictions::read(&args.restrictions, cx.now_ms())?;
     if args.tenant.is_none() && raw != Default::default() {
         return Err(Failure::usage("--namespaces, --expires and --issuer require --tenant"));
     }
@@ -194,7 +194,7 @@ fn grant(args: &ApiCredentialCreateArgs, global: &GlobalArgs, now_ms: i64) -> Re
     match (&args.tenant, args.role, &args.kubelet, args.operator) {
         (Some(tenant), Some(roles), None, false) => Grant::for_tenant(tenant.clone(), roles, raw)
             .map_err(|invalid| Failure::usage(invalid.to_string())),
-        (None, _, Some(name), false) => match input::explicit_region(global) {
+        (None, _, Some(name), false) => match input::explicit_region(cx) {
             Some(region) => Ok(Grant::Kubelet { node_name: name.clone(), region: input::region(region)? }),
             None => Err(Failure::usage("--kubelet requires exactly one region. Use --region REGION")),
         },
@@ -210,19 +210,14 @@ fn grant(args: &ApiCredentialCreateArgs, global: &GlobalArgs, now_ms: i64) -> Re
 
 /// Opens a session in the credential's regions. Checks the user of `--set-credentials` before
 /// anything is registered.
-async fn open_for(
-    new: &KeyFile,
-    user: Option<&str>,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<Session> {
-    let config = user.map(|user| config_for(user, global, host)).transpose()?;
+async fn open_for(new: &KeyFile, user: Option<&str>, cx: &Context) -> Result<Session> {
+    let config = user.map(|user| config_for(user, cx)).transpose()?;
     let regions = match &new.grant {
         Grant::Kubelet { region, .. } => vec![region.to_string()],
-        Grant::Tenant { .. } | Grant::Restricted { .. } | Grant::Operator => global.region.clone(),
+        Grant::Tenant { .. } | Grant::Restricted { .. } | Grant::Operator => cx.global.region.clone(),
     };
 
-    let session = open(regions, global, host).await?;
+    let session = open(regions, cx).await?;
     if let Some((name, (file, _))) = user.zip(config)
         && new.grant != Grant::Operator
         && let Some(key) = file.config.user(name).and_then(|user| user.access_key.as_ref())
@@ -237,7 +232,7 @@ async fn open_for(
 }
 
 /// Returns this session's connection settings, to be stored in the key file for its holder.
-pub(super) async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
+pub(super) async fn connection(session: &Session, cx: &Context) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {
@@ -263,12 +258,12 @@ pub(super) async fn connection(session: &Session, global: &GlobalArgs) -> Result
         server: session.settings.endpoints()?.join(","),
         cluster_name,
         certificate_authority_data: pem.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
-        region: input::explicit_region(global).or(only).map(str::to_owned),
+        region: input::explicit_region(cx).or(only).map(str::to_owned),
     })
 }
 
 /// Registers the credential with all regions, and prints a line for each.
-async fn register(new: &KeyFile, session: &Session, is_printed: bool, host: &mut Host) -> Result<Tally> {
+async fn register(new: &KeyFile, session: &Session, is_printed: bool, cx: &Context) -> Result<Tally> {
     let user = |tenant: &TenantId, roles: &Roles| admin::TenantGrant {
         tenant: tenant.to_string(),
         roles: wire_roles(*roles),
@@ -301,13 +296,13 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool, host: &mut
         vec![created.and_then(|response| required(response.credential, "credential"))]
     };
 
-    let tally = session.targets.change_all(host, work, |host, label, _| {
+    let tally = session.targets.change_all(cx, work, |cx, label, _| {
         let line = labelled(label, &format!("credential/{} created", new.access_key));
         if !is_printed {
-            return host.line(line);
+            return cx.line(line);
         }
         // Standard output is reserved for the keys.
-        host.note(&line);
+        cx.note(&line);
         Ok(())
     });
     tally.await
@@ -336,7 +331,7 @@ async fn create_credential(
 
 /// Saves the keys without registering them. For an operator, also prints the `[operator]` section
 /// for the nodes' configuration.
-fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     if args.output.is_none() && args.set_credentials.is_none() {
         return Err(Failure::usage(
             "--offline requires --output FILE or --set-credentials USER to save the keys",
@@ -347,37 +342,37 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, h
         new.write(file)?;
     }
     if let Some(user) = &args.set_credentials {
-        write_user(user, new, global, host)?;
+        write_user(user, new, cx)?;
     }
 
     if new.grant == Grant::Operator {
         let access_key = new.access_key;
         let public_key = new.public_key();
         if new.principal.as_str() != CONFIGURED_OPERATOR {
-            host.note(&format!(
+            cx.note(&format!(
                 "note: lists and the audit trail show a credential from the nodes' configuration as \
                  \"{CONFIGURED_OPERATOR}\", not as \"{}\"",
                 new.principal
             ));
         }
-        host.note("note: add this section to the configuration file of every pi-region node:");
-        host.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""))?;
+        cx.note("note: add this section to the configuration file of every pi-region node:");
+        cx.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""))?;
     }
     Ok(())
 }
 
 /// Validates the user name, and returns the configuration and its path.
-fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(ConfigFile, PathBuf)> {
+fn config_for(user: &str, cx: &Context) -> Result<(ConfigFile, PathBuf)> {
     if user.trim().is_empty() {
         return Err(Failure::usage("--set-credentials: the user name must not be empty"));
     }
-    config::load_current(global, host)
+    config::load_current(cx)
 }
 
-fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {
-    let (mut file, path) = config_for(user, global, host)?;
+fn write_user(user: &str, new: &KeyFile, cx: &Context) -> Result {
+    let (mut file, path) = config_for(user, cx)?;
     file.set_user(user, new);
-    config::store(&path, &file, host)?;
-    host.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));
+    config::store(&path, &file, cx)?;
+    cx.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));
     Ok(())
 }

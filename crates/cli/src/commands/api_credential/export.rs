@@ -5,15 +5,14 @@ use pi_client::KeyFile;
 
 use super::names::{self, CredentialName, Unanswered};
 use super::{create, grant_of, keep_own_regions, open};
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 
-pub(super) async fn run(name: &CredentialName, global: &GlobalArgs, host: &mut Host) -> Result {
-    let mut session = open(global.region.clone(), global, host).await?;
-    keep_own_regions(&mut session, global, host).await;
+pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
+    let mut session = open(cx.global.region.clone(), cx).await?;
+    keep_own_regions(&mut session, cx).await;
     let (answers, _) =
-        names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session, host).await?;
+        names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session, cx).await?;
     let stored = names::only(name, &answers, &session)?;
 
     let grant = grant_of(stored).filter(|grant| grant.binding().is_some());
@@ -33,6 +32,6 @@ pub(super) async fn run(name: &CredentialName, global: &GlobalArgs, host: &mut H
 
     let mut file = KeyFile::generate(principal, grant)?;
     file.access_key = access_key;
-    file.connection = Some(create::connection(&session, global).await?);
-    host.print(file.to_yaml()?.as_bytes())
+    file.connection = Some(create::connection(&session, cx).await?);
+    cx.print(file.to_yaml()?.as_bytes())
 }

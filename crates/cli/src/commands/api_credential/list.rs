@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::fetch::stored;
 use super::{keep_own_regions, open, restrictions, tenants, wire_role};
-use crate::args::{Format, GlobalArgs, formats};
+use crate::args::{Format, formats};
 use crate::commands::print;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
 
 /// `pi credential list`.
@@ -39,36 +39,37 @@ struct Row {
 }
 
 /// Prints the credentials of all tenants, or of one.
-pub(crate) async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    let mut session = open(global.region.clone(), global, host).await?;
-    let has_skipped = keep_own_regions(&mut session, global, host).await;
+pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
+    let mut session = open(cx.global.region.clone(), cx).await?;
+    let has_skipped = keep_own_regions(&mut session, cx).await;
 
     let list = async |region: &RegionName| stored(&session, region, args.tenant.as_ref()).await;
-    let (answers, tally) = session.targets.read_all(host, list).await?;
+    let (answers, tally) = session.targets.read_all(cx, list).await?;
     let mut rows = merged(answers);
     match args.output {
         Some(Format::Name) => {
             rows.dedup_by(|a, b| a.credential.access_key_id == b.credential.access_key_id);
-            host.lines(
+            cx.lines(
                 rows.iter().map(|Row { credential, .. }| format!("credential/{}", credential.access_key_id)),
             )?;
         }
         Some(format) => {
-            print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, host)?
+            print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, cx)?
         }
         None if rows.is_empty() && tally.failed == 0 => {
-            host.note("No credentials found.");
+            cx.note("No credentials found.");
             if let Some(tenant) = &args.tenant
                 && let Some(similar) = tenants::similar(&session, tenant).await
             {
-                host.note(&format!("note: did you mean the tenant {similar:?}?"));
+                cx.note(&format!("note: did you mean the tenant {similar:?}?"));
             }
         }
         None if rows.is_empty() => {}
         None => {
             // A region that failed or was not queried may disagree.
-            let all = (tally.failed == 0 && global.region.is_empty() && !has_skipped).then_some(tally.done);
-            host.print(table(&rows, all, host.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
+            let all =
+                (tally.failed == 0 && cx.global.region.is_empty() && !has_skipped).then_some(tally.done);
+            cx.print(table(&rows, all, cx.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
         }
     }
     tally.outcome()

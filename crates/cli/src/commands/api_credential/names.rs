@@ -11,8 +11,8 @@ use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
 use super::list::{grant, user};
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::host::Host;
 use crate::session::Session;
 
 /// The error for an ambiguous name lists at most this many credentials.
@@ -78,11 +78,11 @@ pub(crate) async fn resolve(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<(Vec<Resolved>, Tally)> {
     let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
     let (answers, tally) =
-        if needs_lookup { look_up(names, unanswered, session, host).await? } else { Default::default() };
+        if needs_lookup { look_up(names, unanswered, session, cx).await? } else { Default::default() };
 
     let find = |name: &CredentialName| match name {
         CredentialName::AccessKey(key) => Ok(Resolved { key: *key, label: key.to_string() }),
@@ -103,11 +103,11 @@ pub(crate) async fn look_up(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<(Answers, Tally)> {
     let tenant = only_tenant(names.iter().map(tenant));
     let list = async |region: &RegionName| stored(session, region, tenant).await;
-    let (answers, tally) = session.targets.read_all(host, list).await?;
+    let (answers, tally) = session.targets.read_all(cx, list).await?;
     if answers.is_empty() {
         return Err(Failure::Counted(tally));
     }

@@ -10,8 +10,8 @@ use pi_client::{Client, reason};
 use pi_types::{RegionName, TenantId};
 
 use super::fetch::stored;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::session::{PAGE_SIZE, Session, all_pages};
 
 /// Maximum edit distance between a new tenant and one that the user may have meant.
@@ -58,12 +58,12 @@ impl NewTenant {
     }
 
     /// Reports the tenant. `remedy` is the sentence for the case that the name is a mistake.
-    pub(crate) fn report(&self, remedy: &str, host: &mut Host) {
+    pub(crate) fn report(&self, remedy: &str, cx: &Context) {
         let Self { name, regions, similar } = self;
         let new = format!("tenant \"{name}\" is new in {regions}");
         match similar {
-            Some(similar) => host.warn(&format!("{new}. Did you mean {similar:?}? {remedy}")),
-            None => host.note(&format!("note: {new}. To see all tenants: `pi get tenants`")),
+            Some(similar) => cx.warn(&format!("{new}. Did you mean {similar:?}? {remedy}")),
+            None => cx.note(&format!("note: {new}. To see all tenants: `pi get tenants`")),
         }
     }
 }

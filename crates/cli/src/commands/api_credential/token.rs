@@ -2,17 +2,16 @@
 
 use pi_client::CallOptions;
 
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::session::Session;
 
-pub(crate) async fn run(global: &GlobalArgs, host: &mut Host) -> Result {
-    let session = Session::open(global, host).await?;
+pub(crate) async fn run(cx: &Context) -> Result {
+    let session = Session::open(cx).await?;
     let region = session.targets.only("a token is valid in one region. Specify one region with -r REGION")?;
 
     let options = CallOptions { region: Some(region.clone()), ..CallOptions::default() };
     let token = session.client.token(options).await?;
-    host.print(token.expose())?;
-    host.print("\n")
+    cx.print(token.expose())?;
+    cx.print("\n")
 }

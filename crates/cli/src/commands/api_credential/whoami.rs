@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::list::{grant, roles};
 use super::restrictions;
-use crate::args::{Format, GlobalArgs};
+use crate::args::Format;
 use crate::commands::print;
+use crate::context::Context;
 use crate::failure::Result;
-use crate::host::Host;
 use crate::output::{or_none, timestamp};
 use crate::session::{Session, required};
 
@@ -19,24 +19,24 @@ use crate::session::{Session, required};
 type Answer = (Credential, GetCallerResponse);
 
 /// Prints the caller's identity, roles, scope and expiry.
-pub(crate) async fn run(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
-    let session = Session::open(global, host).await?;
+pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
+    let session = Session::open(cx).await?;
     let ask = async |region: &RegionName| -> Result<Answer> {
         let request = GetCallerRequest { region: region.to_string() };
         let mut answer = session.read(region, Client::get_caller, request).await?;
         Ok((required(answer.credential.take(), "credential")?, answer))
     };
 
-    let (answers, tally) = session.targets.read_all(host, ask).await?;
+    let (answers, tally) = session.targets.read_all(cx, ask).await?;
 
     let mut values: Vec<Value> = answers.iter().map(|(region, answer)| value(region, answer)).collect();
     match format {
-        None => host.print(
+        None => cx.print(
             answers.iter().map(|(region, answer)| text(region, answer)).collect::<Vec<_>>().join("\n"),
         )?,
         Some(_) if values.is_empty() => {}
-        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, host)?,
-        Some(format) => print::value(values.remove(0), format, host)?,
+        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
+        Some(format) => print::value(values.remove(0), format, cx)?,
     }
     tally.outcome()
 }

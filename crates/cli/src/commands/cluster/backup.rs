@@ -10,8 +10,8 @@ use pi_runtime::partial::Partial;
 use pi_types::RegionName;
 use prost::Message as _;
 
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::output;
 use crate::session::Session;
 
@@ -21,7 +21,7 @@ const BACKUP_MAGIC: &[u8] = b"pibackup";
 const BACKUP_START_BYTES: usize = 64 * 1024;
 
 /// Downloads a region's backup. The file appears at `path` only once it is complete.
-pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, cx: &Context) -> Result {
     let shown = &path.display().to_string();
     let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
 
@@ -56,7 +56,7 @@ pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, hos
         let group: String = old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         let kept = path.with_added_extension(group);
         std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
-        host.warn(&format!(
+        cx.warn(&format!(
             "{shown} was a backup of region {} of cluster {}{which}. It was moved to {}. Pass a file name \
              for each region to --output",
             old.region,
@@ -66,8 +66,8 @@ pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, hos
     }
 
     partial.persist().map_err(|cause| failed(shown, cause))?;
-    host.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
-    host.note(&format!(
+    cx.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
+    cx.note(&format!(
         "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
          {shown}`"
     ));

@@ -15,9 +15,8 @@ use pi_cluster_file::{Cluster, Region};
 use pi_types::terminal::shell_word;
 
 use super::POLL_EVERY;
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::session::Session;
 
 /// How many times longer than `--wait` a new node may catch up without visible progress.
@@ -29,7 +28,6 @@ pub(super) struct ClusterFile<'a> {
     /// Has only the regions that the command acts in.
     cluster: Cluster,
     has_several_regions: bool,
-    global: &'a GlobalArgs,
     /// How long the command waits without progress.
     wait: Duration,
 }
@@ -37,12 +35,12 @@ pub(super) struct ClusterFile<'a> {
 impl<'a> ClusterFile<'a> {
     /// Reads the file. Only `-r` narrows its regions: a context's default region would silently
     /// leave the others out.
-    pub(super) fn load(path: &'a Path, wait: Duration, global: &'a GlobalArgs) -> Result<Self> {
+    pub(super) fn load(path: &'a Path, wait: Duration, cx: &Context) -> Result<Self> {
         let unusable = |error| Failure::local(pi_runtime::causes::text(&error));
         let mut cluster = Cluster::load(path).map_err(unusable)?;
 
         let names: Vec<_> = cluster.regions.keys().map(ToString::to_string).collect();
-        let chosen: Vec<_> = global.region.iter().map(|name| name.trim()).collect();
+        let chosen: Vec<_> = cx.global.region.iter().map(|name| name.trim()).collect();
         if let Some(unknown) = chosen.iter().find(|chosen| !names.iter().any(|name| name == *chosen)) {
             return Err(Failure::usage(format!(
                 "{} has no region {unknown:?}. Its regions are: {}",
@@ -53,7 +51,7 @@ impl<'a> ClusterFile<'a> {
 
         cluster.regions.retain(|name, _| chosen.is_empty() || chosen.contains(&name.as_str()));
         let has_several_regions = cluster.regions.len() > 1;
-        Ok(Self { path, cluster, has_several_regions, global, wait })
+        Ok(Self { path, cluster, has_several_regions, wait })
     }
 
     /// The prefix for this region's output lines, if any.
@@ -67,9 +65,9 @@ impl<'a> ClusterFile<'a> {
     }
 
     /// Names the generated configuration, if the operator has not chosen any.
-    fn config_hint(&self, host: &Host) -> String {
+    fn config_hint(&self, cx: &Context) -> String {
         let generated = self.path.with_file_name("config");
-        if self.global.config.is_some() || host.var("PI_CONFIG").is_some() || !generated.exists() {
+        if cx.global.config.is_some() || cx.var("PI_CONFIG").is_some() || !generated.exists() {
             return String::new();
         }
         let path = generated.display().to_string();
@@ -80,15 +78,14 @@ impl<'a> ClusterFile<'a> {
     }
 
     /// Opens an operator's session for one region, and checks that it is for the file's cluster.
-    async fn open(&self, region: &Region, host: &mut Host) -> Result<Session> {
-        let global =
-            GlobalArgs { region: vec![region.name.to_string()], all_regions: false, ..self.global.clone() };
+    async fn open(&self, region: &Region, cx: &Context) -> Result<Session> {
+        let cx = &cx.in_regions(vec![region.name.to_string()]);
         let mut retry = RetryDeadline::new(self.wait);
         let session = loop {
-            match Session::open_as(Side::Operator, &global, host).await {
+            match Session::open_as(Side::Operator, cx).await {
                 Ok(session) => break session,
-                Err(Failure::Local(text)) => return Err(Failure::Local(text + &self.config_hint(host))),
-                Err(failure) => retry.wait_after(failure, host).await?,
+                Err(Failure::Local(text)) => return Err(Failure::Local(text + &self.config_hint(cx))),
+                Err(failure) => retry.wait_after(failure, cx).await?,
             }
         };
 
@@ -146,7 +143,7 @@ impl RetryDeadline {
 
     /// Pauses after a failure that ends when a server has started, reloaded or caught up. Returns
     /// any other failure.
-    async fn wait_after(&mut self, failure: Failure, host: &mut Host) -> Result {
+    async fn wait_after(&mut self, failure: Failure, cx: &Context) -> Result {
         let temporary = [reason::NODE_NOT_READY, reason::QUORUM_AT_RISK, reason::UNKNOWN_REGION];
         if !failure.retryable() && !temporary.iter().any(|reason| failure.is(reason)) {
             return Err(failure);
@@ -155,7 +152,7 @@ impl RetryDeadline {
         let cause = cause_of(&failure);
         self.pause(&cause).await?;
         if cause != self.noted {
-            host.note(&format!("waiting: {cause}"));
+            cx.note(&format!("waiting: {cause}"));
             self.noted = cause;
         }
         Ok(())

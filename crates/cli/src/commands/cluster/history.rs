@@ -7,9 +7,9 @@ use pi_client::{Client, reason};
 use pi_types::RegionName;
 
 use crate::commands::history::if_older;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::session::{Completion, Session};
 
 /// A region that refuses the caller, or is too old to have a history, erases nothing.
@@ -43,9 +43,9 @@ pub(crate) enum HistorySetting {
 }
 
 /// Runs the command in each region.
-pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, cx: &Context) -> Result {
     if args.setting == Some(HistorySetting::Off) && !args.dry_run {
-        announce(args, session, host).await?;
+        announce(args, session, cx).await?;
     }
 
     let apply = async |region: &RegionName| -> Result<String> {
@@ -65,31 +65,30 @@ pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut
     let work = async |region: &RegionName| {
         vec![apply(region).await.map_err(|failure| if_older(failure, region, ""))]
     };
-    let tally = session.targets.change_all(host, work, |host, label, line| host.line(labelled(label, &line)));
+    let tally = session.targets.change_all(cx, work, |cx, label, line| cx.line(labelled(label, &line)));
     tally.await?.outcome()
 }
 
 /// Shows what each region will erase, and asks on a terminal. A region that does not answer counts
 /// as one with history, and the change itself reports its error.
-async fn announce(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
+async fn announce(args: &ClusterHistoryArgs, session: &Session, cx: &Context) -> Result {
     let mut affected = Vec::new();
     let work = async |region: &RegionName| read(session, region).await;
-    let announced = session.targets.for_each_region(host, work, |host, region, answer| {
+    let announced = session.targets.for_each_region(cx, work, |cx, region, answer| {
         let count = match answer {
             Ok(GetHistoryResponse { enabled: false, .. }) => return Ok(()),
             Ok(history) => history.count,
             Err(failure) if ALSO_REFUSE_THE_CHANGE.iter().any(|reason| failure.is(reason)) => return Ok(()),
             Err(_) => None,
         };
-        host.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
+        cx.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
         affected.push(region.to_string());
         Ok(())
     });
     announced.await?;
 
-    let asks = !affected.is_empty() && !args.yes && host.interactive();
-    if asks && !host.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", ")))
-    {
+    let asks = !affected.is_empty() && !args.yes && cx.interactive();
+    if asks && !cx.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", "))) {
         return Err(Failure::local("nothing was changed. To skip the question, add --yes"));
     }
     Ok(())

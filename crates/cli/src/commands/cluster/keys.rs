@@ -11,18 +11,18 @@ use serde_json::{Value, json};
 use super::{POLL_EVERY, STUCK_AFTER};
 use crate::args::Format;
 use crate::commands::print;
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::output::{Table, age, timestamp};
 use crate::session::{Completion, Session};
 
 /// Prints the seeds of each region, and the progress of a rotation.
-pub(super) async fn list(format: Option<Format>, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn list(format: Option<Format>, session: &Session, cx: &Context) -> Result {
     let (rotations, tally) =
-        session.targets.read_all(host, async |region| rotation(session, region).await).await?;
+        session.targets.read_all(cx, async |region| rotation(session, region).await).await?;
     if let Some(format) = format {
-        print::value(json!({"regions": Value::from_iter(rotations.into_iter().map(value))}), format, host)?;
+        print::value(json!({"regions": Value::from_iter(rotations.into_iter().map(value))}), format, cx)?;
         return tally.outcome();
     }
 
@@ -33,17 +33,17 @@ pub(super) async fn list(format: Option<Format>, session: &Session, host: &mut H
         .column("SEED", |(_, seed)| &seed.id)
         .column("ACTIVE", |(_, seed)| seed.active)
         .column("PAYLOADS", |(_, seed)| seed.payloads)
-        .column("AGE", |(_, seed)| age(host.now_ms() - seed.create_time_ms))
+        .column("AGE", |(_, seed)| age(cx.now_ms() - seed.create_time_ms))
         .column("PROVIDER", |(_, seed)| &seed.provider)
         .column("KEY", |(_, seed)| &seed.key_id);
-    host.print(table.render())?;
+    cx.print(table.render())?;
     for (region, rotation) in rotations {
         if rotation.payloads_waiting > 0 {
-            host.note(&format!("note: {region}: {} left to re-encrypt", payloads(rotation.payloads_waiting)));
+            cx.note(&format!("note: {region}: {} left to re-encrypt", payloads(rotation.payloads_waiting)));
         }
         let seal = rotation.seal.unwrap_or_default();
         if seal.state != "healthy" {
-            host.warn(&format!("{region}: {}", seal.detail));
+            cx.warn(&format!("{region}: {}", seal.detail));
         }
     }
     tally.outcome()
@@ -68,20 +68,20 @@ fn value((region, rotation): (RegionName, GetRotationResponse)) -> Value {
 }
 
 /// Rotates the regions sequentially, so that a KMS misconfiguration affects only the first.
-pub(super) async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result {
+pub(super) async fn rotate(no_wait: bool, session: &Session, cx: &Context) -> Result {
     let mut tally = Tally::default();
     for region in &session.targets.regions {
-        let outcome = rotate_region(region, no_wait, session, host).await;
+        let outcome = rotate_region(region, no_wait, session, cx).await;
         if let Err(Failure::Output(_)) = outcome {
             return outcome;
-        } else if tally.record(host, session.targets.label(region), outcome).is_none() {
+        } else if tally.record(cx, session.targets.label(region), outcome).is_none() {
             break;
         }
     }
     tally.outcome()
 }
 
-async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, host: &mut Host) -> Result {
+async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, cx: &Context) -> Result {
     let label = session.targets.label(region);
     let before = rotation(session, region).await?;
 
@@ -96,10 +96,10 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, ho
     let request = RotateKeyRequest { region: region.to_string(), expect_active_seed: before.active_seed };
     let after = session.change(region, Completion::Typed, Client::rotate_key, request).await?;
     if !after.rotated {
-        host.note(&format!("note: {region}: another request has already rotated the encryption seed"));
+        cx.note(&format!("note: {region}: another request has already rotated the encryption seed"));
     }
 
-    host.line(labelled(label, &format!("seed/{} active", after.active_seed)))?;
+    cx.line(labelled(label, &format!("seed/{} active", after.active_seed)))?;
     if no_wait {
         return Ok(());
     }
@@ -107,11 +107,11 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, ho
     // The region reseals in the background. Waiting only reports its progress.
     let mut left = after.payloads_waiting;
     while left > 0 {
-        host.note(&format!("{region}: {} left to re-encrypt", payloads(left)));
+        cx.note(&format!("{region}: {} left to re-encrypt", payloads(left)));
         left = wait_for_progress(region, left, session).await?;
     }
 
-    host.line(labelled(label, "all secrets are encrypted with the active encryption seed"))
+    cx.line(labelled(label, "all secrets are encrypted with the active encryption seed"))
 }
 
 /// Polls until the number of payloads to reseal differs from `left`, and returns it.

@@ -10,8 +10,8 @@ use pi_client::{CallOptions, Client, Error};
 use pi_types::RegionName;
 
 use super::{POLL_EVERY, STUCK_AFTER};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::session::{Completion, Session};
 
 /// The note after a node has left its region.
@@ -28,10 +28,10 @@ pub(super) struct Members<'a> {
 
 impl Members<'_> {
     /// Bootstraps the region's Raft group with its initial members.
-    pub(super) async fn form(self, members: Vec<admin::Member>, host: &mut Host) -> Result {
+    pub(super) async fn form(self, members: Vec<admin::Member>, cx: &Context) -> Result {
         self.send(Client::bootstrap, admin::BootstrapRequest { region: self.region.to_string(), members })
             .await?;
-        host.line(format!("region/{} formed", self.region))
+        cx.line(format!("region/{} formed", self.region))
     }
 
     /// Adds node `new`, replacing `old` if given. If `new` is `None`, only reserves a node id.
@@ -40,9 +40,9 @@ impl Members<'_> {
         new: Option<u64>,
         address: Option<String>,
         old: Option<u64>,
-        host: &mut Host,
+        cx: &Context,
     ) -> Result {
-        let Some(node_id) = new else { return self.reserve(old, host).await };
+        let Some(node_id) = new else { return self.reserve(old, cx).await };
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let raft_address = address.unwrap_or_default();
@@ -53,33 +53,33 @@ impl Members<'_> {
             Some(old) => format!("node/{old} replaced by node/{node_id}"),
             None => format!("node/{node_id} added"),
         };
-        self.change(step, done, host).await?;
+        self.change(step, done, cx).await?;
         if old.is_some() && !validate_only {
-            host.note(REMOVED);
+            cx.note(REMOVED);
         }
         Ok(())
     }
 
-    pub(super) async fn remove(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn remove(self, node_id: u64, cx: &Context) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::RemoveNodeRequest { region, node_id, validate_only };
         let step =
             async |options| Ok(self.session.client.remove_node(request.clone(), options).await?.change);
-        self.change(step, format!("node/{node_id} removed"), host).await?;
+        self.change(step, format!("node/{node_id} removed"), cx).await?;
         if !validate_only {
-            host.note(REMOVED);
+            cx.note(REMOVED);
         }
         Ok(())
     }
 
     /// Lets the region use log formats that only the current version reads.
-    pub(super) async fn finalize_upgrade(self, host: &mut Host) -> Result {
+    pub(super) async fn finalize_upgrade(self, cx: &Context) -> Result {
         let Members { region, validate_only, .. } = self;
         let request = admin::FinalizeUpgradeRequest { region: region.to_string(), validate_only };
         let format = self.send(Client::finalize_upgrade, request).await?.log_format;
         if !validate_only {
-            return host.line(format!("region/{region} upgraded: log format {format}"));
+            return cx.line(format!("region/{region} upgraded: log format {format}"));
         }
 
         // The response does not say whether the format would change.
@@ -88,7 +88,7 @@ impl Members<'_> {
         } else {
             format!("region/{region} would be upgraded to log format {format} (dry run)")
         };
-        host.line(outcome)
+        cx.line(outcome)
     }
 
     /// The log format that the region uses. A lagging node may still report an older one.
@@ -101,30 +101,30 @@ impl Members<'_> {
     }
 
     /// Transfers leadership, by default to the node with the longest log.
-    pub(super) async fn transfer_leader(self, to: Option<u64>, host: &mut Host) -> Result {
+    pub(super) async fn transfer_leader(self, to: Option<u64>, cx: &Context) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::TransferLeaderRequest { region, node_id: to.unwrap_or_default(), validate_only };
         let leader = self.send(Client::transfer_leader, request).await?.leader_id;
-        host.line(format!(
+        cx.line(format!(
             "node/{leader} {}",
             if validate_only { "would become the leader (dry run)" } else { "leads" }
         ))
     }
 
     /// Prepares a node for a restart.
-    pub(super) async fn drain(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn drain(self, node_id: u64, cx: &Context) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::DrainNodeRequest { region, node_id, validate_only };
         let leader = self.send(Client::drain_node, request).await?.leader_id;
         if validate_only {
-            return host
+            return cx
                 .line(format!("node/{node_id} can be drained; node/{leader} would be the leader (dry run)"));
         }
 
-        host.line(format!("node/{node_id} drained; node/{leader} leads"))?;
-        host.note(
+        cx.line(format!("node/{node_id} drained; node/{leader} leads"))?;
+        cx.note(
             "note: restart the node now (`systemctl restart pi-region`). It cannot become the leader until \
              it has restarted",
         );
@@ -132,40 +132,40 @@ impl Members<'_> {
     }
 
     /// Puts a drained node back into service.
-    pub(super) async fn undrain(self, node_id: u64, host: &mut Host) -> Result {
+    pub(super) async fn undrain(self, node_id: u64, cx: &Context) -> Result {
         let request = admin::UndrainNodeRequest { region: self.region.to_string(), node_id };
         self.send(Client::undrain_node, request).await?;
-        host.line(format!("node/{node_id} undrained"))
+        cx.line(format!("node/{node_id} undrained"))
     }
 
     /// Records a node's new addresses.
-    pub(super) async fn move_node(self, node_id: u64, address: &str, host: &mut Host) -> Result {
+    pub(super) async fn move_node(self, node_id: u64, address: &str, cx: &Context) -> Result {
         let region = self.region.to_string();
         let validate_only = self.validate_only;
         let request = admin::MoveNodeRequest { region, node_id, raft_address: address.into(), validate_only };
         let seed = self.send(Client::move_node, request).await?.member.unwrap_or_default().client_address;
         if validate_only {
-            return host.line(format!("node/{node_id} would move to {address} (dry run)"));
+            return cx.line(format!("node/{node_id} would move to {address} (dry run)"));
         }
-        host.line(format!("node/{node_id} moved to {address}"))?;
-        host.note(&format!(
+        cx.line(format!("node/{node_id} moved to {address}"))?;
+        cx.note(&format!(
             "note: the node's client address is {seed}. In each gateway's configuration, make sure that \
              `seeds` lists this address"
         ));
         Ok(())
     }
 
-    async fn reserve(self, old: Option<u64>, host: &mut Host) -> Result {
+    async fn reserve(self, old: Option<u64>, cx: &Context) -> Result {
         let Members { region, validate_only, .. } = self;
         let request = admin::ReserveNodeRequest { region: region.to_string(), validate_only };
         let id = self.send(Client::reserve_node, request).await?.node_id;
         if validate_only {
-            return host.line(format!("node/{id} would be reserved (dry run)"));
+            return cx.line(format!("node/{id} would be reserved (dry run)"));
         }
 
-        host.line(format!("node/{id} given out"))?;
+        cx.line(format!("node/{id} given out"))?;
         let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
-        host.note(&format!(
+        cx.note(&format!(
             "With a cluster file, add node {id} there instead: /usr/share/doc/pi-secrets/operating/scaling.md\n\
              Next steps without one:\n\
              1. On the machine that has the cluster's CA, create the node's certificate:\n   \
@@ -199,16 +199,16 @@ impl Members<'_> {
         &self,
         step: impl AsyncFn(CallOptions) -> Result<Option<MemberChange>>,
         done: String,
-        host: &mut Host,
+        cx: &Context,
     ) -> Result {
         // Each step needs a new request id, so `--request-id` does not apply.
         let step = async || step(CallOptions::default()).await.map(Option::unwrap_or_default);
         if self.validate_only {
-            return host.line(format!("next: {} (dry run)", step().await?.step));
+            return cx.line(format!("next: {} (dry run)", step().await?.step));
         }
-        let change = self.follow(step, host).await?;
-        host.line(done)?;
-        host.note(&tolerance_note(self.region, &change));
+        let change = self.follow(step, cx).await?;
+        cx.line(done)?;
+        cx.note(&tolerance_note(self.region, &change));
         Ok(())
     }
 
@@ -216,7 +216,7 @@ impl Members<'_> {
     async fn follow(
         &self,
         step: impl AsyncFn() -> Result<MemberChange>,
-        host: &mut Host,
+        cx: &Context,
     ) -> Result<MemberChange> {
         let region = self.region;
         let mut last_step = String::new();
@@ -225,7 +225,7 @@ impl Members<'_> {
             let pause = match step().await {
                 Ok(change) => {
                     if change.step != last_step {
-                        host.note(&change.step);
+                        cx.note(&change.step);
                         (last_step, since) = (change.step.clone(), Instant::now());
                     }
                     if change.done {
@@ -237,7 +237,7 @@ impl Members<'_> {
                 Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
                 Err(failure) => {
                     if !last_step.is_empty() {
-                        host.note(
+                        cx.note(
                             "note: the membership change is incomplete. Run the same command again to \
                              continue",
                         );

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::args::Format;
 use crate::commands::print;
 use crate::commands::version::release;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::output::{Table, age, bytes, timestamp};
 use crate::session::Session;
 use crate::typed;
@@ -21,21 +21,21 @@ pub(super) async fn run(
     format: Option<Format>,
     ignore_warnings: bool,
     session: &Session,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result {
     let inspect = async |region: &RegionName| {
         let request = InspectRegionRequest { region: region.to_string() };
         session.read(region, Client::inspect_region, request).await.map_err(if_down)
     };
 
-    let (regions, tally) = session.targets.read_all(host, inspect).await?;
+    let (regions, tally) = session.targets.read_all(cx, inspect).await?;
     if let Some(format) = format {
-        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, host)?;
+        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, cx)?;
     } else {
-        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, host.now_ms())).collect();
-        host.text(&texts.join("\n"))?;
+        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, cx.now_ms())).collect();
+        cx.text(&texts.join("\n"))?;
         for note in regions.iter().filter_map(|(name, region)| upgrade_note(name, region)) {
-            host.note(&note);
+            cx.note(&note);
         }
     }
 

@@ -8,8 +8,8 @@ use pi_client::Hidden;
 use pi_client::config::{InteractiveMode, Keyless, LoginCommand, LoginVariable};
 use pi_types::terminal::{escaped, shell_word};
 
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 
 /// The options of `pi config set-credentials` for a user without a secret key.
 #[derive(Debug, Args)]
@@ -56,29 +56,23 @@ impl Consent {
 
     /// Fails unless the user accepts `command`, which comes from `file`. `servers` are the gateways
     /// that the same file names.
-    pub(super) fn check(
-        self,
-        command: &LoginCommand,
-        file: &Path,
-        servers: &[&str],
-        host: &mut Host,
-    ) -> Result {
+    pub(super) fn check(self, command: &LoginCommand, file: &Path, servers: &[&str], cx: &Context) -> Result {
         let (file, program) = (file.display(), &command.command);
         if self == Self::Given {
-            host.note(&format!("note: accepted the login command {program:?} from {file}"));
+            cx.note(&format!("note: accepted the login command {program:?} from {file}"));
             return Ok(());
         }
 
         // Arguments may contain a client secret, so only a terminal shows them.
-        if host.interactive() {
+        if cx.interactive() {
             let receivers = match servers {
                 [] => String::new(),
                 all => format!(", and send its tokens to {}", all.join(", ")),
             };
             let intro =
                 format!("{file} names a login command. Pi would run it with your permissions{receivers}");
-            host.show(&format!("{}:\n  {}", escaped(&intro), command_line(command)));
-            if host.confirm("Accept this command?") {
+            cx.show(&format!("{}:\n  {}", escaped(&intro), command_line(command)));
+            if cx.confirm("Accept this command?") {
                 return Ok(());
             }
         }

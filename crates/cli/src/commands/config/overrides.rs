@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::args::GlobalArgs;
 use crate::config::Config;
-use crate::host::Host;
+use crate::context::Context;
 
 /// The variables whose values no message shows.
 const HIDDEN: [&str; 3] = ["PI_ACCESS_KEY", "PI_SECRET_KEY", "PI_TOKEN"];
 
 /// Names each variable that contradicts a new or explicitly given value of the current context.
-pub(super) fn warn(before: &Config, after: &Config, global: &GlobalArgs, host: &mut Host) {
+pub(super) fn warn(before: &Config, after: &Config, cx: &Context) {
     let before = settings(before);
-    let given = [Some(global.region.join(",")), global.namespace.clone(), global.server.clone()];
+    let given = [Some(cx.global.region.join(",")), cx.global.namespace.clone(), cx.global.server.clone()];
 
     // With PI_CONTEXT, a change of the current context has no effect, whatever it is.
     let after = settings(after);
@@ -22,10 +21,10 @@ pub(super) fn warn(before: &Config, after: &Config, global: &GlobalArgs, host: &
     let any_is_new = after.iter().any(|(variable, value)| is_new(variable, value));
 
     for (variable, value) in &after {
-        let Some(set) = host.var(variable).filter(|set| set != value) else { continue };
+        let Some(set) = cx.var(variable).filter(|set| set != value) else { continue };
         if is_new(variable, value) || (any_is_new && *variable == "PI_CONTEXT") {
             let shown = if HIDDEN.contains(variable) { String::new() } else { format!("={set}") };
-            host.warn(&format!(
+            cx.warn(&format!(
                 "{variable}{shown} in your environment overrides the configuration file. To use the file's \
                  setting, run: unset {variable}"
             ));

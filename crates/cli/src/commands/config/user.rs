@@ -10,10 +10,9 @@ use pi_types::terminal::shell_word;
 
 use super::keyless::{Consent, KeylessArgs};
 use super::{check_name, regions, set};
-use crate::args::GlobalArgs;
 use crate::config::{ConfigFile, load_key_file};
+use crate::context::{Context, SECRET_INPUT_BYTES_MAX};
 use crate::failure::{Failure, Result};
-use crate::host::{Host, SECRET_INPUT_BYTES_MAX};
 
 /// `pi config set-credentials`.
 #[derive(Debug, Args)]
@@ -42,17 +41,16 @@ pub(crate) struct SetCredentialsArgs {
 pub(super) fn set_credentials(
     target: &mut ConfigFile,
     args: &SetCredentialsArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<String> {
     check_name("user", &args.name)?;
-    let region = regions(global)?;
-    let access_key = given(&global.access_key);
+    let region = regions(cx)?;
+    let access_key = given(&cx.global.access_key);
 
     // A user has only one identity, so the options for them exclude each other.
     let claims = [args.token.is_some(), args.insecure_tenant.is_some(), args.insecure_operator.is_some()];
     let identities =
-        usize::from(access_key.is_some() || global.secret_key.is_some() || args.secret_key_stdin)
+        usize::from(access_key.is_some() || cx.global.secret_key.is_some() || args.secret_key_stdin)
             + usize::from(args.from_file.is_some())
             + claims.into_iter().filter(|is_given| *is_given).count();
     if identities > 1 {
@@ -70,8 +68,8 @@ pub(super) fn set_credentials(
         )));
     }
 
-    let file = args.from_file.as_ref().map(|file| load_key_file(file, host)).transpose()?;
-    let keys = read_keys(args, access_key, global, host)?;
+    let file = args.from_file.as_ref().map(|file| load_key_file(file, cx)).transpose()?;
+    let keys = read_keys(args, access_key, cx)?;
 
     // A new identity replaces the old one, but keeps the user's region.
     let mut keyless = if identities == 0 { target.keyless(&args.name) } else { Keyless::default() };
@@ -81,7 +79,7 @@ pub(super) fn set_credentials(
         keyless = file.keyless().clone();
         keyless.command = keyless.command.map(|command| command.resolved(path));
         if let (Some(command), None) = (&keyless.command, &args.keyless.exec_command) {
-            Consent::from_flag(args.keyless.allow_exec).check(command, path, &[], host)?;
+            Consent::from_flag(args.keyless.allow_exec).check(command, path, &[], cx)?;
         }
     } else if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);
@@ -118,30 +116,29 @@ pub(super) fn set_credentials(
 fn read_keys(
     args: &SetCredentialsArgs,
     access_key: Option<String>,
-    global: &GlobalArgs,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<Option<(String, Hidden)>> {
     let Some(access_key) = access_key else {
-        return if global.secret_key.is_some() || args.secret_key_stdin {
+        return if cx.global.secret_key.is_some() || args.secret_key_stdin {
             Err(Failure::usage("a secret key requires --access-key KEY"))
         } else {
             Ok(None)
         };
     };
 
-    let secret_key = match (&global.secret_key, args.secret_key_stdin) {
+    let secret_key = match (&cx.global.secret_key, args.secret_key_stdin) {
         (Some(_), true) => {
             return Err(Failure::usage("--secret-key and --secret-key-stdin cannot be used together"));
         }
         (Some(secret_key), false) => secret_key.clone(),
-        (None, true) if !host.interactive() => {
-            let bytes = host.read_stdin(SECRET_INPUT_BYTES_MAX)?;
+        (None, true) if !cx.interactive() => {
+            let bytes = cx.read_stdin(SECRET_INPUT_BYTES_MAX)?;
             let text = pi_types::text::read(&bytes).map_err(|why| {
                 Failure::local(format!("cannot read the secret key from standard input: {why}"))
             })?;
             Hidden::new(text.trim())
         }
-        (None, _) if host.interactive() => {
+        (None, _) if cx.interactive() => {
             let typed = rpassword::prompt_password(format!("Secret key of {access_key}: "))
                 .map_err(|cause| Failure::local(format!("cannot prompt for the secret key: {cause}")))?;
             Hidden::new(typed)

@@ -23,8 +23,8 @@ use serde_json::json;
 pub(super) use self::docker::{helper_of, parse, read_text};
 use self::target::PullSource;
 use super::{IntegrateArgs, Puller};
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::host::Host;
 use crate::output::{self, Table};
 
 /// Maximum size of another program's configuration file.
@@ -57,11 +57,11 @@ impl Check {
 }
 
 /// Runs and prints all checks. The exit code is 1 if any check fails.
-pub(super) async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
+pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     let targets = args.registries.iter().map(|text| target(text)).collect::<Result<Vec<_>>>()?;
     let checks = match args.puller {
-        Puller::Docker | Puller::Containerd | Puller::Podman => helper::run(args.puller, targets, host).await,
-        Puller::Kubelet => kubelet::run(args, targets, host).await,
+        Puller::Docker | Puller::Containerd | Puller::Podman => helper::run(args.puller, targets, cx).await,
+        Puller::Kubelet => kubelet::run(args, targets, cx).await,
         Puller::Kubernetes => {
             return Err(Failure::usage(
                 "--check is not supported for kubernetes, which uses no plugin. To list the cluster's \
@@ -72,13 +72,13 @@ pub(super) async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
 
     let failed = checks.iter().filter(|row| !row.ok).count();
     if args.output.is_some() {
-        host.print(output::json(&json!({"ok": failed == 0, "checks": checks}))?)?;
+        cx.print(output::json(&json!({"ok": failed == 0, "checks": checks}))?)?;
     } else {
         let table = Table::new(&checks)
             .column("CHECK", |row| &row.check)
             .column("RESULT", |row| if row.ok { "ok" } else { "FAILED" })
             .column("DETAIL", |row| &row.detail);
-        host.print(table.render())?;
+        cx.print(table.render())?;
     }
 
     Tally { failed, ..Tally::default() }.outcome()
@@ -97,8 +97,8 @@ fn target(text: &str) -> Result<PullSource> {
 }
 
 /// Finds the Docker credential helper `name`.
-pub(super) fn helper_in_path(name: &str, host: &Host) -> Result<PathBuf, String> {
-    let directories: Vec<PathBuf> = std::env::split_paths(host.var("PATH").unwrap_or_default()).collect();
+pub(super) fn helper_in_path(name: &str, cx: &Context) -> Result<PathBuf, String> {
+    let directories: Vec<PathBuf> = std::env::split_paths(cx.var("PATH").unwrap_or_default()).collect();
     plugin::executable(&format!("docker-credential-{name}"), &directories, "PATH")
 }
 

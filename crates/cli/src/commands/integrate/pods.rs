@@ -13,9 +13,8 @@ use super::{
     Configuration, Inputs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, NODE_CONFIG, PROVIDER, Puller,
     provider_config,
 };
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::{Kind, Resource};
 use crate::session::{Filter, Session};
 use crate::{config, output};
@@ -29,41 +28,36 @@ struct Pods {
 }
 
 /// The configuration for the credential in `file`, or with `--rbac` its RBAC rule.
-pub(super) async fn configuration(
-    file: &Path,
-    args: &IntegrateArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<Configuration> {
+pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Context) -> Result<Configuration> {
     if args.puller != Puller::Kubelet {
         return Err(Failure::usage("--pods can only be used with `pi integrate kubelet`"));
     }
-    let pods = Pods::read(file, host)?;
+    let pods = Pods::read(file, cx)?;
     if args.rbac {
         return pods.rbac();
     }
 
-    let regions = pods.regions(global, host)?;
-    let global = GlobalArgs { region: regions.iter().map(ToString::to_string).collect(), ..global.clone() };
+    let regions = pods.regions(cx)?;
+    let cx = &cx.in_regions(regions.iter().map(ToString::to_string).collect());
     let registries = match args.registries.as_slice() {
-        [] => all_registries(&regions[0], &global, host).await?,
+        [] => all_registries(&regions[0], cx).await?,
         named => named.to_vec(),
     };
 
-    let inputs = Inputs::of(&IntegrateArgs { registries, ..args.clone() }, &global, host).await?;
-    pods.provider(&inputs, &global.region.join(","), file)
+    let inputs = Inputs::of(&IntegrateArgs { registries, ..args.clone() }, cx).await?;
+    pods.provider(&inputs, &cx.global.region.join(","), file)
 }
 
 /// The registries of the secrets in all namespaces.
-async fn all_registries(region: &RegionName, global: &GlobalArgs, host: &mut Host) -> Result<Vec<String>> {
-    let listed = Session::open(global, host).await?.list(Kind::Secret, region, &Filter::default()).await?;
+async fn all_registries(region: &RegionName, cx: &Context) -> Result<Vec<String>> {
+    let listed = Session::open(cx).await?.list(Kind::Secret, region, &Filter::default()).await?;
     let secrets = listed.iter().filter_map(Resource::as_secret);
     Ok(secrets.flat_map(|secret| secret.registries.clone()).collect())
 }
 
 impl Pods {
-    fn read(path: &Path, host: &mut Host) -> Result<Self> {
-        let file = config::load_key_file(path, host)?;
+    fn read(path: &Path, cx: &Context) -> Result<Self> {
+        let file = config::load_key_file(path, cx)?;
         let unfit = || {
             Failure::usage(format!(
                 "{} is not a credential file for pods. To create one: `pi credential create pods --tenant \
@@ -83,14 +77,16 @@ impl Pods {
     }
 
     /// The regions that the provider asks. At least one.
-    fn regions(&self, global: &GlobalArgs, host: &mut Host) -> Result<Vec<RegionName>> {
+    fn regions(&self, cx: &Context) -> Result<Vec<RegionName>> {
         match &self.region {
-            Some(only) if global.region.iter().all(|given| given == only.as_str()) => Ok(vec![only.clone()]),
+            Some(only) if cx.global.region.iter().all(|given| given == only.as_str()) => {
+                Ok(vec![only.clone()])
+            }
             Some(only) => Err(Failure::usage(format!(
                 "--pods points to a credential file that is valid only in region {only}. To use several \
                  regions, create a credential with -r FIRST,SECOND"
             ))),
-            None => match config::settings(global, Side::Tenant, host)?.regions()?.clone() {
+            None => match config::settings(Side::Tenant, cx)?.regions()?.clone() {
                 Regions::One(region) => Ok(vec![region]),
                 Regions::Several(regions) => Ok(regions),
                 Regions::All => {

@@ -18,10 +18,9 @@ use zeroize::Zeroizing;
 
 use super::check::{helper_in_path, helper_of, parse, read_text};
 use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, how_to_verify};
-use crate::args::GlobalArgs;
+use crate::context::Context;
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::output;
 
 const FIELD: &str = "credHelpers";
@@ -29,9 +28,9 @@ const FIELD: &str = "credHelpers";
 const LINKS_MAX: usize = 40;
 
 /// Adds the entries, and reports the file.
-pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    let path = file_of(args.puller, host)?;
-    let Entries { keys, mut notes } = Entries::of(&Inputs::of(args, global, host).await?, args.puller);
+pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
+    let path = file_of(args.puller, cx)?;
+    let Entries { keys, mut notes } = Entries::of(&Inputs::of(args, cx).await?, args.puller);
     if keys.is_empty() {
         return Err(Failure::local(format!("no entry to write. {}", notes.join(". "))));
     }
@@ -40,33 +39,33 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
     let added: Vec<&String> = keys.iter().filter(|key| !uses_pi(&before, key)).collect();
     for key in &added {
         if let Some(former) = former_source(&before, key) {
-            host.warn(&format!("{key} gets its login from Pi instead of {former}"));
+            cx.warn(&format!("{key} gets its login from Pi instead of {former}"));
         }
     }
-    if let Err(why) = helper_in_path(HELPER, host) {
-        host.warn(&why);
+    if let Err(why) = helper_in_path(HELPER, cx) {
+        cx.warn(&why);
     }
 
     if args.output.is_some() {
         let file = path.to_string_lossy();
-        return host.print(output::json(&json!({"file": file, "added": added, "notes": notes}))?);
+        return cx.print(output::json(&json!({"file": file, "added": added, "notes": notes}))?);
     }
 
     let verb = if added.is_empty() { "unchanged" } else { "updated" };
-    host.line(format!("{} {verb}", path.display()))?;
+    cx.line(format!("{} {verb}", path.display()))?;
     notes.push(format!("Pi provides the login for {}. {}", keys.join(", "), how_to_verify(args.puller)));
-    notes.iter().for_each(|note| host.note(&format!("note: {note}")));
+    notes.iter().for_each(|note| cx.note(&format!("note: {note}")));
     Ok(())
 }
 
 /// The file in which the program looks for `credHelpers`, and which outlasts a reboot.
-fn file_of(puller: Puller, host: &Host) -> Result<PathBuf> {
+fn file_of(puller: Puller, cx: &Context) -> Result<PathBuf> {
     match puller {
-        Puller::Docker | Puller::Containerd => docker_login::config_path(host),
-        Puller::Podman if let Some(file) = host.var("REGISTRY_AUTH_FILE") => Ok(file.into()),
+        Puller::Docker | Puller::Containerd => docker_login::config_path(cx),
+        Puller::Podman if let Some(file) = cx.var("REGISTRY_AUTH_FILE") => Ok(file.into()),
         Puller::Podman => {
-            let base = host.var("XDG_CONFIG_HOME").map(PathBuf::from);
-            let base = base.or_else(|| Some(host.home()?.join(".config")));
+            let base = cx.var("XDG_CONFIG_HOME").map(PathBuf::from);
+            let base = base.or_else(|| Some(cx.home()?.join(".config")));
             let unknown = || Failure::local("cannot locate ~/.config. Set HOME or REGISTRY_AUTH_FILE");
             Ok(base.ok_or_else(unknown)?.join("containers/auth.json"))
         }

@@ -16,9 +16,9 @@ use pi_types::{DEFAULT_SERVER, RegionName};
 
 use super::{Stored, Update};
 use crate::commands::history::{self, registries};
+use crate::context::Context;
 use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 use crate::object::Id;
 use crate::session::required;
 
@@ -32,7 +32,7 @@ struct ChosenLogin {
 
 impl Update<'_> {
     /// Takes registry, username and email from the stored secret if the options leave them out.
-    pub(super) async fn fill_in(&mut self, options: &mut CredentialArgs, host: &mut Host) -> Result {
+    pub(super) async fn fill_in(&mut self, options: &mut CredentialArgs, cx: &Context) -> Result {
         let mut agreed: Option<ChosenLogin> = None;
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
@@ -67,7 +67,7 @@ impl Update<'_> {
                 options.docker_email.take_if(|_| emails.len() > 1);
                 options.docker_username.take_if(|username| self.is_password_only && username.is_empty());
                 if let Some(username) = &options.docker_username {
-                    host.note(&self.announcement(&target.shown, username, &authors));
+                    cx.note(&self.announcement(&target.shown, username, &authors));
                 }
             }
             (None, Some(_)) if !self.is_password_only => {

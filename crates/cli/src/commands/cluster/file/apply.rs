@@ -17,9 +17,9 @@ use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
 use super::{ClusterFile, RESTORE, RetryDeadline, form};
 use crate::commands::cluster::members::REMOVED;
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::host::Host;
 use crate::session::Session;
 
 /// Whether the command changes anything.
@@ -31,33 +31,33 @@ pub(crate) enum Mode {
 
 /// Checks the file against all regions, then changes one after the other. A region that is down
 /// does not stop the others.
-pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, cx: &Context) -> Result {
     let mut tally = Tally::default();
     let mut checked = Vec::new();
     for region in file.cluster.regions.values() {
-        let target = FileRegion { file, region, session: file.open(region, host).await? };
-        match target.observe(&mut RetryDeadline::new(file.wait), host).await {
+        let target = FileRegion { file, region, session: file.open(region, cx).await? };
+        match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
             Ok(seen) => {
                 let refused = |refusal| Failure::local(target.refused(&refusal) + "\nNothing was changed");
                 let changes = plan::all(region, &seen).map_err(refused)?;
                 checked.push((target, seen, changes));
             }
-            failed => _ = tally.record(host, file.label(region), failed),
+            failed => _ = tally.record(cx, file.label(region), failed),
         }
     }
 
     for (target, seen, changes) in checked {
         // `pi cluster form` may have been interrupted before it wrote the record.
         if matches!(mode, Mode::Change) {
-            form::record(file, target.region, host);
+            form::record(file, target.region, cx);
         }
-        target.warn_if_redundancy_ends(&seen, host);
+        target.warn_if_redundancy_ends(&seen, cx);
         let outcome = match mode {
-            Mode::DryRun => target.print_plan(&changes, host),
-            Mode::Change if changes.is_empty() => target.print_match(&seen, host),
-            Mode::Change => target.converge(host).await,
+            Mode::DryRun => target.print_plan(&changes, cx),
+            Mode::Change if changes.is_empty() => target.print_match(&seen, cx),
+            Mode::Change => target.converge(cx).await,
         };
-        tally.record(host, file.label(target.region), outcome);
+        tally.record(cx, file.label(target.region), outcome);
     }
     tally.outcome()
 }
@@ -71,9 +71,9 @@ pub(super) struct FileRegion<'a> {
 
 impl FileRegion<'_> {
     /// Takes steps until the region matches the file.
-    pub(super) async fn converge(&self, host: &mut Host) -> Result {
+    pub(super) async fn converge(&self, cx: &Context) -> Result {
         let mut retry = RetryDeadline::new(self.file.wait);
-        let mut seen = self.observe(&mut retry, host).await?;
+        let mut seen = self.observe(&mut retry, cx).await?;
         let mut last_step = String::new();
         let first = seen.clone();
 
@@ -82,7 +82,7 @@ impl FileRegion<'_> {
             if let Ok(MemberChange { step, behind, .. }) = &answer {
                 let is_new = *step != last_step;
                 if is_new {
-                    host.note(&self.labelled(step));
+                    cx.note(&self.labelled(step));
                     last_step.clone_from(step);
                     retry.restart();
                 }
@@ -94,28 +94,28 @@ impl FileRegion<'_> {
                 }
             }
 
-            let before = std::mem::replace(&mut seen, self.observe(&mut retry, host).await?);
-            self.print_difference(&before, &seen, host)?;
+            let before = std::mem::replace(&mut seen, self.observe(&mut retry, cx).await?);
+            self.print_difference(&before, &seen, cx)?;
             // If the members have changed, a refusal may only mean that another run was faster.
             if roles(&before) != roles(&seen) {
                 retry.restart();
             } else if let Err(failure) = answer {
-                retry.wait_after(failure, host).await?;
+                retry.wait_after(failure, cx).await?;
             }
         }
 
         // A node that took over an address also has the removed node's service and directory.
         let is_unused = |old: &Member| seen.members.values().all(|it| it.raft_address != old.raft_address);
         if first.members.values().any(is_unused) {
-            host.note(REMOVED);
+            cx.note(REMOVED);
         }
-        self.print_match(&seen, host)
+        self.print_match(&seen, cx)
     }
 
-    fn warn_if_redundancy_ends(&self, seen: &Observed, host: &mut Host) {
+    fn warn_if_redundancy_ends(&self, seen: &Observed, cx: &Context) {
         let (name, wanted) = (&self.region.name, self.region.nodes.len());
         if wanted < 3 && wanted < seen.voters().len() {
-            host.warn(&format!("region {name} shrinks to fewer than 3 nodes, so one failure will stop it"));
+            cx.warn(&format!("region {name} shrinks to fewer than 3 nodes, so one failure will stop it"));
         }
     }
 
@@ -159,13 +159,13 @@ impl FileRegion<'_> {
     }
 
     /// Reads the region's members, and waits for a leader if necessary.
-    pub(super) async fn observe(&self, retry: &mut RetryDeadline, host: &mut Host) -> Result<Observed> {
+    pub(super) async fn observe(&self, retry: &mut RetryDeadline, cx: &Context) -> Result<Observed> {
         loop {
             match self.ask_leader().await {
                 Ok(Some(seen)) => return Ok(seen),
                 Ok(None) => retry.pause("the gateway does not reach the region's leader").await?,
                 Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => return Err(self.without_data()),
-                Err(failure) => retry.wait_after(failure, host).await?,
+                Err(failure) => retry.wait_after(failure, cx).await?,
             }
         }
     }
@@ -227,28 +227,28 @@ impl FileRegion<'_> {
         labelled(self.file.label(self.region), text)
     }
 
-    fn print_difference(&self, before: &Observed, after: &Observed, host: &mut Host) -> Result {
+    fn print_difference(&self, before: &Observed, after: &Observed, cx: &Context) -> Result {
         let added = (&after.voters() - &before.voters()).into_iter().map(|id| format!("node/{id} added"));
         let removed = before.members.keys().filter(|id| !after.members.contains_key(id));
         let lines = added.chain(removed.map(|id| format!("node/{id} removed")));
-        host.lines(lines.map(|line| self.labelled(&line)))
+        cx.lines(lines.map(|line| self.labelled(&line)))
     }
 
-    fn print_match(&self, seen: &Observed, host: &mut Host) -> Result {
+    fn print_match(&self, seen: &Observed, cx: &Context) -> Result {
         let name = &self.region.name;
         let ids: Vec<_> = seen.members.keys().map(u64::to_string).collect();
-        host.line(format!("region/{name} matches {}: nodes {}", self.file.path.display(), ids.join(", ")))?;
+        cx.line(format!("region/{name} matches {}: nodes {}", self.file.path.display(), ids.join(", ")))?;
 
         for (id, _) in seen.members.iter().filter(|(_, member)| !member.is_up) {
-            host.warn(&format!("node {id} does not answer. For the cause: `pi cluster status -r {name}`"));
+            cx.warn(&format!("node {id} does not answer. For the cause: `pi cluster status -r {name}`"));
         }
         Ok(())
     }
 
-    fn print_plan(&self, changes: &[Change], host: &mut Host) -> Result {
+    fn print_plan(&self, changes: &[Change], cx: &Context) -> Result {
         if changes.is_empty() {
             let path = self.file.path.display();
-            return host.line(format!("region/{} matches {path} (dry run)", self.region.name));
+            return cx.line(format!("region/{} matches {path} (dry run)", self.region.name));
         }
 
         let lines = changes.iter().filter_map(|change| match change {
@@ -257,7 +257,7 @@ impl FileRegion<'_> {
             Change::Add { id, replaces: Some(old) } => Some(format!("node/{id} would replace node/{old}")),
             Change::Remove(id) => Some(format!("node/{id} would be removed")),
         });
-        host.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))))
+        cx.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))))
     }
 }
 

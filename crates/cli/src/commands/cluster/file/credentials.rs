@@ -9,32 +9,30 @@ use pi_cluster_file::Kubernetes;
 use pi_types::TenantId;
 
 use super::ClusterFile;
-use crate::args::GlobalArgs;
 use crate::commands::api_credential::create::ApiCredentialCreateArgs;
 use crate::commands::api_credential::{create, fetch};
 use crate::config;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 
 /// The name and the role of a tenant's first credential.
 const ADMIN: &str = "admin";
 
 /// Registers the credential of the chart's Jobs, and creates the administrator of `tenant`.
-pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, host: &mut Host) -> Result {
-    let region = file.cluster.regions.keys().map(ToString::to_string).collect();
-    let global = GlobalArgs { region, all_regions: false, ..file.global.clone() };
+pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx: &Context) -> Result {
+    let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
 
     if let Some((region, _)) = file.cluster.in_kubernetes() {
         let path = file.path.parent().unwrap_or(Path::new("")).join(Kubernetes::credential(&region.name));
         let existing = ApiCredentialCreateArgs { resume: Some(path), ..Default::default() };
-        create::run(&existing, &global, host).await?;
+        create::run(&existing, cx).await?;
     }
 
     let Some(tenant) = tenant else { return Ok(()) };
     let path = PathBuf::from(format!("{tenant}.yaml"));
     if path.exists() {
-        check_registered(file, &tenant, &path, host).await?;
-        host.warn(&format!("{} exists, so no credential was created for tenant {tenant}", path.display()));
+        check_registered(file, &tenant, &path, cx).await?;
+        cx.warn(&format!("{} exists, so no credential was created for tenant {tenant}", path.display()));
         return Ok(());
     }
     ignore_in_git(&path)?;
@@ -45,14 +43,14 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, hos
         output: Some(path),
         ..Default::default()
     };
-    create::run(&admin, &global, host).await
+    create::run(&admin, cx).await
 }
 
 /// Fails if a region lacks the credential in `path`. Registering it could undo a revocation.
-async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path, host: &mut Host) -> Result {
-    let access_key = config::load_key_file(path, host)?.access_key.to_string();
+async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path, cx: &Context) -> Result {
+    let access_key = config::load_key_file(path, cx)?.access_key.to_string();
     for region in file.cluster.regions.values() {
-        let session = file.open(region, host).await?;
+        let session = file.open(region, cx).await?;
         let stored = fetch::stored(&session, &region.name, Some(tenant)).await?;
         if !stored.iter().any(|credential| credential.access_key_id == access_key) {
             return Err(Failure::local(format!(

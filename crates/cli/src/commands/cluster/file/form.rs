@@ -14,9 +14,9 @@ use pi_client::{CallOptions, Client, reason};
 use pi_cluster_file::Region;
 
 use super::{ClusterFile, POLL_EVERY, RESTORE, RetryDeadline};
+use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::wait_for;
-use crate::host::Host;
 use crate::session::Session;
 
 /// How long a new region may take until its status shows no failure.
@@ -38,29 +38,27 @@ enum Outcome {
 }
 
 /// Forms each region that is new. A region that fails does not stop the others.
-pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> Result {
-    if forming == Forming::Again && file.global.region.len() != 1 {
+pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) -> Result {
+    if forming == Forming::Again && cx.global.region.len() != 1 {
         return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
     }
 
     let mut tally = Tally::default();
     for region in file.cluster.regions.values() {
-        let session = file.open(region, host).await?;
+        let session = file.open(region, cx).await?;
         let outcome = match earlier_life(file, region) {
-            Some(evidence) if forming == Forming::New => {
-                confirm(file, region, &evidence, &session, host).await
-            }
-            _ => form(file, region, &session, host).await,
+            Some(evidence) if forming == Forming::New => confirm(file, region, &evidence, &session, cx).await,
+            _ => form(file, region, &session, cx).await,
         };
-        let Some(outcome) = tally.record(host, file.label(region), outcome) else { continue };
+        let Some(outcome) = tally.record(cx, file.label(region), outcome) else { continue };
 
-        record(file, region, host);
+        record(file, region, cx);
         match outcome {
             Outcome::Formed => {
                 settle(region, &session).await;
-                host.line(format!("region/{} formed", region.name))?;
+                cx.line(format!("region/{} formed", region.name))?;
             }
-            Outcome::AlreadyFormed => host.line(format!("region/{} is already formed", region.name))?,
+            Outcome::AlreadyFormed => cx.line(format!("region/{} is already formed", region.name))?,
         }
     }
     tally.outcome()
@@ -77,7 +75,7 @@ fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
 }
 
 /// Records that a region is formed. Only warns if that fails.
-pub(super) fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
+pub(super) fn record(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     let path = region.formed_record(file.path);
     if path.exists() {
         return;
@@ -86,7 +84,7 @@ pub(super) fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
     let text = "This region was formed. While this file exists, `pi cluster form` does not form it again.\n";
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     if let Err(cause) = directory.and_then(|()| std::fs::write(&path, text)) {
-        host.warn(&format!(
+        cx.warn(&format!(
             "cannot write {}: {}. Without this record, this command would form region {} again if it lost \
              all its disks",
             path.display(),
@@ -102,14 +100,14 @@ async fn confirm(
     region: &Region,
     evidence: &str,
     session: &Session,
-    host: &mut Host,
+    cx: &Context,
 ) -> Result<Outcome> {
     let mut retry = RetryDeadline::new(file.wait);
     loop {
         match inspect(region, session).await {
             Ok(_) => return Ok(Outcome::AlreadyFormed),
             Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => break,
-            Err(failure) => retry.wait_after(failure, host).await?,
+            Err(failure) => retry.wait_after(failure, cx).await?,
         }
     }
 
@@ -123,12 +121,7 @@ async fn confirm(
 }
 
 /// Forms the region as soon as the gateway and all nodes answer. The nodes refuse if one has data.
-async fn form(
-    file: &ClusterFile<'_>,
-    region: &Region,
-    session: &Session,
-    host: &mut Host,
-) -> Result<Outcome> {
+async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session, cx: &Context) -> Result<Outcome> {
     let members = region.nodes.iter().map(|(id, node)| Member {
         id: *id,
         raft_address: node.raft_address(),
@@ -141,13 +134,13 @@ async fn form(
     let mut may_have_formed = false;
     loop {
         let sent = session.client.bootstrap(request.clone(), CallOptions::default());
-        let Err(failure) = wait_for(host, &servers, sent).await.map_err(Failure::from) else { break };
+        let Err(failure) = wait_for(cx, &servers, sent).await.map_err(Failure::from) else { break };
         match failure.is(reason::ALREADY_BOOTSTRAPPED) {
             true if may_have_formed => break,
             true => return Ok(Outcome::AlreadyFormed),
             false => may_have_formed |= failure.may_have_happened(),
         }
-        retry.wait_after(failure, host).await?;
+        retry.wait_after(failure, cx).await?;
     }
 
     Ok(Outcome::Formed)

@@ -20,8 +20,8 @@ use self::order::Next;
 use self::pods::{Namespace, Pods};
 use super::apply::FileRegion;
 use super::{ClusterFile, RetryDeadline, cause_of};
+use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::host::Host;
 
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long `--check` waits without progress. Helm waits five minutes for a hook.
@@ -41,15 +41,15 @@ enum Step {
 
 /// Changes members and restarts pods until both match the release. Retries everything but a refused
 /// cluster file, because no person is there to run the command again.
-pub(crate) async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
-    let target = FileRegion { file, region, session: file.open(region, host).await? };
+    let target = FileRegion { file, region, session: file.open(region, cx).await? };
 
     let mut noted = String::new();
     loop {
-        let cause = match step(&target, &namespace, host).await {
-            Ok(Step::Done) => return host.line(format!("region/{} is rolled out", region.name)),
+        let cause = match step(&target, &namespace, cx).await {
+            Ok(Step::Done) => return cx.line(format!("region/{} is rolled out", region.name)),
             Ok(Step::Changed) => continue,
             Ok(Step::Refused(why)) => return Err(Failure::local(why)),
             Ok(Step::Wait(cause)) => cause,
@@ -57,18 +57,18 @@ pub(crate) async fn run(file: &ClusterFile<'_>, host: &mut Host) -> Result {
         };
 
         if cause != noted {
-            host.note(&format!("waiting: {cause}"));
+            cx.note(&format!("waiting: {cause}"));
             noted = cause;
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 
-async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -> Result<Step> {
+async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> Result<Step> {
     // This needs no answer from the region, so a release can repair one that is down.
     let pods = namespace.pods(target.region).await?;
     if let Some(id) = order::stopped(&pods) {
-        return restart(id, &pods, namespace, host).await;
+        return restart(id, &pods, namespace, cx).await;
     }
 
     let Some(seen) = target.ask_leader().await? else {
@@ -83,49 +83,49 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, host: &mut Host) -
         return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
     if let Some(id) = order::silent(&pods, &status) {
-        return restart(id, &pods, namespace, host).await;
+        return restart(id, &pods, namespace, cx).await;
     }
     if change.is_some() {
-        return target.converge(host).await.map(|()| Step::Changed);
+        return target.converge(cx).await.map(|()| Step::Changed);
     }
 
     match order::next(&pods, &status) {
         Next::Done => Ok(Step::Done),
         Next::Wait(cause) => Ok(Step::Wait(cause)),
-        Next::Restart(id) => restart(id, &pods, namespace, host).await,
+        Next::Restart(id) => restart(id, &pods, namespace, cx).await,
         Next::DrainAndRestart(node_id) => {
             let (client, region) = (&target.session.client, target.region.name.to_string());
             let request = DrainNodeRequest { region, node_id, validate_only: false };
             let leader = client.drain_node(request, CallOptions::default()).await?.leader_id;
             let role = if node_id == seen.leader { " as the leader" } else { "" };
-            host.line(format!("node/{node_id} drained{role}; node/{leader} leads"))?;
-            restart(node_id, &pods, namespace, host).await
+            cx.line(format!("node/{node_id} drained{role}; node/{leader} leads"))?;
+            restart(node_id, &pods, namespace, cx).await
         }
     }
 }
 
-async fn restart(id: u64, pods: &Pods, namespace: &Namespace, host: &mut Host) -> Result<Step> {
+async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> Result<Step> {
     namespace.delete(id, &pods[&id]).await?;
-    host.line(format!("node/{id} restarts"))?;
+    cx.line(format!("node/{id} restarts"))?;
     Ok(Step::Changed)
 }
 
 /// Runs before Helm changes the pods. Refuses an outdated file, and takes the running nodes out of
 /// the region whose pods would be deleted.
-pub(crate) async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
+pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let deployed = Namespace::in_cluster(kubernetes)?.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
     if deployed.is_empty() || deployed == wanted {
-        return host.line("no node is added or removed".to_owned());
+        return cx.line("no node is added or removed".to_owned());
     }
 
-    let target = FileRegion { file, region, session: file.open(region, host).await? };
-    let seen = match target.observe(&mut RetryDeadline::new(file.wait), host).await {
+    let target = FileRegion { file, region, session: file.open(region, cx).await? };
+    let seen = match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
         Ok(seen) => seen,
         // The release may bring back the pods whose absence stops the region.
         Err(_) if deployed.is_subset(&wanted) => {
-            return host.line("the region does not answer, but no pod is deleted".to_owned());
+            return cx.line("the region does not answer, but no pod is deleted".to_owned());
         }
         Err(failure) => {
             return Err(Failure::local(format!(
@@ -141,8 +141,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, host: &mut Host) -> Result {
     let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
     plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
     match without_new_nodes(region, &seen).map_err(unchanged)? {
-        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(host).await,
-        None => host.line("no running node leaves the region".to_owned()),
+        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(cx).await,
+        None => cx.line("no running node leaves the region".to_owned()),
     }
 }
 

@@ -6,8 +6,8 @@ use pi_types::docker_config::registry;
 
 use super::super::{HELPER, docker_server_name};
 use super::FILE_BYTES_MAX;
+use crate::context::{Context, read_file};
 use crate::docker_login::{self, DockerConfig};
-use crate::host::{Host, read_file};
 
 const REMEDY: &str = "To add it: `pi integrate docker --write REGISTRY`";
 
@@ -21,10 +21,10 @@ pub(super) struct Docker {
 
 impl Docker {
     /// Fails if Docker cannot read its configuration, or never asks Pi.
-    pub(super) fn load(host: &Host) -> Result<Self, String> {
-        let file = docker_login::config_path(host).map_err(|failure| failure.to_string())?;
+    pub(super) fn load(cx: &Context) -> Result<Self, String> {
+        let file = docker_login::config_path(cx).map_err(|failure| failure.to_string())?;
         let config = read_text(&file)?.map(|text| parse(&file, &text)).transpose()?.unwrap_or_default();
-        let docker = Self { file, config, in_variable: docker_login::registries_in_variable(host) };
+        let docker = Self { file, config, in_variable: docker_login::registries_in_variable(cx) };
 
         if !docker.asks_for_every_registry() && docker.registries().is_empty() {
             let file = docker.file.display();

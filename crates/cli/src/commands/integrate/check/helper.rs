@@ -14,7 +14,7 @@ use super::plugin::Plugin;
 use super::podman::Podman;
 use super::{Check, PullSource, helper_in_path};
 use crate::commands::integrate::Puller;
-use crate::host::Host;
+use crate::context::Context;
 
 /// A program that uses credential helpers.
 enum Program {
@@ -23,11 +23,11 @@ enum Program {
 }
 
 /// Checks the targets, or without any the registries that the program is configured for.
-pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
-    let helper = helper_in_path(HELPER, host);
+pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, cx: &Context) -> Vec<Check> {
+    let helper = helper_in_path(HELPER, cx);
     let program = match puller {
-        Puller::Podman => Podman::load(host).map(Program::Podman),
-        _ => Docker::load(host).map(Program::Docker),
+        Puller::Podman => Podman::load(cx).map(Program::Podman),
+        _ => Docker::load(cx).map(Program::Docker),
     };
 
     let mut checks = vec![
@@ -42,8 +42,8 @@ pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, host: &Hos
         targets = configured_targets(&program, &helper, &mut checks).await;
     }
     for target in targets {
-        checks.push(match login(&program, &helper, &target, host).await {
-            Ok((login, pulled)) => Check { check: target.text, ..login.check(&pulled, host).await },
+        checks.push(match login(&program, &helper, &target, cx).await {
+            Ok((login, pulled)) => Check { check: target.text, ..login.check(&pulled, cx).await },
             Err(why) => Check::failed(&target.text, why),
         });
     }
@@ -118,13 +118,13 @@ async fn login(
     program: &Program,
     helper: &Path,
     target: &PullSource,
-    host: &Host,
+    cx: &Context,
 ) -> Result<(Login, PullSource), String> {
     let (server, pulled) = match program {
         Program::Docker(docker) => (docker.server_name(&target.host)?, target.clone()),
         Program::Podman(podman) => {
             let pulled = podman.redirect(target)?;
-            (podman.server_name(&pulled, host).await?, pulled)
+            (podman.server_name(&pulled, cx).await?, pulled)
         }
     };
 

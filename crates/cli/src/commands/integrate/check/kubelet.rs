@@ -14,7 +14,7 @@ use super::plugin::{Environment, Explanation, Plugin, executable};
 use super::providers::{self, Provider};
 use super::{Check, PullSource, pods};
 use crate::commands::integrate::IntegrateArgs;
-use crate::host::Host;
+use crate::context::Context;
 
 const REMEDY: &str = "To print a configuration: `pi integrate kubelet`";
 /// Replaces each wildcard of a pattern, to get a host that the plugin can be asked for.
@@ -35,7 +35,7 @@ enum Response {
 }
 
 /// Checks the targets, or without any every entry of `matchImages` of each of Pi's providers.
-pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
+pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, cx: &Context) -> Vec<Check> {
     let file = args.file.display().to_string();
     let program = |name: &str| {
         executable(name, std::slice::from_ref(&args.bin_dir), &args.bin_dir.display().to_string())
@@ -70,13 +70,13 @@ pub(super) async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, host: &H
     checks.push(Check::passed("configuration", file));
 
     for target in &targets {
-        checks.push(check_named(&installed, target, host).await);
+        checks.push(check_named(&installed, target, cx).await);
     }
     if targets.is_empty() {
         for one in &installed {
             let suffix =
                 if installed.len() > 1 { format!(" ({})", one.provider.name) } else { String::new() };
-            let rows = one.check_all(host).await;
+            let rows = one.check_all(cx).await;
             checks
                 .extend(rows.into_iter().map(|row| Check { check: format!("{}{suffix}", row.check), ..row }));
         }
@@ -89,10 +89,10 @@ fn is_pi(provider: &Provider) -> bool {
 }
 
 /// The kubelet asks every provider that matches, and tries all their logins. One must work.
-async fn check_named(installed: &[Installed], target: &PullSource, host: &Host) -> Check {
+async fn check_named(installed: &[Installed], target: &PullSource, cx: &Context) -> Check {
     let mut first_failure = None;
     for one in installed.iter().filter(|one| one.matches(target)) {
-        let check = one.check(target, host).await;
+        let check = one.check(target, cx).await;
         if check.ok {
             return check;
         }
@@ -125,7 +125,7 @@ impl Installed {
     }
 
     /// One row for each entry of `matchImages`.
-    async fn check_all(&self, host: &Host) -> Vec<Check> {
+    async fn check_all(&self, cx: &Context) -> Vec<Check> {
         let mut checks = Vec::new();
         match &self.pods {
             Some(Ok(finding)) => checks.push(Check::passed("pods", finding)),
@@ -135,7 +135,7 @@ impl Installed {
 
         let mut unknown = Vec::new();
         for pattern in &self.provider.match_images {
-            match self.check_pattern(pattern, host).await {
+            match self.check_pattern(pattern, cx).await {
                 Some(check) => checks.push(Check { check: pattern.clone(), ..check }),
                 None => unknown.push(pattern),
             }
@@ -152,7 +152,7 @@ impl Installed {
     }
 
     /// `None` if only an image can tell whether a secret matches.
-    async fn check_pattern(&self, pattern: &str, host: &Host) -> Option<Check> {
+    async fn check_pattern(&self, pattern: &str, cx: &Context) -> Option<Check> {
         let sample = PullSource::under(&pattern.replace('*', ANY_LABEL));
         let Some(sample) = sample.filter(|sample| matches_image_pattern(pattern, &sample.image())) else {
             let why = "invalid matchImages pattern: no image can match it. Write the registry as it \
@@ -161,11 +161,11 @@ impl Installed {
         };
 
         if !pattern.contains('*') || self.pods.is_some() {
-            return Some(self.check(&sample, host).await);
+            return Some(self.check(&sample, cx).await);
         }
 
         let explanation = match self.ask(&sample).await {
-            Ok(Response::Login(login)) => return Some(login.check(&sample, host).await),
+            Ok(Response::Login(login)) => return Some(login.check(&sample, cx).await),
             Ok(Response::NoLogin(explanation)) => explanation,
             Err(why) => return Some(Check::failed(pattern, why)),
         };
@@ -174,7 +174,7 @@ impl Installed {
         let mut stored =
             explanation.registries?.into_iter().filter_map(|registry| PullSource::under(&registry));
         Some(match stored.find(|target| matches_image_pattern(pattern, &target.image())) {
-            Some(target) => self.check(&target, host).await,
+            Some(target) => self.check(&target, cx).await,
             None => Check::failed(
                 pattern,
                 "no secret has a login for any registry in this matchImages pattern. See `pi secret \
@@ -183,13 +183,13 @@ impl Installed {
         })
     }
 
-    async fn check(&self, target: &PullSource, host: &Host) -> Check {
+    async fn check(&self, target: &PullSource, cx: &Context) -> Check {
         if let Some(setup) = &self.pods {
             return Check::new(&target.text, setup.as_ref().map(|_| pods::UNTESTED));
         }
 
         match self.ask(target).await {
-            Ok(Response::Login(login)) => login.check(target, host).await,
+            Ok(Response::Login(login)) => login.check(target, cx).await,
             Ok(Response::NoLogin(Explanation { reason, .. })) if !reason.is_empty() => {
                 Check::failed(&target.text, reason)
             }

@@ -11,7 +11,7 @@ use pi_types::terminal::shell_word;
 
 use super::plugin::Explanation;
 use super::{Check, FILE_BYTES_MAX, PullSource, files_in};
-use crate::host::{Host, read_file};
+use crate::context::{Context, read_file};
 use crate::output;
 
 /// The limit on trying one image at its registry.
@@ -46,9 +46,9 @@ impl Login {
     }
 
     /// The row for `target`, which the program pulls with this login.
-    pub(super) async fn check(&self, target: &PullSource, host: &Host) -> Check {
+    pub(super) async fn check(&self, target: &PullSource, cx: &Context) -> Check {
         let Explanation { secret, reason, .. } = &self.explanation;
-        let verdict = self.verdict(target, host).await;
+        let verdict = self.verdict(target, cx).await;
         let (Ok(remark) | Err(remark)) = &verdict;
 
         let chosen =
@@ -63,9 +63,9 @@ impl Login {
     }
 
     /// A remark, which may be empty, or why the pull would fail.
-    async fn verdict(&self, target: &PullSource, host: &Host) -> Result<String, String> {
+    async fn verdict(&self, target: &PullSource, cx: &Context) -> Result<String, String> {
         // These problems are visible without contacting the registry.
-        let now_ms = host.now_ms();
+        let now_ms = cx.now_ms();
         if let Some(expired_ms) = self.explanation.expire_time_ms.filter(|expiry_ms| *expiry_ms <= now_ms) {
             let age = output::age(now_ms - expired_ms);
             return Err(format!("the password expired {age} ago. {}", self.how_to_update(target)));
@@ -82,11 +82,11 @@ impl Login {
         }
 
         let wanted = Wanted { repository, version: target.version.as_deref() };
-        let mut outcome = self.try_at(target, wanted, Vec::new(), host).await;
+        let mut outcome = self.try_at(target, wanted, Vec::new(), cx).await;
 
         // Docker falls back to plain HTTP on loopback, where the password cannot be overheard.
         if matches!(outcome, Err(Refused::Failed(_))) && is_loopback(without_port(&target.host)) {
-            let plain = self.try_at(target, wanted, vec![target.host.clone()], host).await;
+            let plain = self.try_at(target, wanted, vec![target.host.clone()], cx).await;
             if !matches!(plain, Err(Refused::Failed(_) | Refused::Status(400))) {
                 outcome = plain;
             }
@@ -127,12 +127,12 @@ impl Login {
         target: &PullSource,
         wanted: Wanted<'_>,
         insecure: Vec<String>,
-        host: &Host,
+        cx: &Context,
     ) -> Result<Checked, Refused> {
         let connections = Connections::new(Settings {
             agent: "pi",
             connect_timeout: REGISTRY_TIMEOUT,
-            ca: authorities(&target.host, host),
+            ca: authorities(&target.host, cx),
             insecure,
             // The pulling programs send the login to any token server that the registry names.
             token_servers: TokenServers::Any,
@@ -177,9 +177,9 @@ impl Login {
 }
 
 /// The certificates that Docker, Podman or containerd trust for this registry alone.
-fn authorities(registry: &str, host: &Host) -> Option<Vec<u8>> {
+fn authorities(registry: &str, cx: &Context) -> Option<Vec<u8>> {
     let system = ["/etc/docker", "/etc/containers", "/etc/containerd"].map(PathBuf::from);
-    let own = host.home().map(|home| home.join(".config/containers"));
+    let own = cx.home().map(|home| home.join(".config/containers"));
     let directories = system.into_iter().chain(own).map(|base| base.join("certs.d").join(registry));
 
     let mut pem = Vec::new();

@@ -12,8 +12,8 @@ use super::super::{HELPER, host_of};
 use super::docker::{assigned_to_pi, helper_of, misspelled, parse, read_text};
 use super::plugin::Plugin;
 use super::{PullSource, helper_in_path};
+use crate::context::Context;
 use crate::docker_login::DockerConfig;
-use crate::host::Host;
 
 /// The entry of `credential-helpers` that stands for the auth files. It is the default.
 const AUTH_FILES: &str = "containers-auth.json";
@@ -55,15 +55,15 @@ struct Rule {
 
 impl Podman {
     /// Fails if Podman cannot read its configuration, or never asks Pi.
-    pub(super) fn load(host: &Host) -> Result<Self, String> {
+    pub(super) fn load(cx: &Context) -> Result<Self, String> {
         let mut podman = Self {
             sources: Vec::new(),
             sources_file: None,
             rules: BTreeMap::new(),
-            auth_files: read_auth_files(host)?,
+            auth_files: read_auth_files(cx)?,
         };
 
-        for file in registries_conf_files(host) {
+        for file in registries_conf_files(cx) {
             podman.apply(file)?;
         }
         if podman.sources.is_empty() {
@@ -145,7 +145,7 @@ impl Podman {
     }
 
     /// The name that Podman sends to Pi's helper for `target`. Fails if Podman does not ask it.
-    pub(super) async fn server_name(&self, target: &PullSource, host: &Host) -> Result<String, String> {
+    pub(super) async fn server_name(&self, target: &PullSource, cx: &Context) -> Result<String, String> {
         let key = &target.host;
 
         // Podman uses the first source that has a login, so none before Pi may have one.
@@ -154,7 +154,7 @@ impl Podman {
                 return Ok(key.clone());
             }
             if source != AUTH_FILES {
-                require_no_login(source, key, host).await?;
+                require_no_login(source, key, cx).await?;
                 continue;
             }
             for file in &self.auth_files {
@@ -162,8 +162,8 @@ impl Podman {
                     Some(HELPER) => return Ok(key.clone()),
                     Some(other) => {
                         let file = file.path.display();
-                        helper_in_path(other, host).map_err(|why| format!("credHelpers in {file}: {why}"))?;
-                        require_no_login(other, key, host).await?;
+                        helper_in_path(other, cx).map_err(|why| format!("credHelpers in {file}: {why}"))?;
+                        require_no_login(other, key, cx).await?;
                     }
                     None => file.require_no_login(target)?,
                 }
@@ -212,8 +212,8 @@ fn is_hub(host: &str) -> bool {
 }
 
 /// Fails if another credential helper has a login for the registry.
-async fn require_no_login(helper: &str, registry: &str, host: &Host) -> Result<(), String> {
-    let Ok(path) = helper_in_path(helper, host) else { return Ok(()) };
+async fn require_no_login(helper: &str, registry: &str, cx: &Context) -> Result<(), String> {
+    let Ok(path) = helper_in_path(helper, cx) else { return Ok(()) };
     match Plugin::helper(&path, "get").run(registry).await {
         Ok(_) => Err(format!(
             "Podman uses a login from the helper {helper:?} instead of Pi. To remove that login: \
@@ -224,10 +224,10 @@ async fn require_no_login(helper: &str, registry: &str, host: &Host) -> Result<(
 }
 
 /// The files in the order in which they apply. A user's own `registries.conf` hides all of `/etc`.
-fn registries_conf_files(host: &Host) -> Vec<PathBuf> {
+fn registries_conf_files(cx: &Context) -> Vec<PathBuf> {
     let system = PathBuf::from("/etc/containers");
-    let own = host.home().map(|home| home.join(".config/containers"));
-    let named = host.var("CONTAINERS_REGISTRIES_CONF").map(PathBuf::from);
+    let own = cx.home().map(|home| home.join(".config/containers"));
+    let named = cx.var("CONTAINERS_REGISTRIES_CONF").map(PathBuf::from);
     let directories: Vec<PathBuf> = match own {
         Some(own) if named.is_none() && own.join("registries.conf").exists() => vec![own],
         own => std::iter::once(system).chain(own).collect(),
@@ -242,14 +242,14 @@ fn registries_conf_files(host: &Host) -> Vec<PathBuf> {
 
 /// Reads the auth files in Podman's order. Newer versions read only `REGISTRY_AUTH_FILE` if it is
 /// set, so no other file counts then.
-fn read_auth_files(host: &Host) -> Result<Vec<AuthFile>, String> {
+fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
     let directory = |variable: &str, in_home: &str| {
-        host.var(variable).map(PathBuf::from).or_else(|| host.home().map(|home| home.join(in_home)))
+        cx.var(variable).map(PathBuf::from).or_else(|| cx.home().map(|home| home.join(in_home)))
     };
-    let paths = match host.var("REGISTRY_AUTH_FILE") {
+    let paths = match cx.var("REGISTRY_AUTH_FILE") {
         Some(only) => vec![Some(PathBuf::from(only))],
         None => vec![
-            login_file(host),
+            login_file(cx),
             directory("XDG_CONFIG_HOME", ".config").map(|base| base.join("containers/auth.json")),
             directory("DOCKER_CONFIG", ".docker").map(|base| base.join("config.json")),
         ],
@@ -270,8 +270,8 @@ fn read_auth_files(host: &Host) -> Result<Vec<AuthFile>, String> {
 }
 
 /// The file that `podman login` writes.
-fn login_file(host: &Host) -> Option<PathBuf> {
-    if let Some(directory) = host.var("XDG_RUNTIME_DIR") {
+fn login_file(cx: &Context) -> Option<PathBuf> {
+    if let Some(directory) = cx.var("XDG_RUNTIME_DIR") {
         return Some(Path::new(directory).join("containers/auth.json"));
     }
     let uid = std::fs::metadata("/proc/self").ok()?.uid();

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::{FILE_BYTES_MAX, files_in};
-use crate::host::read_file;
+use crate::context::read_file;
 
 const KIND: &str = "CredentialProviderConfig";
 const CONFIG_GROUP: &str = "kubelet.config.k8s.io";

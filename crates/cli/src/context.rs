@@ -1,13 +1,16 @@
-//! Access to environment variables, standard streams, input files and the clock. Commands receive a
-//! [`Host`], so that tests can substitute the environment and streams.
+//! What a command gets from its process: the global options, environment variables, standard
+//! streams, input files and the clock.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
+use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
 use crate::typed;
 
@@ -15,58 +18,65 @@ use crate::typed;
 /// limit, but keeps a wrong file from exhausting memory.
 pub(crate) const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
 
-/// Environment variables, standard streams and the time.
-pub(crate) struct Host {
+/// The surroundings of one command. Copies share the streams, so concurrent work can print.
+#[derive(Clone, Default)]
+pub(crate) struct Context {
+    pub global: GlobalArgs,
+    /// Whether the shell has started this process to complete a word.
+    pub is_completing: bool,
     vars: BTreeMap<String, String>,
-    stdin: Box<dyn Read + Send>,
+    streams: Rc<RefCell<Streams>>,
     stdin_is_terminal: bool,
-    out: Box<dyn Write + Send>,
     out_is_terminal: bool,
-    err: Box<dyn Write + Send>,
-    /// The texts that [`Host::warn_once`] has written.
-    warned: BTreeSet<String>,
-    is_completing: bool,
 }
 
-impl Host {
+struct Streams {
+    stdin: Box<dyn Read>,
+    out: Box<dyn Write>,
+    err: Box<dyn Write>,
+    /// The texts that [`Context::warn_once`] has written.
+    warned: BTreeSet<String>,
+}
+
+impl Default for Streams {
+    fn default() -> Self {
+        Self {
+            stdin: Box::new(io::empty()),
+            out: Box::new(io::sink()),
+            err: Box::new(io::sink()),
+            warned: BTreeSet::new(),
+        }
+    }
+}
+
+impl Context {
     /// Uses the real process. Skips non-UTF-8 variables, which cannot be valid settings.
-    pub(crate) fn process() -> Host {
-        Host {
+    pub(crate) fn process() -> Context {
+        Context {
             vars: std::env::vars_os()
                 .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
                 .collect(),
-            stdin: Box::new(std::io::stdin()),
-            stdin_is_terminal: std::io::stdin().is_terminal(),
-            out: Box::new(std::io::stdout()),
-            out_is_terminal: std::io::stdout().is_terminal(),
-            err: Box::new(std::io::stderr()),
-            warned: BTreeSet::new(),
-            is_completing: false,
+            stdin_is_terminal: io::stdin().is_terminal(),
+            out_is_terminal: io::stdout().is_terminal(),
+            ..Context::with(Box::new(io::stdin()), Box::new(io::stdout()), Box::new(io::stderr()))
         }
     }
 
     /// Discards notes and warnings, which would garble the command line during shell completion.
-    pub(crate) fn without_notes(self) -> Host {
-        Host { err: Box::new(std::io::sink()), is_completing: true, ..self }
+    pub(crate) fn completing(global: GlobalArgs) -> Context {
+        Context { global, is_completing: true, streams: Rc::default(), ..Context::process() }
     }
 
-    /// Whether the shell has started this process to complete a word.
-    pub(crate) const fn is_completing(&self) -> bool {
-        self.is_completing
+    /// A context without variables and without a terminal.
+    pub(crate) fn with(stdin: Box<dyn Read>, out: Box<dyn Write>, err: Box<dyn Write>) -> Context {
+        let streams = Streams { stdin, out, err, ..Streams::default() };
+        Context { streams: Rc::new(streams.into()), ..Context::default() }
     }
 
-    /// A host without variables and without a terminal.
-    pub(crate) fn with(stdin: Box<dyn Read + Send>, err: Box<dyn Write + Send>) -> Host {
-        Host {
-            vars: BTreeMap::new(),
-            stdin,
-            stdin_is_terminal: false,
-            out: Box::new(std::io::sink()),
-            out_is_terminal: false,
-            err,
-            warned: BTreeSet::new(),
-            is_completing: false,
-        }
+    /// A copy that acts in these regions, or in all if the list is empty.
+    pub(crate) fn in_regions(&self, region: Vec<String>) -> Context {
+        let global = GlobalArgs { all_regions: region.is_empty(), region, ..self.global.clone() };
+        Context { global, ..self.clone() }
     }
 
     /// Returns an environment variable. An empty value counts as unset.
@@ -89,14 +99,15 @@ impl Host {
     }
 
     /// Prompts on the terminal. Returns true for `y` or `yes`.
-    pub(crate) fn confirm(&mut self, question: &str) -> bool {
-        let _ = write!(self.err, "{} [y/N] ", escaped(question));
-        let _ = self.err.flush();
+    pub(crate) fn confirm(&self, question: &str) -> bool {
+        let Streams { stdin, err, .. } = &mut *self.streams.borrow_mut();
+        let _ = write!(err, "{} [y/N] ", escaped(question));
+        let _ = err.flush();
+
         let mut answer = Vec::new();
         let mut byte = [0];
         // Read byte by byte, so that input after the newline is not consumed.
-        while answer.len() < 16 && self.stdin.read(&mut byte).is_ok_and(|count| count == 1) && byte != *b"\n"
-        {
+        while answer.len() < 16 && stdin.read(&mut byte).is_ok_and(|count| count == 1) && byte != *b"\n" {
             answer.push(byte[0].to_ascii_lowercase());
         }
         matches!(answer.trim_ascii(), b"y" | b"yes")
@@ -108,16 +119,16 @@ impl Host {
     }
 
     /// Reads stdin to the end. Fails if it has more than `bytes_max` bytes.
-    pub(crate) fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
+    pub(crate) fn read_stdin(&self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, so your input is visible. Press Ctrl-D to finish");
         }
-        read_bounded(&mut self.stdin, bytes_max, "standard input")
+        read_bounded(&mut self.streams.borrow_mut().stdin, bytes_max, "standard input")
     }
 
     /// Writes data to standard output: unchanged for a program, and with control characters escaped
     /// for a terminal.
-    pub(crate) fn print(&mut self, data: impl AsRef<[u8]>) -> Result {
+    pub(crate) fn print(&self, data: impl AsRef<[u8]>) -> Result {
         let data = data.as_ref();
         let shown = self.out_is_terminal.then(|| {
             // A payload may have been saved on Windows.
@@ -125,44 +136,46 @@ impl Host {
             Zeroizing::new(escaped_lines(&text).into_owned())
         });
         let data = shown.as_ref().map_or(data, |text| text.as_bytes());
-        self.out.write_all(data).and_then(|()| self.out.flush()).map_err(Failure::Output)
+
+        let out = &mut self.streams.borrow_mut().out;
+        out.write_all(data).and_then(|()| out.flush()).map_err(Failure::Output)
     }
 
     /// Writes text for people to standard output. Control characters are always escaped, because a
     /// pager or a CI log passes them on.
-    pub(crate) fn text(&mut self, text: &str) -> Result {
+    pub(crate) fn text(&self, text: &str) -> Result {
         self.print(escaped_lines(text).as_bytes())
     }
 
     /// Writes one line of text to standard output.
-    pub(crate) fn line(&mut self, line: String) -> Result {
+    pub(crate) fn line(&self, line: String) -> Result {
         self.text(&(line + "\n"))
     }
 
     /// Writes lines of text to standard output.
-    pub(crate) fn lines(&mut self, lines: impl Iterator<Item = String>) -> Result {
+    pub(crate) fn lines(&self, lines: impl Iterator<Item = String>) -> Result {
         self.print(lines.map(|line| escaped(&line).into_owned() + "\n").collect::<String>())
     }
 
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options
     /// to any `pi` command that the line suggests.
-    pub(crate) fn note(&mut self, line: &str) {
+    pub(crate) fn note(&self, line: &str) {
         self.show(&typed::with_connection(line));
     }
 
-    /// Like [`Host::note`], but changes no command in the text.
-    pub(crate) fn show(&mut self, text: &str) {
-        let _ = writeln!(self.err, "{}", escaped_lines(text));
+    /// Like [`Context::note`], but changes no command in the text.
+    pub(crate) fn show(&self, text: &str) {
+        let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(text));
     }
 
     /// Writes a warning to standard error.
-    pub(crate) fn warn(&mut self, text: &str) {
+    pub(crate) fn warn(&self, text: &str) {
         self.note(&format!("Warning: {text}"));
     }
 
     /// Writes a warning unless this run has already written it.
-    pub(crate) fn warn_once(&mut self, text: &str) {
-        if self.warned.insert(text.to_owned()) {
+    pub(crate) fn warn_once(&self, text: &str) {
+        if self.streams.borrow_mut().warned.insert(text.to_owned()) {
             self.warn(text);
         }
     }
@@ -186,6 +199,6 @@ pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroiz
 }
 
 /// Makes the error for a file or stream that cannot be read.
-pub(crate) fn unreadable(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Failure {
+pub(crate) fn unreadable(name: impl std::fmt::Display) -> impl Fn(io::Error) -> Failure {
     move |cause| Failure::local(format!("error reading {name}: {}", pi_client::plain(&cause)))
 }
