@@ -60,6 +60,9 @@ pub(crate) struct Cli {
     pub global: GlobalArgs,
     #[command(subcommand)]
     pub command: Command,
+    /// Set by [`parse()`] for all commands, so that none can overlook its own option.
+    #[arg(skip)]
+    pub dry_run: DryRun,
 }
 
 /// Options that every command takes.
@@ -115,6 +118,19 @@ pub(crate) struct GlobalArgs {
     /// The command line without secrets, for retry hints. `None` if it is not safe to show.
     #[arg(skip)]
     pub typed: Option<String>,
+}
+
+impl GlobalArgs {
+    /// The options that select a default because their value is empty.
+    pub(crate) fn empty_options(&self) -> impl Iterator<Item = &'static str> {
+        let options = [
+            ("--namespace", &self.namespace),
+            ("--context", &self.context),
+            ("--user", &self.user),
+            ("--server", &self.server),
+        ];
+        options.into_iter().filter(|(_, value)| value.as_deref() == Some("")).map(|(option, _)| option)
+    }
 }
 
 /// Parses `--request-timeout` as kubectl does: a duration, or a number of seconds. Every request

@@ -1,5 +1,5 @@
 //! The top-level commands. Each group has a module with its options and its code. They share
-//! `input`, which validates names and labels, and `print`, which prints results.
+//! `input`, which validates names and labels.
 
 mod access;
 mod api_credential;
@@ -19,7 +19,6 @@ mod machine;
 mod man;
 mod pod;
 mod precheck;
-mod print;
 mod read;
 mod readers;
 mod region;
@@ -200,6 +199,10 @@ pub(crate) async fn run(command: Command, cx: &Context) -> Result {
         cx.warn(&format!("--secret-key is visible in the process list and your shell history. {safer}"));
     }
 
+    let print = |text: String| {
+        cx.print(text);
+        Ok(())
+    };
     match command {
         Command::Secret(command) => secret::run(command, cx).await,
         Command::Pod(command) => pod::run(command, cx).await,
@@ -236,10 +239,10 @@ pub(crate) async fn run(command: Command, cx: &Context) -> Result {
         Command::Config(command) => config::run(command, cx),
         Command::Integrate(args) => integrate::run(&args, cx).await,
         Command::Sync(args) => sync::run(&args, cx).await,
-        Command::Completion { shell } => cx.print(complete::script(shell)?),
+        Command::Completion { shell } => print(complete::script(shell)?),
         Command::Version { client, output } => version::run(client, output.format, cx).await,
-        Command::Options => cx.print(help::global_options()),
+        Command::Options => print(help::global_options()),
         Command::InternalMan { dir } => man::write(&dir),
-        Command::InternalDocs => cx.print(docs::reference()),
+        Command::InternalDocs => print(docs::reference()),
     }
 }

@@ -29,13 +29,13 @@ pub(crate) fn complete_if_requested() {
 }
 
 /// The script that `pi completion` prints.
-pub(crate) fn script(shell: clap_complete::Shell) -> Result<Vec<u8>> {
+pub(crate) fn script(shell: clap_complete::Shell) -> Result<String> {
     let shells = clap_complete::env::Shells::builtins();
     let unknown = || Failure::usage(format!("completion is not supported for {shell}"));
     let shell = shells.completer(&shell.to_string()).ok_or_else(unknown)?;
     let mut script = Vec::new();
     shell.write_registration(VARIABLE, "pi", "pi", "pi", &mut script).map_err(Failure::Output)?;
-    Ok(script)
+    Ok(String::from_utf8_lossy(&script).into_owned())
 }
 
 /// The function that lists the candidates for an argument of the command at `path`.
@@ -75,7 +75,7 @@ fn with_completers(command: Command, path: &[&str]) -> Command {
 fn regions(current: &str) -> Vec<String> {
     let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
     query_cluster(async |cx| {
-        let session = Session::anonymous(config::settings(Side::Tenant, cx)?)?;
+        let session = Session::anonymous(config::settings(Side::Tenant, cx)?, cx)?;
         let names = session::region_names(&session.describe_cluster().await?)?;
         Ok(names.iter().map(|name| format!("{given}{name}")).collect())
     })
@@ -87,10 +87,10 @@ fn namespaces() -> Vec<String> {
         let session = Session::open(cx).await?;
         let filter = Filter { stale: true, ..Filter::default() };
         let mut names = BTreeSet::new();
-        for region in &session.targets.regions {
+        for region in session.regions() {
             for kind in [Kind::Secret, Kind::Pod] {
                 // The credential may allow only one of the two lists.
-                let found = session.list(kind, region, &filter).await.unwrap_or_default();
+                let found = region.list(kind, &filter).await.unwrap_or_default();
                 names.extend(found.iter().map(|resource| resource.id().namespace));
             }
         }
@@ -113,9 +113,8 @@ fn names(kind: Kind) -> Vec<String> {
         let session = Session::open(cx).await?;
         let filter = Filter { namespace: session.namespace(), stale: true, ..Filter::default() };
         let mut names = BTreeSet::new();
-        for region in &session.targets.regions {
-            names
-                .extend(session.list(kind, region, &filter).await?.iter().map(|resource| resource.id().name));
+        for region in session.regions() {
+            names.extend(region.list(kind, &filter).await?.iter().map(|resource| resource.id().name));
         }
         Ok(names.into_iter().collect())
     })

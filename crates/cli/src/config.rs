@@ -164,7 +164,9 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
     }
 
     let mut partial = Partial::create(path).map_err(failed)?;
-    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)
+    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)?;
+    cx.changes.record();
+    Ok(())
 }
 
 /// Refuses to replace another user's file that has a login command, which would then run.

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
-use crate::args::GlobalArgs;
+use crate::args::{DryRun, GlobalArgs};
+use crate::changes::Changes;
 use crate::failure::{Failure, Result};
 use crate::typed;
 
@@ -22,6 +24,9 @@ pub(crate) const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Clone, Default)]
 pub(crate) struct Context {
     pub global: GlobalArgs,
+    /// The `--dry-run` of the command line, in any position.
+    pub dry_run: DryRun,
+    pub changes: Arc<Changes>,
     /// Whether the shell has started this process to complete a word.
     pub is_completing: bool,
     vars: BTreeMap<String, String>,
@@ -34,6 +39,8 @@ struct Streams {
     stdin: Box<dyn Read>,
     out: Box<dyn Write>,
     err: Box<dyn Write>,
+    /// Why standard output has failed. Nothing more is written to it.
+    out_error: Option<io::Error>,
     /// The texts that [`Context::warn_once`] has written.
     warned: BTreeSet<String>,
 }
@@ -44,6 +51,7 @@ impl Default for Streams {
             stdin: Box::new(io::empty()),
             out: Box::new(io::sink()),
             err: Box::new(io::sink()),
+            out_error: None,
             warned: BTreeSet::new(),
         }
     }
@@ -127,8 +135,8 @@ impl Context {
     }
 
     /// Writes data to standard output: unchanged for a program, and with control characters escaped
-    /// for a terminal.
-    pub(crate) fn print(&self, data: impl AsRef<[u8]>) -> Result {
+    /// for a terminal. A failure stops no work: [`Context::check_output`] reports it later.
+    pub(crate) fn print(&self, data: impl AsRef<[u8]>) {
         let data = data.as_ref();
         let shown = self.out_is_terminal.then(|| {
             // A payload may have been saved on Windows.
@@ -137,24 +145,31 @@ impl Context {
         });
         let data = shown.as_ref().map_or(data, |text| text.as_bytes());
 
-        let out = &mut self.streams.borrow_mut().out;
-        out.write_all(data).and_then(|()| out.flush()).map_err(Failure::Output)
+        let Streams { out, out_error, .. } = &mut *self.streams.borrow_mut();
+        if out_error.is_none() {
+            *out_error = out.write_all(data).and_then(|()| out.flush()).err();
+        }
+    }
+
+    /// Fails if a write to standard output has failed since the last check.
+    pub(crate) fn check_output(&self) -> Result {
+        self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Failure::Output(cause)))
     }
 
     /// Writes text for people to standard output. Control characters are always escaped, because a
     /// pager or a CI log passes them on.
-    pub(crate) fn text(&self, text: &str) -> Result {
-        self.print(escaped_lines(text).as_bytes())
+    pub(crate) fn text(&self, text: &str) {
+        self.print(escaped_lines(text).as_bytes());
     }
 
     /// Writes one line of text to standard output.
-    pub(crate) fn line(&self, line: String) -> Result {
-        self.text(&(line + "\n"))
+    pub(crate) fn line(&self, line: String) {
+        self.text(&(line + "\n"));
     }
 
     /// Writes lines of text to standard output.
-    pub(crate) fn lines(&self, lines: impl Iterator<Item = String>) -> Result {
-        self.print(lines.map(|line| escaped(&line).into_owned() + "\n").collect::<String>())
+    pub(crate) fn lines(&self, lines: impl Iterator<Item = String>) {
+        self.print(lines.map(|line| escaped(&line).into_owned() + "\n").collect::<String>());
     }
 
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options

@@ -41,6 +41,9 @@ pub(crate) enum Failure {
         /// Instructions for completing a change whose outcome is unknown.
         retry_hint: Option<String>,
     },
+    /// A request that only validates a change got no answer.
+    #[error("region {region}: {cause}. This was a dry run, so nothing was changed")]
+    Unvalidated { region: String, cause: String },
     /// One of several documents failed.
     #[error("{place}: {failure}")]
     At { place: String, failure: Box<Failure> },
@@ -110,6 +113,7 @@ impl Failure {
     /// Whether a retry may succeed: the region was unavailable, or the outcome is unknown.
     pub(crate) fn retryable(&self) -> bool {
         matches!(self, Failure::Service { source, .. } if source.retryable())
+            || matches!(self, Failure::Unvalidated { .. })
     }
 
     /// Whether the service returned this [`pi_client::reason`].
@@ -131,14 +135,11 @@ impl Failure {
             Failure::Usage(_) => EXIT_USAGE,
             Failure::Counted(Tally { unknown: 1.., .. }) => EXIT_UNKNOWN,
             _ if self.may_have_happened() => EXIT_UNKNOWN,
-            Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } | Failure::Output(_) => {
-                EXIT_ERROR
-            }
-            Failure::Counted(Tally { done: 0, .. }) => EXIT_ERROR,
-            Failure::Counted(_) => EXIT_PARTIAL,
+            Failure::Counted(Tally { done: 1.., .. }) => EXIT_PARTIAL,
             Failure::Alarmed => EXIT_ALARMED,
             Failure::Warned => EXIT_WARNED,
             Failure::Differs => EXIT_DIFFERS,
+            _ => EXIT_ERROR,
         }
     }
 
@@ -147,7 +148,7 @@ impl Failure {
         match self {
             Failure::Counted(_) | Failure::Alarmed | Failure::Warned | Failure::Differs => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
-            Failure::Usage(_) | Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } => false,
+            _ => false,
         }
     }
 }

@@ -1,30 +1,21 @@
 //! Runs a command's work in several regions concurrently, and collects a result from each. A slow
 //! region does not delay the others. A note on stderr lists the regions that are still pending.
 //!
-//! | a command that | calls |
-//! |---|---|
-//! | reads one value from each region | [`Targets::read_all`] |
-//! | looks for several objects in each region | [`Targets::find_objects`] |
-//! | changes something in each region | [`Targets::change_all`] |
-//! | makes a long series of changes | [`Targets::change_all_streamed`] |
-//! | handles failures itself | [`Targets::for_each_region`] |
+//! [`Session::read_each`] reads, and [`crate::runner`] makes changes.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::time::Duration;
 
-use futures::stream::{self, FuturesUnordered};
-use futures::{Stream, StreamExt};
+use futures::future::join_all;
 use pi_client::settings::{Regions, Settings};
 use pi_types::RegionName;
-use tokio::time::{Instant, sleep_until};
 
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally, error_line};
+use crate::session::{Region, Session};
 
 /// Delay before the "waiting for" note.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
-/// Partial results are printed once no region has responded for this long.
-const SHOW_AFTER: Duration = Duration::from_millis(200);
 
 /// The regions a command acts in.
 #[derive(Default)]
@@ -34,17 +25,6 @@ pub(crate) struct Targets {
     /// Whether output lines name their region. Set for a list of regions or `--all-regions`, even
     /// if that resolves to a single region.
     pub named: bool,
-}
-
-/// One outcome for each object that a region was asked about. Each can fail on its own.
-pub(crate) type Outcomes<T> = Vec<Result<T>>;
-
-/// What happens while a command waits for its regions.
-enum Event<T> {
-    /// The region with this index has answered.
-    Done(usize, T),
-    /// Regions are outstanding, and none has answered for [`SHOW_AFTER`].
-    Quiet,
 }
 
 impl Targets {
@@ -73,185 +53,59 @@ impl Targets {
     pub(crate) fn label<'a>(&self, region: &'a RegionName) -> Option<&'a str> {
         self.named.then(|| region.as_str())
     }
+}
 
-    /// Runs `work` in each region and passes each outcome to `done` as it arrives.
-    pub(crate) async fn for_each_region<T>(
-        &self,
-        cx: &Context,
-        work: impl AsyncFn(&RegionName) -> T,
-        mut done: impl FnMut(&Context, &RegionName, T) -> Result,
-    ) -> Result {
-        let handle = |cx: &Context, event| match event {
-            Event::Done(index, outcome) => done(cx, &self.regions[index], outcome),
-            Event::Quiet => Ok(()),
-        };
-        self.run_concurrently(cx, work, handle).await
-    }
-
-    /// Runs `work` in each region and counts its outcomes as they arrive. Prints the failures, and
-    /// passes each success to `print` with the label of its region.
-    pub(crate) async fn change_all<T>(
-        &self,
-        cx: &Context,
-        work: impl AsyncFn(&RegionName) -> Outcomes<T>,
-        mut print: impl FnMut(&Context, Option<&str>, T) -> Result,
-    ) -> Result<Tally> {
-        let mut tally = Tally::default();
-        self.for_each_region(cx, work, |cx, region, outcomes| {
-            for outcome in outcomes {
-                if let Some(done) = tally.record(cx, self.label(region), outcome) {
-                    print(cx, self.label(region), done)?;
-                }
-            }
-            Ok(())
-        })
-        .await?;
-        Ok(tally)
-    }
-
-    /// Like [`Self::change_all`], for work that yields its outcomes one by one. All of the work is
-    /// done even if printing fails, so that `| head` does not cut a series of changes short.
-    pub(crate) async fn change_all_streamed<'a, T, S: Stream<Item = Result<T>>>(
-        &'a self,
-        cx: &Context,
-        work: impl Fn(&'a RegionName) -> S,
-        mut print: impl FnMut(&Context, Option<&str>, T) -> Result,
-    ) -> Result<Tally> {
-        // Each region's outcomes end with `None`.
-        let outcomes_of = |region: &'a RegionName| {
-            Box::pin(work(region).map(Some).chain(stream::iter([None])).map(move |outcome| (region, outcome)))
+impl Session {
+    /// Runs `work` in all regions concurrently. Returns the results in the order of the regions.
+    pub(crate) async fn each_region<T>(&self, work: impl AsyncFn(Region<'_>) -> T) -> Vec<T> {
+        let waiting = RefCell::new(Vec::from_iter(self.regions().map(|region| region.to_string())));
+        let work = async |region: Region<'_>| {
+            let result = work(region).await;
+            waiting.borrow_mut().retain(|name| name != region.name.as_str());
+            result
         };
 
-        let mut outcomes = stream::select_all(self.regions.iter().map(outcomes_of));
-        let mut waiting: Vec<&str> = self.regions.iter().map(RegionName::as_str).collect();
-        let mut has_noted = false;
-
-        let mut tally = Tally::default();
-        let mut printed = Ok(());
+        let mut all = std::pin::pin!(join_all(self.regions().map(|region| work(region))));
         loop {
-            match tokio::time::timeout(NOTE_AFTER, outcomes.next()).await {
-                Ok(None) => return printed.map(|()| tally),
-                Ok(Some((region, None))) => waiting.retain(|name| *name != region.as_str()),
-                Ok(Some((region, Some(outcome)))) => {
-                    if let Some(done) = tally.record(cx, self.label(region), outcome) {
-                        printed = printed.and_then(|()| print(cx, self.label(region), done));
-                    }
-                }
-                Err(_) if has_noted => {}
-                Err(_) => {
-                    has_noted = true;
-                    note_waiting(cx, &waiting);
-                }
+            match tokio::time::timeout(NOTE_AFTER, &mut all).await {
+                Ok(results) => return results,
+                Err(_) if self.has_progressed.take() => {}
+                Err(_) => break,
             }
         }
+
+        let slow = waiting.take();
+        let regions = if slow.len() == 1 { "region" } else { "regions" };
+        self.cx.note(&format!("waiting for {regions} {} to respond", slow.join(", ")));
+        all.await
     }
 
     /// Reads from each region and prints failures. Returns the responses in region order.
-    pub(crate) async fn read_all<T>(
+    pub(crate) async fn read_each<T>(
         &self,
-        cx: &Context,
-        read: impl AsyncFn(&RegionName) -> Result<T>,
-    ) -> Result<(Vec<(RegionName, T)>, Tally)> {
-        let search = async |region: &RegionName| Ok(vec![Ok((region.clone(), read(region).await?))]);
-        self.find_objects(cx, search, None).await
+        read: impl AsyncFn(Region<'_>) -> Result<T>,
+    ) -> (Vec<(RegionName, T)>, Tally) {
+        self.find_each(async |region| vec![read(region).await.map(|it| (region.name.clone(), it))]).await
     }
 
-    /// Looks for objects in each region. Returns them in the order of the regions, and prints
-    /// failures. While a region is slow, `early` takes the objects of those that have answered.
-    pub(crate) async fn find_objects<T>(
+    /// Like [`Self::read_each`], for several objects of which each can fail on its own.
+    pub(crate) async fn find_each<T>(
         &self,
-        cx: &Context,
-        search: impl AsyncFn(&RegionName) -> Result<Outcomes<T>>,
-        mut early: Option<Show<'_, T>>,
-    ) -> Result<(Vec<T>, Tally)> {
-        let mut tally = Tally::default();
+        find: impl AsyncFn(Region<'_>) -> Vec<Result<T>>,
+    ) -> (Vec<T>, Tally) {
+        let tally = RefCell::new(Tally::default());
+        let found = self.each_region(async |region| {
+            let outcomes = find(region).await;
+            let mut tally = tally.borrow_mut();
 
-        // The responses that have not been returned yet, by the index of their region.
-        let mut responses = BTreeMap::new();
-
-        let handle = |cx: &Context, event: Event<Result<Outcomes<T>>>| {
-            match (event, &mut early) {
-                (Event::Done(index, Ok(outcomes)), _) => _ = responses.insert(index, outcomes),
-                // The whole region failed, which counts once.
-                (Event::Done(index, failed), _) => {
-                    tally.record(cx, self.label(&self.regions[index]), failed);
-                }
-                (Event::Quiet, Some(show)) => {
-                    show(self.take_objects(&mut responses, &mut tally, cx), cx)?;
-                }
-                (Event::Quiet, None) => {}
-            }
-            Ok(())
-        };
-
-        self.run_concurrently(cx, search, handle).await?;
-
-        Ok((self.take_objects(&mut responses, &mut tally, cx), tally))
-    }
-
-    /// Empties `responses`. Returns their objects, and counts and prints their failures.
-    fn take_objects<T>(
-        &self,
-        responses: &mut BTreeMap<usize, Outcomes<T>>,
-        tally: &mut Tally,
-        cx: &Context,
-    ) -> Vec<T> {
-        let mut objects = Vec::new();
-        for (index, outcomes) in std::mem::take(responses) {
             // A region without objects counts as one success.
             tally.done += usize::from(outcomes.is_empty());
-
-            let label = self.label(&self.regions[index]);
-            objects.extend(outcomes.into_iter().filter_map(|outcome| tally.record(cx, label, outcome)));
-        }
-        objects
-    }
-
-    /// Runs `work` in all regions concurrently, and passes each [`Event`] to `handle`.
-    async fn run_concurrently<T>(
-        &self,
-        cx: &Context,
-        work: impl AsyncFn(&RegionName) -> T,
-        mut handle: impl FnMut(&Context, Event<T>) -> Result,
-    ) -> Result {
-        let mut waiting: Vec<&str> = self.regions.iter().map(RegionName::as_str).collect();
-        let work = async |index: usize| (index, work(&self.regions[index]).await);
-        let mut running: FuturesUnordered<_> = (0..self.regions.len()).map(&work).collect();
-
-        // Two timers: the "waiting for" note fires once, and `Quiet` once after each response.
-        let mut note_at = Some(Instant::now() + NOTE_AFTER);
-        let mut quiet_at = None;
-        while !running.is_empty() {
-            let next_at = note_at.into_iter().chain(quiet_at).min();
-            tokio::select! {
-                biased;
-                Some((index, outcome)) = running.next() => {
-                    waiting.retain(|name| *name != self.regions[index].as_str());
-                    quiet_at = Some(Instant::now() + SHOW_AFTER);
-                    handle(cx, Event::Done(index, outcome))?;
-                }
-                () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => {
-                    if next_at == quiet_at {
-                        quiet_at = None;
-                        handle(cx, Event::Quiet)?;
-                    } else {
-                        note_at = None;
-                        note_waiting(cx, &waiting);
-                    }
-                }
-            }
-        }
-        Ok(())
+            let record = |outcome| tally.record(&self.cx, region.label(), outcome);
+            Vec::from_iter(outcomes.into_iter().filter_map(record))
+        });
+        (found.await.into_iter().flatten().collect(), tally.take())
     }
 }
-
-fn note_waiting(cx: &Context, waiting: &[&str]) {
-    let regions = if waiting.len() == 1 { "region" } else { "regions" };
-    cx.note(&format!("waiting for {regions} {} to respond", waiting.join(", ")));
-}
-
-/// Prints some of the objects that [`Targets::find_objects`] has found.
-pub(crate) type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &Context) -> Result;
 
 impl Tally {
     /// Counts an outcome. Returns a success, and prints a failure.

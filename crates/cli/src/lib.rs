@@ -1,9 +1,10 @@
 //! The command line of Pi: `pi`.
 //!
 //! `args` parses the command line. `config` merges it with the environment and the configuration
-//! file. A command (`commands`) opens a `session` and sends its requests to one or several regions
-//! (`fanout`). `object` and `output` turn the responses into text. Payloads come from `credential`
-//! and `docker_login`, and manifests from `manifest`.
+//! file. A command (`commands`) opens a `session` with one or several regions. It reads them
+//! through `fanout`, and changes them through `runner`. `object`, `output` and `print` turn the
+//! responses into text. Payloads come from `credential` and `docker_login`, and manifests from
+//! `manifest`.
 //!
 //! **Invariant:** standard output carries only data. Notes, warnings and errors go to standard
 //! error, and errors always through `failure::error_line`.
@@ -13,6 +14,7 @@
 #![warn(unreachable_pub)]
 
 mod args;
+mod changes;
 mod commands;
 mod complete;
 pub mod config;
@@ -25,6 +27,8 @@ mod jsonpath;
 pub mod manifest;
 mod object;
 mod output;
+mod print;
+mod runner;
 mod session;
 mod typed;
 
@@ -50,6 +54,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let outcome = match args::parse(args.clone()) {
         Ok(cli) => {
             cx.global = cli.global;
+            cx.dry_run = cli.dry_run;
             cx.global.typed = typed;
             session::block_on(commands::run(cli.command, &cx))
         }
@@ -71,10 +76,9 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         },
     };
 
-    let Err(failure) = outcome else { return ExitCode::from(EXIT_OK) };
-    if !failure.is_silent() {
-        cx.note(&error_line(None, &failure));
+    let failures = Vec::from_iter([outcome, cx.check_output()].into_iter().filter_map(Result::err));
+    for failure in failures.iter().filter(|failure| !failure.is_silent()) {
+        cx.note(&error_line(None, failure));
     }
-
-    ExitCode::from(failure.exit_code())
+    ExitCode::from(failures.first().map_or(EXIT_OK, |failure| cx.changes.exit_code(failure)))
 }

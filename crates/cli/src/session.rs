@@ -1,23 +1,31 @@
 //! A command's connection to the cluster: its settings, its client and its target regions.
 //!
-//! Commands build wire messages and send them with [`Session::read`] or [`Session::change`].
+//! Commands build wire messages and send them with [`Region::read`] or [`Region::change`].
 //! `objects` has the requests that several commands share. [`Client`] handles retries.
+//!
+//! **Invariant:** the client does not leave this module, and `requests` divides its requests into
+//! reads and changes. So every change passes `change`, which sends no real one in a dry run.
 
 mod change;
 mod objects;
+mod requests;
 
+use std::cell::Cell;
+use std::fmt;
 use std::time::Duration;
 
+use pi_auth::Token;
 use pi_client::regions::{GetRegionRequest, GetRegionResponse, ListRegionsResponse};
 use pi_client::secrets::Consistency;
 use pi_client::settings::{Regions, Settings, Side};
 use pi_client::{CallOptions, Client, Error};
 use pi_types::RegionName;
 
+use self::requests::Query;
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::fanout::{self, Targets};
+use crate::fanout::{self, Targets, labelled};
 
 pub(crate) use change::{Completion, ObjectOrigin};
 pub(crate) use objects::Filter;
@@ -31,7 +39,8 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// A client for one command. It connects lazily.
 pub(crate) struct Session {
-    pub client: Client,
+    client: Client,
+    pub cx: Context,
     pub settings: Settings,
     pub targets: Targets,
     /// The cluster name that tokens are signed for.
@@ -39,9 +48,15 @@ pub(crate) struct Session {
     pub source: ObjectOrigin,
     /// Regions that get [`DOWN_TIMEOUT`].
     down: Vec<String>,
-    /// The command line, if it may be shown to the user.
-    typed: Option<String>,
-    pending: std::sync::Arc<change::Pending>,
+    /// Set by each outcome of a change, which postpones the note about slow regions.
+    pub has_progressed: Cell<bool>,
+}
+
+/// One region of a session. It displays as its name.
+#[derive(Clone, Copy)]
+pub(crate) struct Region<'a> {
+    pub session: &'a Session,
+    pub name: &'a RegionName,
 }
 
 impl Session {
@@ -52,8 +67,7 @@ impl Session {
 
     /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
     pub(crate) async fn open_as(side: Side, cx: &Context) -> Result<Session> {
-        let mut session = Session::anonymous(config::complete_settings(side, cx)?)?;
-        session.typed.clone_from(&cx.global.typed);
+        let mut session = Session::anonymous(config::complete_settings(side, cx)?, cx)?;
 
         let several = !matches!(session.settings.regions()?, Regions::One(_));
         let discovery = session.client.discover(&session.settings, session.settings.read_timeout());
@@ -70,16 +84,16 @@ impl Session {
 
         session.sign_in(&cluster.cluster)?;
         session.targets = Targets::resolve(&session.settings, regions)?;
-        session.log_in(cx).await?;
+        session.log_in().await?;
         Ok(session)
     }
 
     /// Runs the user's login command, if there is one, before a request's deadline starts.
-    async fn log_in(&self, cx: &Context) -> Result {
+    async fn log_in(&self) -> Result {
         if !self.settings.has_login_command() {
             return Ok(());
         }
-        if cx.is_completing {
+        if self.cx.is_completing {
             return Err(Failure::local("completion runs no login command, which could open a browser"));
         }
 
@@ -91,16 +105,16 @@ impl Session {
     }
 
     /// A session without credential and regions, for [`Session::describe_cluster`].
-    pub(crate) fn anonymous(settings: Settings) -> Result<Session> {
+    pub(crate) fn anonymous(settings: Settings, cx: &Context) -> Result<Session> {
         Ok(Session {
             client: settings.client()?.connect_lazy()?,
+            cx: cx.clone(),
             settings,
             targets: Targets::default(),
             cluster_name: String::new(),
             source: ObjectOrigin::CommandLine,
             down: Vec::new(),
-            typed: None,
-            pending: Default::default(),
+            has_progressed: Cell::new(false),
         })
     }
 
@@ -116,36 +130,82 @@ impl Session {
         self.settings.namespace().to_string()
     }
 
-    /// Sends a request that changes nothing. `call` is a method of [`Client`].
-    pub(crate) async fn read<R, T>(
-        &self,
-        region: &RegionName,
-        call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
-        request: R,
-    ) -> Result<T> {
-        Ok(call(&self.client, request, self.read_options(region.as_str())).await?)
+    pub(crate) fn region<'a>(&'a self, name: &'a RegionName) -> Region<'a> {
+        Region { session: self, name }
     }
 
-    fn read_options(&self, region: &str) -> CallOptions {
-        let usual = self.settings.read_timeout();
-        let deadline =
-            if self.down.iter().any(|down| down == region) { usual.min(DOWN_TIMEOUT) } else { usual };
-        CallOptions { deadline: Some(deadline), ..CallOptions::default() }
+    /// The regions that the command acts in.
+    pub(crate) fn regions(&self) -> impl Iterator<Item = Region<'_>> {
+        self.targets.regions.iter().map(|name| self.region(name))
     }
 
     /// The cluster's name, its regions and the gateway's version.
     pub(crate) async fn describe_cluster(&self) -> Result<ListRegionsResponse, Error> {
-        self.client.describe_cluster(self.read_options("")).await
+        let deadline = Some(self.settings.read_timeout());
+        self.client.describe_cluster(CallOptions { deadline, ..CallOptions::default() }).await
+    }
+}
+
+impl<'a> Region<'a> {
+    /// Sends a request that changes nothing. `call` is a method of [`Client`].
+    pub(crate) async fn read<R: Query, T>(
+        self,
+        call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
+        request: R,
+    ) -> Result<T> {
+        let Session { client, settings, .. } = self.session;
+        Ok(call(client, request, self.within(settings.read_timeout())).await?)
     }
 
-    /// A region's state, and the caller's roles and quota there. A stale read needs no leader.
-    pub(crate) async fn describe_region(
-        &self,
-        region: &RegionName,
-        stale: bool,
-    ) -> Result<GetRegionResponse> {
-        let request = GetRegionRequest { region: region.to_string(), consistency: consistency(stale) };
-        self.read(region, Client::get_region, request).await
+    /// Starts a watch. `call` is a method of [`Client`].
+    pub(crate) fn watch<R: Query, T>(self, call: fn(&Client, R, CallOptions) -> T, request: R) -> T {
+        call(&self.session.client, request, CallOptions::default())
+    }
+
+    /// The token that the requests to this region carry.
+    pub(crate) async fn token(self) -> Result<Token> {
+        let options = CallOptions { region: Some(self.name.clone()), ..CallOptions::default() };
+        Ok(self.session.client.token(options).await?)
+    }
+
+    fn within(self, usual: Duration) -> CallOptions {
+        let is_down = self.session.down.contains(&self.to_string());
+        let deadline = if is_down { usual.min(DOWN_TIMEOUT) } else { usual };
+        CallOptions { deadline: Some(deadline), ..CallOptions::default() }
+    }
+
+    /// The region's state, and the caller's roles and quota there. A stale read needs no leader.
+    pub(crate) async fn describe(self, stale: bool) -> Result<GetRegionResponse> {
+        let request = GetRegionRequest { region: self.to_string(), consistency: consistency(stale) };
+        self.read(Client::get_region, request).await
+    }
+
+    pub(crate) fn cx(self) -> &'a Context {
+        &self.session.cx
+    }
+
+    /// The prefix of this region's output lines, if the command names its regions.
+    pub(crate) fn label(self) -> Option<&'a str> {
+        self.session.targets.label(self.name)
+    }
+
+    /// Writes a line with the region's label to standard output.
+    pub(crate) fn line(self, text: &str) {
+        self.cx().line(labelled(self.label(), text));
+    }
+
+    pub(crate) fn note(self, text: &str) {
+        self.cx().note(&format!("note: {}", labelled(self.label(), text)));
+    }
+
+    pub(crate) fn warn(self, text: &str) {
+        self.cx().warn(&labelled(self.label(), text));
+    }
+}
+
+impl fmt::Display for Region<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name.fmt(f)
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct ChangeOptions {
     /// Preview the change: "client" prints it, "server" also validates it. "none" is a real run
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
-    pub dry_run: DryRun,
+    dry_run: DryRun,
     #[command(flatten)]
     pub output: ChangeOutput,
 }
@@ -59,7 +59,7 @@ pub(crate) struct ServerDryRun {
     /// With "server", only validate the change. "none" is a real run
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "server", value_parser = server_dry_run)]
-    pub dry_run: DryRun,
+    dry_run: DryRun,
 }
 
 /// Parses `--dry-run` for a command without a client dry run, where `true` means `server`.
@@ -67,15 +67,16 @@ fn server_dry_run(text: &str) -> Result<DryRun, InvalidDryRun> {
     if text == "true" { Ok(DryRun::Server) } else { text.parse() }
 }
 
-/// The value of `--dry-run`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// The value of `--dry-run`, from the least to the most cautious.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum DryRun {
     #[default]
     None,
-    /// Only print what would be sent.
-    Client,
     /// The region validates the request and changes nothing.
     Server,
+    /// Asks a region only if the command cannot know its result otherwise. A `--dry-run` that takes
+    /// no value means this too.
+    Client,
 }
 
 /// kubectl's error for an unknown value of `--dry-run`.
@@ -84,6 +85,10 @@ pub(crate) enum DryRun {
 pub(crate) struct InvalidDryRun(String);
 
 impl DryRun {
+    pub(crate) fn is_set(self) -> bool {
+        self != DryRun::None
+    }
+
     /// The suffix for a result line such as `secret/x created`.
     pub(crate) fn suffix(self) -> &'static str {
         match self {

@@ -4,9 +4,9 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgAction, Command, CommandFactory, FromArgMatches};
+use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{Cli, InvalidDryRun, help};
+use super::{Cli, DryRun, InvalidDryRun, help};
 
 /// Maximum edit distance between an unknown option and a suggested one.
 const EDIT_DISTANCE_MAX: usize = 2;
@@ -41,7 +41,19 @@ fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap
         matches => matches?,
     };
 
-    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))
+    let dry_run = dry_run(&matches);
+    let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))?;
+    Ok(Cli { dry_run, ..cli })
+}
+
+/// The most cautious `--dry-run` of a command and its subcommands.
+fn dry_run(matches: &ArgMatches) -> DryRun {
+    let own = match (matches.try_get_one::<DryRun>("dry_run"), matches.try_get_one::<bool>("dry_run")) {
+        (Ok(Some(&mode)), _) => mode,
+        (_, Ok(Some(true))) => DryRun::Client,
+        _ => DryRun::None,
+    };
+    matches.subcommand().map_or(own, |(_, inner)| own.max(dry_run(inner)))
 }
 
 /// Lets every flag take an optional boolean value. This is only a fallback, because the values

@@ -15,7 +15,6 @@ pub(super) use self::apply::run as apply;
 pub(super) use self::delete::run as delete;
 pub(super) use self::diff::run as diff;
 pub(super) use self::get::Listing;
-use super::slips;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
@@ -31,23 +30,22 @@ async fn open(cx: &Context) -> Result<Session> {
     }
 
     let session = Session::open_as(Side::Operator, cx).await?;
-    slips::check_empty_options(&session, false, cx)?;
     if cx.global.namespace.is_some() {
         cx.warn("-n is ignored here. To limit a credential to namespaces, list them in spec.namespaces");
     }
     if cx.global.region.is_empty() && !cx.global.all_regions && cx.var("PI_REGION").is_none() {
-        note_other_regions(&session, cx).await;
+        note_other_regions(&session).await;
     }
     Ok(session)
 }
 
 /// `pi credential` acts in all regions, so a user may expect that a manifest takes rights away in
 /// all of them too.
-async fn note_other_regions(session: &Session, cx: &Context) {
+async fn note_other_regions(session: &Session) {
     let Ok(cluster) = session.describe_cluster().await else { return };
     if cluster.regions.len() > session.targets.regions.len() {
         let regions = session.targets.join(",");
-        cx.note(&format!(
+        session.cx.note(&format!(
             "note: this command covers only {regions}, from the context. For the whole cluster, add \
              --all-regions. To hide this note, add -r {regions}"
         ));

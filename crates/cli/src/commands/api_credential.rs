@@ -12,6 +12,7 @@ pub(super) mod tenants;
 mod token;
 mod whoami;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
@@ -30,9 +31,9 @@ pub(super) use self::whoami::run as whoami;
 use crate::args::DataOutput;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::fanout::labelled;
 use crate::manifest::access;
-use crate::session::{Completion, Session, required};
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session, required};
 
 /// `pi credential …`.
 #[derive(Debug, Subcommand)]
@@ -119,6 +120,15 @@ enum Change {
     Delete { force: bool },
 }
 
+/// What the regions have answered to a [`Change`].
+#[derive(Default)]
+struct Outcomes {
+    /// The regions that made the change, by access key and the bits of the earlier roles.
+    changed: BTreeMap<(AccessKeyId, Option<u8>), BTreeSet<String>>,
+    missing: Vec<(RegionName, Resolved, Failure)>,
+    in_manifests: BTreeSet<DeclaredName>,
+}
+
 /// Runs `pi credential …`.
 pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
     let (named, change) = match command {
@@ -144,8 +154,8 @@ pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
         Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
         _ => Unanswered::Refuse,
     };
-    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session, cx).await?;
-    change.apply(&credentials, &session, cx).await?.with_failures_of(lookups).outcome()
+    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session).await?;
+    change.apply(&credentials, &session).await.with_failures_of(lookups).outcome()
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
@@ -162,7 +172,7 @@ async fn keep_own_regions(session: &mut Session, cx: &Context) -> bool {
         return false;
     }
 
-    let answers = join_all(regions.iter().map(|region| session.describe_region(region, true))).await;
+    let answers = join_all(session.regions().map(|region| region.describe(true))).await;
     let foreign: Vec<RegionName> = (regions.iter().zip(&answers))
         .filter(|(_, answer)| answer.as_ref().is_err_and(Failure::is_unknown_credential))
         .map(|(region, _)| region.clone())
@@ -173,7 +183,7 @@ async fn keep_own_regions(session: &mut Session, cx: &Context) -> bool {
 
     session.targets.regions.retain(|region| !foreign.contains(region));
     let names = foreign.iter().map(RegionName::as_str).collect::<Vec<_>>().join(", ");
-    cx.note(&format!("note: skipping {names}, where your own credential does not exist"));
+    session.cx.note(&format!("note: skipping {names}, where your own credential does not exist"));
     true
 }
 
@@ -182,7 +192,7 @@ impl Change {
     ///
     /// "Not found" counts as success if another region had the credential, because a credential
     /// need not exist everywhere. A misspelt access key still fails in every region.
-    async fn apply(self, credentials: &[Resolved], session: &Session, cx: &Context) -> Result<Tally> {
+    async fn apply(self, credentials: &[Resolved], session: &Session) -> Tally {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
             Change::SetDisabled { disabled: false, .. } => "enabled",
@@ -190,63 +200,57 @@ impl Change {
             Change::Delete { .. } => "deleted",
         };
 
-        let work = async |region: &RegionName| {
-            // The earlier roles serve only a note, so failing to read them stops nothing.
+        // The earlier roles serve only a note, so failing to read them stops nothing.
+        let find = async |region: Region<'_>| {
             let before = match self {
-                Change::SetRoles(_) => fetch::stored(session, region, None).await.unwrap_or_default(),
+                Change::SetRoles(_) => fetch::stored(region, None).await.unwrap_or_default(),
                 _ => Vec::new(),
             };
-            let mut outcomes = Vec::new();
-            for credential @ Resolved { key, .. } in credentials {
-                let old = before.iter().find(|it| it.access_key_id == key.as_str()).map(roles_of);
-                outcomes.push((credential, old, self.send(session, region, key).await));
-            }
-            outcomes
+            let roles = |key: &str| before.iter().find(|it| it.access_key_id == key).map(roles_of);
+            credentials.iter().map(|it| Ok((it.clone(), roles(it.key.as_str())))).collect()
         };
 
-        // "Not found" can be judged only after all regions have responded, so it is set aside.
-        let targets = &session.targets;
-        let mut tally = Tally::default();
-        let mut missing = Vec::new();
-        let mut found = Vec::new();
-        let mut replaced = BTreeMap::<_, Vec<String>>::new();
-        let mut in_manifests = BTreeSet::new();
-        let sent = targets.for_each_region(cx, work, |cx, region, outcomes| {
-            for (Resolved { key, label }, old, outcome) in outcomes {
-                if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
-                    missing.push((region.clone(), key, label, outcome.map(drop)));
-                } else if let Some(stored) = tally.record(cx, targets.label(region), outcome) {
-                    in_manifests.extend(declared(&stored).map(|it| it.name));
-                    found.push(key);
-                    if let Some(old) = old {
-                        replaced.entry((key, old.bits())).or_default().push(region.to_string());
-                    }
-                    cx.line(labelled(targets.label(region), &format!("credential/{label} {done}")))?;
+        let outcomes = RefCell::new(Outcomes::default());
+        let change = async |region: Region<'_>, (credential, old): (Resolved, Option<Roles>)| {
+            let answer = self.send(region, &credential.key).await;
+            let mut outcomes = outcomes.borrow_mut();
+            match answer {
+                Err(failure) if failure.is(reason::CREDENTIAL_NOT_FOUND) => {
+                    outcomes.missing.push((region.name.clone(), credential, failure));
+                    return Ok(None);
                 }
+                stored => outcomes.in_manifests.extend(declared(&stored?).map(|it| it.name)),
             }
-            Ok(())
-        });
 
-        sent.await?;
+            let changed_in = outcomes.changed.entry((credential.key, old.map(Roles::bits))).or_default();
+            changed_in.insert(region.to_string());
+            Ok(Some(Done::line(format!("credential/{} {done}", credential.label))))
+        };
 
-        for ((key, old), mut regions) in replaced {
-            if let (Change::SetRoles(new), Some(old)) = (self, Roles::from_bits(old)) {
-                regions.sort();
-                note_removed_roles(key, old, new, &regions.join(","), cx);
-            }
-        }
+        let tally = session.change_found(find, None, change).await;
+        self.report(outcomes.take(), tally, session)
+    }
 
-        for name in in_manifests {
-            self.note_manifest(&name, cx);
-        }
-
-        for (region, key, label, not_found) in missing {
-            let outcome = if found.contains(&key) { Ok(()) } else { not_found };
-            if tally.record(cx, targets.label(&region), outcome).is_some() {
-                cx.line(labelled(targets.label(&region), &format!("credential/{label} was not there")))?;
+    /// Prints and counts what can be judged only after all regions have responded.
+    fn report(self, outcomes: Outcomes, mut tally: Tally, session: &Session) -> Tally {
+        let cx = &session.cx;
+        for ((key, old), regions) in &outcomes.changed {
+            if let (Change::SetRoles(new), Some(old)) = (self, old.and_then(Roles::from_bits)) {
+                note_removed_roles(key, old, new, &Vec::from_iter(regions.clone()).join(","), cx);
             }
         }
-        Ok(tally)
+        for name in &outcomes.in_manifests {
+            self.note_manifest(name, cx);
+        }
+
+        for (name, Resolved { key, label }, not_found) in outcomes.missing {
+            let region = session.region(&name);
+            let was_found = outcomes.changed.keys().any(|(changed, _)| *changed == key);
+            if tally.record(cx, region.label(), was_found.then_some(()).ok_or(not_found)).is_some() {
+                region.line(&format!("credential/{label} was not there"));
+            }
+        }
+        tally
     }
 
     /// Points out a change that the credential's manifest would undo.
@@ -261,7 +265,7 @@ impl Change {
         ));
     }
 
-    async fn send(self, session: &Session, target: &RegionName, key: &AccessKeyId) -> Result<Credential> {
+    async fn send(self, target: Region<'_>, key: &AccessKeyId) -> Result<Credential> {
         let region = target.to_string();
         let access_key_id = key.to_string();
         let repeat = |verb, force| {
@@ -272,18 +276,18 @@ impl Change {
             Change::SetDisabled { disabled, force } => {
                 let completion = repeat(if disabled { "disable" } else { "enable" }, force);
                 let request = admin::SetCredentialDisabledRequest { region, access_key_id, disabled, force };
-                session.change(target, completion, Client::set_credential_disabled, request).await?.credential
+                target.change(completion, Client::set_credential_disabled, request).await?.credential
             }
             Change::SetRoles(roles) => {
                 let completion = Completion::Repeat(format!("pi credential set-roles {key} --role {roles}"));
                 let request =
                     admin::SetCredentialRolesRequest { region, access_key_id, roles: wire_roles(roles) };
-                session.change(target, completion, Client::set_credential_roles, request).await?.credential
+                target.change(completion, Client::set_credential_roles, request).await?.credential
             }
             Change::Delete { force } => {
                 let completion = repeat("delete", force);
                 let request = admin::DeleteCredentialRequest { region, access_key_id, force };
-                session.change(target, completion, Client::delete_credential, request).await?.credential
+                target.change(completion, Client::delete_credential, request).await?.credential
             }
         };
 

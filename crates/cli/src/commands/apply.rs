@@ -14,17 +14,17 @@ use pi_types::terminal::shell_word;
 
 use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck, VerifyArgs};
-use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
 use super::verb::Verb;
-use super::{access, create, history, input, pod, slips};
+use super::{access, create, history, input, pod};
 use crate::args::{ChangeOptions, DryRun, IgnoredInChanges, ManifestFiles};
 use crate::context::Context;
 use crate::credential;
 use crate::failure::{Failure, Result};
 use crate::manifest::{self, Content, Document, Header, Manifests, NewSecret};
 use crate::object::{self, Id, Kind};
-use crate::session::{ObjectOrigin, Session};
+use crate::runner::{Done, print_unsent};
+use crate::session::{ObjectOrigin, Region, Session};
 
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
@@ -53,7 +53,7 @@ pub(super) async fn run(
     verify: &VerifyArgs,
     cx: &Context,
 ) -> Result {
-    let (dry_run, output) = (options.dry_run, options.output.format);
+    let output = options.output.format;
     let one_change = "--request-id can only be used with a single create, update or delete. `pi apply` is safe to rerun \
          without it";
     if cx.global.request_id.is_some() && verb != Verb::Create {
@@ -68,7 +68,7 @@ pub(super) async fn run(
                 "--verify tests registry passwords, so it can only be used with secrets",
             ));
         }
-        Manifests::Access(all) => return access::apply(verb, &all, &options, cx).await,
+        Manifests::Access(all) => return access::apply(verb, &all, output, cx).await,
         Manifests::Objects(_) if verb == Verb::Replace => {
             return Err(Failure::usage(
                 "--force can only be used with credentials. Run the command without it",
@@ -81,7 +81,7 @@ pub(super) async fn run(
     }
 
     precheck.all(&new_payloads(&documents), cx).await?;
-    if dry_run == DryRun::Client {
+    if cx.dry_run == DryRun::Client {
         let objects = documents.iter().map(|Document { header, content, .. }| {
             let namespace = namespace(header, cx)?;
             let region = header.region.as_deref();
@@ -91,7 +91,7 @@ pub(super) async fn run(
             }
         });
         // Only the region knows whether an applied secret exists.
-        return print::unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, cx);
+        return print_unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, cx);
     }
 
     // The source decides which command is suggested after an unknown outcome.
@@ -102,35 +102,34 @@ pub(super) async fn run(
         Verb::Create => ObjectOrigin::Created,
     };
 
-    let objects = documents.iter().map(|document| Ok((locate(&document.header, &session, cx)?, document)));
+    let objects = documents.iter().map(|document| Ok((locate(&document.header, &session)?, document)));
     let objects = objects.collect::<Result<Vec<_>>>()?;
-    slips::check_empty_options(&session, false, cx)?;
-    warn_of_copies(&documents, &session, cx);
+    warn_of_copies(&documents, &session);
     if verb == Verb::Apply {
         warn_of_duplicates(&objects, cx);
     }
 
-    let batch = Batch::new(dry_run);
-    let change = async |region: &RegionName, (id, Document { header, content, .. }): &(Id, &Document)| {
+    let batch = Batch::default();
+    let change = async |region: Region<'_>, (id, Document { header, content, .. }): &(Id, &Document)| {
         let outcome = match (content, verb) {
             (_, Verb::Create) if batch.has(region, id) => Err(Failure::local(format!(
                 "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
                 id.kind, id.name
             ))),
             (Content::Secret(secret), _) => {
-                let written = write_secret(verb, &session, region, id, secret, &batch).await;
+                let written = write_secret(verb, region, id, secret, &batch).await;
                 written.map_err(|failure| {
-                    create::if_exists(failure, region, id, &how_to_apply(files, cx, region))
+                    create::if_exists(failure, region.name, id, &how_to_apply(files, cx, region.name))
                 })
             }
-            (Content::Pod(manifest), Verb::Create) => pod::send(&session, region, id, manifest, &batch).await,
-            (Content::Pod(manifest), _) => pod::apply(&session, region, id, manifest, &batch).await,
+            (Content::Pod(manifest), Verb::Create) => pod::send(region, id, manifest, &batch).await,
+            (Content::Pod(manifest), _) => pod::apply(region, id, manifest, &batch).await,
         };
         let in_document = |failure| Failure::At { place: header.place.clone(), failure: Box::new(failure) };
         if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }
     };
 
-    print::series(&session, &objects, output, cx, change).await
+    session.change_each(&objects, output, change).await.outcome()
 }
 
 /// The advice for a secret of these files that exists.
@@ -167,10 +166,10 @@ fn warn_of_duplicates(objects: &[(Id, &Document)], cx: &Context) {
 
 /// Warns once for each other region that the documents were exported from. Scripts copy objects
 /// between regions in this way, so it is not an error.
-fn warn_of_copies(documents: &[Document], session: &Session, cx: &Context) {
+fn warn_of_copies(documents: &[Document], session: &Session) {
     let mut places_by_region = BTreeMap::<&str, Vec<&str>>::new();
     for Document { header, .. } in documents {
-        if let Some(own) = other_region(header, session, cx) {
+        if let Some(own) = other_region(header, session) {
             places_by_region.entry(own).or_default().push(&header.place);
         }
     }
@@ -178,7 +177,7 @@ fn warn_of_copies(documents: &[Document], session: &Session, cx: &Context) {
     let targets = session.targets.join(",");
     for (own, places) in places_by_region {
         let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
-        cx.warn(&format!(
+        session.cx.warn(&format!(
             "{}{more}: this command copies a manifest from region {own} to {targets}. To apply the manifest \
              in its original region, add -r {own}. To hide this warning, add -r {targets}",
             places[0]
@@ -188,16 +187,18 @@ fn warn_of_copies(documents: &[Document], session: &Session, cx: &Context) {
 
 /// Returns the region that a manifest was exported from, if the command acts in another one that
 /// the user did not choose with `-r`, `--all-regions` or `PI_REGION`.
-pub(super) fn other_region<'a>(header: &'a Header, session: &Session, cx: &Context) -> Option<&'a str> {
+pub(super) fn other_region<'a>(header: &'a Header, session: &Session) -> Option<&'a str> {
     let own = header.region.as_deref()?;
-    let is_explicit = !cx.global.region.is_empty() || cx.global.all_regions || cx.var("PI_REGION").is_some();
+    let is_explicit = !session.cx.global.region.is_empty()
+        || session.cx.global.all_regions
+        || session.cx.var("PI_REGION").is_some();
     let differs = session.targets.regions.iter().any(|region| region.as_str() != own);
     (differs && !is_explicit).then_some(own)
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.
-pub(super) fn locate(header: &Header, session: &Session, cx: &Context) -> Result<Id> {
-    let namespace = namespace(header, cx)?.map_or_else(|| session.namespace(), str::to_owned);
+pub(super) fn locate(header: &Header, session: &Session) -> Result<Id> {
+    let namespace = namespace(header, &session.cx)?.map_or_else(|| session.namespace(), str::to_owned);
     Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
 }
 
@@ -217,22 +218,20 @@ fn namespace<'a>(header: &'a Header, cx: &'a Context) -> Result<Option<&'a str>>
 /// Creates or applies a secret.
 async fn write_secret(
     verb: Verb,
-    session: &Session,
-    region: &RegionName,
+    region: Region<'_>,
     id: &Id,
     secret: &NewSecret,
     batch: &Batch,
 ) -> Result<Done> {
-    let dry_run = batch.dry_run;
     let mut attempts = 1;
     let mut done = loop {
         if verb == Verb::Apply {
-            match update(session, region, id, secret, dry_run).await {
+            match update(region, id, secret).await {
                 Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => {}
                 updated => break updated?,
             }
         }
-        match create::send(session, region, id, secret, dry_run).await {
+        match create::send(region, id, secret).await {
             Err(failure)
                 if verb == Verb::Apply && failure.is(reason::SECRET_EXISTS) && attempts < ATTEMPTS =>
             {
@@ -241,27 +240,21 @@ async fn write_secret(
             created => {
                 let created = created?;
                 let usage = Usage { used: created.quota_used, quota: created.quota_limit };
-                batch.count(session, region, id, usage).await?;
+                batch.count(region, id, usage).await?;
 
                 let warnings = new_warnings(id, created.warnings).collect();
-                break Done { warnings, ..Done::from_secret(created.secret, "created", dry_run)? };
+                break Done { warnings, ..Done::from_secret(created.secret, "created")? };
             }
         }
     };
 
-    if dry_run == DryRun::Server {
-        done.object = secret.unsent(Some(&id.namespace), None);
+    if region.cx().dry_run.is_set() {
+        done.object = Some(secret.unsent(Some(&id.namespace), None));
     }
     Ok(done)
 }
 
-async fn update(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    secret: &NewSecret,
-    dry_run: DryRun,
-) -> Result<Done> {
+async fn update(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done> {
     let labels = secret.labels.as_ref().map(|labels| labels.as_map());
     let annotations = secret.annotations.as_ref().map(|annotations| annotations.as_map());
     let mut warnings = Vec::new();
@@ -269,7 +262,7 @@ async fn update(
 
     // Unlike in Kubernetes, the manifest also replaces labels that other clients set, so warn.
     if labels.or(annotations).is_some()
-        && let Ok(old) = session.get_secret(region, id, false).await
+        && let Ok(old) = region.get_secret(id, false).await
     {
         let summary = secret.payload.summary();
         let is_kept = |old: &str| summary.registries().iter().any(|new| same_registry(old, new));
@@ -293,17 +286,16 @@ async fn update(
         payload: Some(secret.payload.expose().to_vec()),
         labels: labels.map(replacement),
         annotations: annotations.map(replacement),
-        validate_only: dry_run == DryRun::Server,
         ..UpdateRequest::default()
     };
 
-    let updated = session.update(region, id, request).await?;
+    let updated = region.update(id, request).await?;
     warnings.extend(new_warnings(id, updated.warnings));
     let verb = if updated.changed { "configured" } else { "unchanged" };
     let is_doubtful = removes_login || credential::looks_wrong(&secret.payload);
-    let note =
-        (is_doubtful && updated.changed && dry_run == DryRun::None).then(|| history::undo_note(region, id));
-    Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, dry_run)? })
+    let note = (is_doubtful && updated.changed && !region.cx().dry_run.is_set())
+        .then(|| history::undo_note(region, id));
+    Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb)? })
 }
 
 /// A region's warnings, except those about the payload's fields: [`manifest::read`] has already

@@ -6,14 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pi_types::RegionName;
 
-use crate::args::DryRun;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind};
-use crate::session::Session;
+use crate::session::Region;
 
 /// The objects of one command.
+#[derive(Default)]
 pub(super) struct Batch {
-    pub dry_run: DryRun,
     new: RefCell<BTreeMap<(RegionName, Kind), BTreeSet<Id>>>,
     /// Each region reports the tenant's name at most once.
     tenants: RefCell<BTreeMap<RegionName, String>>,
@@ -27,31 +26,21 @@ pub(super) struct Usage {
 }
 
 impl Batch {
-    pub(super) fn new(dry_run: DryRun) -> Self {
-        Self { dry_run, new: RefCell::default(), tenants: RefCell::default() }
-    }
-
     /// Whether the dry run has already created this object.
-    pub(super) fn has(&self, region: &RegionName, id: &Id) -> bool {
-        self.new.borrow().get(&(region.clone(), id.kind)).is_some_and(|new| new.contains(id))
+    pub(super) fn has(&self, region: Region<'_>, id: &Id) -> bool {
+        self.new.borrow().get(&(region.name.clone(), id.kind)).is_some_and(|new| new.contains(id))
     }
 
     /// Counts an object that the region would create. Fails if the quota has no room left for it.
-    pub(super) async fn count(
-        &self,
-        session: &Session,
-        region: &RegionName,
-        id: &Id,
-        usage: Usage,
-    ) -> Result {
-        if self.dry_run != DryRun::Server {
+    pub(super) async fn count(&self, region: Region<'_>, id: &Id, usage: Usage) -> Result {
+        if !region.cx().dry_run.is_set() {
             return Ok(());
         }
 
         let Id { kind, name, .. } = id;
         let count = {
             let mut all = self.new.borrow_mut();
-            let new = all.entry((region.clone(), *kind)).or_default();
+            let new = all.entry((region.name.clone(), *kind)).or_default();
             if !new.insert(id.clone()) {
                 return Ok(());
             }
@@ -64,7 +53,7 @@ impl Batch {
             return Ok(());
         }
 
-        let tenant = self.tenant(session, region).await;
+        let tenant = self.tenant(region).await;
         Err(Failure::local(format!(
             "quota reached: with {kind} \"{name}\", tenant {tenant} would have {needed} of {quota} {kind}s in \
              region {region}: {used} stored, and {count} from this command. Create fewer, or ask an operator \
@@ -73,13 +62,13 @@ impl Batch {
     }
 
     /// The caller's tenant, or a placeholder if the region does not respond.
-    async fn tenant(&self, session: &Session, region: &RegionName) -> String {
-        if let Some(known) = self.tenants.borrow().get(region) {
+    async fn tenant(&self, region: Region<'_>) -> String {
+        if let Some(known) = self.tenants.borrow().get(region.name) {
             return known.clone();
         }
-        let info = session.describe_region(region, true).await;
+        let info = region.describe(true).await;
         let tenant = info.map_or_else(|_| "TENANT".to_owned(), |info| info.tenant);
-        self.tenants.borrow_mut().insert(region.clone(), tenant.clone());
+        self.tenants.borrow_mut().insert(region.name.clone(), tenant.clone());
         tenant
     }
 }

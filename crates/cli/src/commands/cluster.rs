@@ -13,21 +13,20 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use pi_client::Client;
-use pi_client::admin::{Member, SetQuotaRequest, SetQuotaResponse};
+use pi_client::admin::{Member, SetQuotaRequest};
 use pi_client::settings::Side;
-use pi_types::{RegionName, TenantId};
+use pi_types::TenantId;
 
 use self::file::ClusterFile;
 use self::file::apply::Mode;
 use self::file::form::Forming;
 use self::history::ClusterHistoryArgs;
-use self::members::Members;
 use super::api_credential::tenants::NewTenant;
 use crate::args::{self, DataOutput, output_file};
 use crate::context::Context;
 use crate::failure::Result;
-use crate::fanout::labelled;
-use crate::session::{Completion, Session};
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session};
 
 /// Poll interval during a key rotation or a membership change.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -289,87 +288,61 @@ pub(super) async fn run(command: ClusterCommand, cx: &Context) -> Result {
 /// Runs a command that takes its regions from the settings, and not from a cluster file.
 async fn run_in_session(command: ClusterCommand, cx: &Context) -> Result {
     let session = &Session::open_as(Side::Operator, cx).await?;
-    let region = || {
-        session.targets.only("this command works on one region at a time. Specify one region with -r REGION")
-    };
+    let several = "this command works on one region at a time. Specify one region with -r REGION";
+    let region = || session.targets.only(several).map(|name| session.region(name));
 
-    let members = |validate_only| region().map(|region| Members { session, region, validate_only });
-    match command {
+    let done = match command {
         ClusterCommand::Status { output, ignore_warnings } => {
-            status::run(output.format, ignore_warnings, session, cx).await
+            return status::run(output.format, ignore_warnings, session).await;
         }
-        ClusterCommand::Form { nodes, .. } => members(false)?.form(nodes, cx).await,
+        ClusterCommand::Form { nodes, .. } => members::form(region()?, nodes).await,
         ClusterCommand::Apply { .. } | ClusterCommand::Rollout { .. } => {
             unreachable!("`run` handles the commands with a cluster file")
         }
-        ClusterCommand::AddNode { node, address, dry_run } => {
-            members(dry_run)?.add(node, address, None, cx).await
+        ClusterCommand::AddNode { node, address, .. } => members::add(region()?, node, address, None).await,
+        ClusterCommand::ReplaceNode { old, new, address, .. } => {
+            members::add(region()?, new, address, Some(old)).await
         }
-        ClusterCommand::ReplaceNode { old, new, address, dry_run } => {
-            members(dry_run)?.add(new, address, Some(old), cx).await
+        ClusterCommand::RemoveNode { node, .. } => members::remove(region()?, node).await,
+        ClusterCommand::MoveNode { node, address, .. } => members::move_node(region()?, node, &address).await,
+        ClusterCommand::TransferLeader { to, .. } => members::transfer_leader(region()?, to).await,
+        ClusterCommand::Drain { node, .. } => members::drain(region()?, node).await,
+        ClusterCommand::Undrain { node } => members::undrain(region()?, node).await,
+        ClusterCommand::Upgrade(UpgradeCommand::Finalize { .. }) => {
+            members::finalize_upgrade(region()?).await
         }
-        ClusterCommand::RemoveNode { node, dry_run } => members(dry_run)?.remove(node, cx).await,
-        ClusterCommand::MoveNode { node, address, dry_run } => {
-            members(dry_run)?.move_node(node, &address, cx).await
-        }
-        ClusterCommand::TransferLeader { to, dry_run } => members(dry_run)?.transfer_leader(to, cx).await,
-        ClusterCommand::Drain { node, dry_run } => members(dry_run)?.drain(node, cx).await,
-        ClusterCommand::Undrain { node } => members(false)?.undrain(node, cx).await,
-        ClusterCommand::Upgrade(UpgradeCommand::Finalize { dry_run }) => {
-            members(dry_run)?.finalize_upgrade(cx).await
-        }
-        ClusterCommand::Backup { output } => backup::run(region()?, &output, session, cx).await,
-        ClusterCommand::Keys { output } => keys::list(output.format, session, cx).await,
-        ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, session, cx).await,
-        ClusterCommand::History(args) => history::run(&args, session, cx).await,
-        ClusterCommand::SetQuota(args) => set_quota(&args, session, cx).await,
-    }
+        ClusterCommand::Backup { output } => return backup::run(region()?, &output).await,
+        ClusterCommand::Keys { output } => return keys::list(output.format, session).await,
+        ClusterCommand::RotateKey { no_wait } => return keys::rotate(no_wait, session).await,
+        ClusterCommand::History(args) => return history::run(&args, session).await,
+        ClusterCommand::SetQuota(args) => return set_quota(&args, session).await,
+    };
+
+    done?.print(None, None, cx);
+    Ok(())
 }
 
 /// Sets a tenant's quotas in each region, and prints how much of them it uses.
-async fn set_quota(args: &SetQuotaArgs, session: &Session, cx: &Context) -> Result {
-    let work = async |region: &RegionName| {
+async fn set_quota(args: &SetQuotaArgs, session: &Session) -> Result {
+    let work = async |region: Region<'_>| {
         let tenant = args.tenant.to_string();
         let secrets_max = args.secrets;
         let pods_max = args.pods;
         let request = SetQuotaRequest { region: region.to_string(), tenant, secrets_max, pods_max };
-        let quota = session.change(region, Completion::Typed, Client::set_quota, request).await;
-        vec![quota.map(|quota| (region.clone(), quota))]
-    };
-    let tally = session.targets.change_all(cx, work, |cx, label, (region, quota)| {
-        warn_if_full(args, &region, &quota, cx);
+        let quota = region.change(Completion::Typed, Client::set_quota, request).await?;
+
         let pods = format!("pod: {}/{}", quota.pods_used, quota.pods_max);
         let secrets = format!("secret: {}/{}", quota.secrets_used, quota.secrets_max);
-        cx.line(labelled(label, &format!("tenant/{} {pods}, {secrets}", args.tenant)))
-    });
-    let tally = tally.await?;
+        Ok(Done::line(format!("tenant/{} {pods}, {secrets}", args.tenant)))
+    };
+    let tally = session.change_once(None, work).await;
 
     if tally.done > 0
         && let Some(tenant) = NewTenant::find(session, &args.tenant).await
     {
-        tenant.report("If so, run the command again with that name", cx);
+        tenant.report("If so, run the command again with that name", &session.cx);
     }
     tally.outcome()
-}
-
-/// Warns of a new quota that leaves no room, because the user may have meant "this many more".
-fn warn_if_full(args: &SetQuotaArgs, region: &RegionName, quota: &SetQuotaResponse, cx: &Context) {
-    let tenant = &args.tenant;
-    for (kind, max, used) in
-        [("secrets", args.secrets, quota.secrets_used), ("pods", args.pods, quota.pods_used)]
-    {
-        let Some(max) = max.filter(|max| used > 0 && used >= *max) else { continue };
-        let total = used.saturating_add(max.max(1));
-        let command = match kind {
-            "secrets" => format!("`pi cluster set-quota {tenant} --secrets {total} -r {region}`"),
-            _ => format!("`pi cluster set-quota {tenant} --pods {total} -r {region}`"),
-        };
-        cx.warn(&format!(
-            "tenant {tenant} already has {used} {kind} in {region}, so with a quota of {max} it cannot create \
-             any. Nothing was deleted. --{kind} sets the total. To allow {} more: {command}",
-            total - used
-        ));
-    }
 }
 
 /// Parses `--node` of `pi cluster form`.

@@ -129,7 +129,10 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
         ConfigCommand::GetContexts { output, no_headers } => {
             return get_contexts(config, output, no_headers, cx);
         }
-        ConfigCommand::CurrentContext => return cx.line(current_context(config)?),
+        ConfigCommand::CurrentContext => {
+            cx.line(current_context(config)?);
+            return Ok(());
+        }
         ConfigCommand::SetCredentials(args) => user::set_credentials(&mut loaded, &args, cx)?,
         ConfigCommand::Import { file, allow_exec } => {
             import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), cx)?
@@ -191,7 +194,8 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
 
     store(&path, &loaded, cx)?;
     overrides::warn(&before, &loaded.config, cx);
-    cx.line(typed::with_connection(&message))
+    cx.line(typed::with_connection(&message));
+    Ok(())
 }
 
 fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
@@ -200,13 +204,15 @@ fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> R
         Some(Format::Json) => cx.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
         _ => cx.print(shown.to_yaml()?.as_bytes()),
     }
+    Ok(())
 }
 
 fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, cx: &Context) -> Result {
     let mut contexts: Vec<&NamedContext> = config.contexts.iter().collect();
     contexts.sort_by(|a, b| a.name.cmp(&b.name));
     if output.is_some() {
-        return cx.lines(contexts.iter().map(|entry| entry.name.clone()));
+        cx.lines(contexts.iter().map(|entry| entry.name.clone()));
+        return Ok(());
     }
 
     let table = Table::new(contexts)
@@ -217,7 +223,8 @@ fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, cx: &
         .column("USER", |entry| &entry.context.user)
         .column("REGION", |entry| entry.context.region.as_deref().unwrap_or_default())
         .column("NAMESPACE", |entry| entry.context.namespace.as_deref().unwrap_or_default());
-    cx.print(table.render_part(&mut Vec::new(), no_headers))
+    cx.print(table.render_part(&mut Vec::new(), no_headers));
+    Ok(())
 }
 
 fn current_context(config: &Config) -> Result<String> {

@@ -12,7 +12,6 @@ use pi_types::{PAYLOAD_KEY, RegionName, SECRET_TYPE};
 use super::input::MetadataArgs;
 use super::pod::PodCreateArgs;
 use super::precheck::{Precheck, VerifyArgs};
-use super::print::{self, Done};
 use super::verb::Verb;
 use super::{apply, input, pod};
 use crate::args::{ChangeOptions, DryRun, IgnoredInChanges};
@@ -22,7 +21,8 @@ use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
 use crate::manifest::NewSecret;
 use crate::object::{Id, Kind};
-use crate::session::Session;
+use crate::runner::{Done, print_unsent};
+use crate::session::{Region, Session};
 
 /// The error for unsupported secret types.
 const ONLY_TYPE: &str = "only secrets of type kubernetes.io/dockerconfigjson are supported. Use `pi secret create NAME` with \
@@ -141,7 +141,7 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let labels = input::metadata(&args.metadata.labels, "label")?;
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?;
     let precheck = Precheck::new(&args.verify, cx)?;
-    if args.change.dry_run == DryRun::Client {
+    if cx.dry_run == DryRun::Client {
         let namespace = input::explicit_namespace(cx)?;
         let prepared = credential::prepare(&args.credential, cx).await?;
         prepared.warnings.iter().for_each(|warning| cx.warn(warning));
@@ -149,12 +149,11 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
         let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, cx));
         let secret = NewSecret { name, labels, annotations, payload: prepared.payload };
         let object = secret.unsent(namespace, input::explicit_region(cx));
-        return print::unsent([Ok(object)], "created", args.change.output.format, cx);
+        return print_unsent([Ok(object)], "created", args.change.output.format, cx);
     }
 
     // Open the session first, so that configuration errors come before the password prompt.
     let session = Session::open(cx).await?;
-    super::slips::check_empty_options(&session, false, cx)?;
     let payload = credential::prepare(&args.credential, cx).await?.payload;
     precheck.one(&payload, cx).await?;
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, cx));
@@ -163,23 +162,23 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let id = session.id(Kind::Secret, secret.name.as_str());
     let Id { namespace, name, .. } = &id;
     let options = same_credential(&args.credential, cx);
-    let work = async |region: &RegionName| {
+    let work = async |region: Region<'_>| {
         let advice = format!(
             "To replace its payload: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
              other registries, add --merge"
         );
-        let mut created = create(&session, region, &secret, args.change.dry_run).await;
+        let mut created = create(region, &secret).await;
         if let Ok(done) = &mut created
-            && args.change.dry_run == DryRun::None
+            && cx.dry_run == DryRun::None
             && credential::looks_wrong(&secret.payload)
         {
             done.note = Some(format!(
                 "to correct the login: `pi secret update {name} {options} -n {namespace} -r {region}`"
             ));
         }
-        vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]
+        created.map_err(|failure| if_exists(failure, region.name, &id, &advice))
     };
-    print::changes(&session, args.change.output.format, cx, work).await
+    session.change_once(args.change.output.format, work).await.outcome()
 }
 
 /// Replaces the region's advice for an existing secret, because the region does not know the user's
@@ -223,22 +222,18 @@ fn same_credential(args: &CredentialArgs, cx: &Context) -> String {
     options.join(" ")
 }
 
-async fn create(session: &Session, region: &RegionName, secret: &NewSecret, dry_run: DryRun) -> Result<Done> {
-    let id = session.id(Kind::Secret, secret.name.as_str());
-    let created = send(session, region, &id, secret, dry_run).await?;
-    let mut done =
-        Done { warnings: created.warnings, ..Done::from_secret(created.secret, "created", dry_run)? };
-    if dry_run == DryRun::Server {
+async fn create(region: Region<'_>, secret: &NewSecret) -> Result<Done> {
+    let id = region.session.id(Kind::Secret, secret.name.as_str());
+    let created = send(region, &id, secret).await?;
+    let mut done = Done { warnings: created.warnings, ..Done::from_secret(created.secret, "created")? };
+    if region.cx().dry_run.is_set() {
         let bytes = secret.payload.len();
         let used = created.quota_used;
         let quota = created.quota_limit;
         done.note = Some(format!("{bytes}/{PAYLOAD_BYTES_MAX} bytes, {used}/{quota} secrets"));
-        done.object = secret.unsent(Some(&id.namespace), None);
-    } else if session.settings.request_id().is_some()
-        && session
-            .get_secret(region, &id, false)
-            .await
-            .is_err_and(|failure| failure.is(reason::SECRET_NOT_FOUND))
+        done.object = Some(secret.unsent(Some(&id.namespace), None));
+    } else if region.session.settings.request_id().is_some()
+        && region.get_secret(&id, false).await.is_err_and(|failure| failure.is(reason::SECRET_NOT_FOUND))
     {
         done.warnings.push(
             "no secret was created: an earlier request with the same request ID already created the secret, \
@@ -250,13 +245,7 @@ async fn create(session: &Session, region: &RegionName, secret: &NewSecret, dry_
 }
 
 /// Sends the request that creates a secret.
-pub(super) async fn send(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    secret: &NewSecret,
-    dry_run: DryRun,
-) -> Result<CreateResponse> {
+pub(super) async fn send(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<CreateResponse> {
     let request = CreateRequest {
         region: region.to_string(),
         namespace: id.namespace.clone(),
@@ -269,10 +258,10 @@ pub(super) async fn send(
             .map(|annotations| annotations.as_map().clone())
             .unwrap_or_default(),
         payload: secret.payload.expose().to_vec(),
-        validate_only: dry_run == DryRun::Server,
+        ..CreateRequest::default()
     };
 
-    session.change(region, session.completion(id, request.validate_only), Client::create, request).await
+    region.change(region.session.completion(id), Client::create, request).await
 }
 
 /// Converts the options of `create secret generic`, which Kubernetes' documentation on private

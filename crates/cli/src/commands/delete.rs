@@ -4,18 +4,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use pi_client::{Client, pods, reason, secrets};
-use pi_types::RegionName;
+use pi_client::{Client, pods, secrets};
 
 use super::input::{self, Names};
-use super::print::{self, Done};
 use super::{access, apply, history, slips};
 use crate::args::{DryRun, Format, IgnoredInDeletions, SelectArgs, formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::{self, Header, Manifests};
 use crate::object::{Id, Kind, Resource};
-use crate::session::{Completion, Session, required};
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session, required};
 
 /// Options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
@@ -38,7 +37,7 @@ pub(crate) struct DeleteOptions {
     /// Preview the deletion: "client", "server" or "none"
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
-    pub dry_run: DryRun,
+    dry_run: DryRun,
     /// Pass "name" to print only the names
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
     pub output: Option<Format>,
@@ -64,19 +63,18 @@ pub(super) async fn run(kinds: &[Names], options: &DeleteOptions, cx: &Context) 
     }?;
 
     let session = Session::open(cx).await?;
-    slips::check_empty_options(&session, options.purge, cx)?;
+    if options.purge {
+        session.refuse_empty_options()?;
+    }
     if selects {
-        return delete_selected(kinds, options, &session, cx).await;
+        return delete_selected(kinds, options, &session).await;
     }
 
     let ids = Vec::from_iter(
         kinds.iter().flat_map(|group| group.names.iter().map(|name| session.id(group.kind, name))),
     );
-    slips::check_no_region_is_a_name(&ids, cx, &session).await?;
-    print::changes(&session, options.output, cx, async |region| {
-        delete_all(&session, region, &ids, options).await
-    })
-    .await
+    slips::check_no_region_is_a_name(&ids, &session).await?;
+    delete_named(&ids, options, &session).await
 }
 
 /// Deletes the secrets and pods that manifests name. Refuses an export of another region unless the
@@ -91,98 +89,88 @@ pub(super) async fn files(files: &[PathBuf], options: &DeleteOptions, cx: &Conte
         Manifests::Access(all) => return access::delete(&all, options, cx).await,
     };
     let session = Session::open(cx).await?;
-    slips::check_empty_options(&session, options.purge, cx)?;
+    if options.purge {
+        session.refuse_empty_options()?;
+    }
     let targets = session.targets.join(",");
-    let locate = |header: &Header| match apply::other_region(header, &session, cx) {
+    let locate = |header: &Header| match apply::other_region(header, &session) {
         Some(own) => Err(Failure::usage(format!(
             "{}: the manifest was exported from region {own}, but this command would delete in {targets}. \
              Choose where to delete the object: add -r {own} or -r {targets}",
             header.place
         ))),
-        None => apply::locate(header, &session, cx),
+        None => apply::locate(header, &session),
     };
 
     let ids = headers.iter().map(locate).collect::<Result<Vec<Id>>>()?;
-    print::changes(&session, options.output, cx, async |region| {
-        delete_all(&session, region, &ids, options).await
-    })
-    .await
+    delete_named(&ids, options, &session).await
 }
 
-async fn delete_selected(
-    kinds: &[Names],
-    options: &DeleteOptions,
-    session: &Session,
-    cx: &Context,
-) -> Result {
+async fn delete_selected(kinds: &[Names], options: &DeleteOptions, session: &Session) -> Result {
     let filter = session.filter(&options.select);
     let everywhere = options.select.all_namespaces;
 
     // Deleting everything in several namespaces or regions needs a confirmation on a terminal.
     let is_sweeping = filter.selector.is_empty() && (everywhere || session.targets.regions.len() > 1);
-    if is_sweeping && options.dry_run == DryRun::None && !options.yes && cx.interactive() {
+    if is_sweeping && session.cx.dry_run == DryRun::None && !options.yes && session.cx.interactive() {
         let place = if everywhere { "all namespaces" } else { &format!("namespace {}", filter.namespace) };
         let objects = Vec::from_iter(kinds.iter().map(|group| format!("{}s", group.kind))).join(" and ");
-        if !cx.confirm(&format!("Delete all {objects} in {place} of {}?", session.targets.join(", "))) {
+        if !session.cx.confirm(&format!("Delete all {objects} in {place} of {}?", session.targets.join(", ")))
+        {
             return Err(Failure::local("nothing was deleted"));
         }
     }
 
-    // Another client may delete an object after it was listed.
-    let options = &DeleteOptions { ignore_not_found: true, ..options.clone() };
-    let work = async |region: &RegionName| {
+    let find = async |region: Region<'_>| {
         let mut ids = Vec::new();
-        let mut outcomes = Vec::new();
         for Names { kind, .. } in kinds {
-            match session.list(*kind, region, &filter).await {
-                Ok(listed) => ids.extend(listed.iter().map(Resource::id)),
-                Err(failure) => outcomes.push(Err(failure)),
+            match region.list(*kind, &filter).await {
+                Ok(listed) => ids.extend(listed.iter().map(|resource| Ok(resource.id()))),
+                Err(failure) => ids.push(Err(failure)),
             }
         }
-        outcomes.extend(delete_all(session, region, &ids, options).await);
-        outcomes
+        ids
     };
 
-    print::changes(session, options.output, cx, work).await
+    // Another client may delete an object after it was listed.
+    let options = &DeleteOptions { ignore_not_found: true, ..options.clone() };
+    let change = async |region: Region<'_>, id: Id| delete_if_found(region, &id, options).await;
+    session.change_found(find, options.output, change).await.outcome()
 }
 
-async fn delete_all(
-    session: &Session,
-    region: &RegionName,
-    ids: &[Id],
-    options: &DeleteOptions,
-) -> Vec<Result<Done>> {
-    let mut outcomes = session.series(ids, async |id| delete(session, region, id, options).await).await;
-    let is_missing =
-        |failure: &Failure| failure.is(reason::SECRET_NOT_FOUND) || failure.is(reason::POD_NOT_FOUND);
-    outcomes.retain(|outcome| !(options.ignore_not_found && outcome.as_ref().is_err_and(is_missing)));
-    outcomes
+async fn delete_named(ids: &[Id], options: &DeleteOptions, session: &Session) -> Result {
+    let change = async |region: Region<'_>, id: &Id| delete_if_found(region, id, options).await;
+    session.change_each(ids, options.output, change).await.outcome()
+}
+
+async fn delete_if_found(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result<Option<Done>> {
+    match delete(region, id, options).await {
+        Err(failure) if options.ignore_not_found && failure.is(id.kind.not_found()) => Ok(None),
+        deleted => deleted.map(Some),
+    }
 }
 
 /// Deletes an object. A dry run only checks that it exists.
-async fn delete(session: &Session, region: &RegionName, id: &Id, options: &DeleteOptions) -> Result<Done> {
-    let dry_run = options.dry_run;
+async fn delete(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result<Done> {
     let Id { kind, namespace, name } = id.clone();
-    let line = format!("{kind} {name:?} deleted{}", dry_run.suffix());
+    let line = format!("{kind} {name:?} deleted");
     let completion = Completion::WithId(format!("pi {kind} delete {name} -n {namespace}"));
     let deleted = match kind {
-        Kind::Secret if options.purge => {
-            Resource::Secret(history::delete_and_purge(session, region, id, dry_run).await?, None)
-        }
-        _ if dry_run != DryRun::None => session.get(region, id, false).await?,
+        Kind::Secret if options.purge => Resource::Secret(history::delete_and_purge(region, id).await?, None),
+        _ if region.cx().dry_run.is_set() => region.get(id, false).await?,
         Kind::Secret => {
             let request =
                 secrets::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-            let answer = session.change(region, completion, Client::delete, request).await?;
+            let answer = region.change(completion, Client::delete, request).await?;
             Resource::Secret(required(answer.secret, "secret")?, None)
         }
         Kind::Pod => {
             let request =
                 pods::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-            let answer = session.change(region, completion, Client::delete_pod, request).await?;
+            let answer = region.change(completion, Client::delete_pod, request).await?;
             Resource::Pod(required(answer.pod, "pod")?)
         }
     };
 
-    Ok(Done { line, warnings: Vec::new(), note: None, object: deleted.object()? })
+    Ok(Done { object: Some(deleted.object()?), ..Done::line(line) })
 }

@@ -12,14 +12,15 @@ use pi_client::{Client, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::print::{self, Done};
-use super::{input, slips};
+use super::input;
 use crate::args::{ChangeOutput, DataOutput, DryRun};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
-use crate::session::{Completion, Session, required};
+use crate::print;
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session, required};
 
 /// The note after an update with `--purge`.
 const PURGED: &str = "the secret's history was erased, but backups still contain the old data. \
@@ -55,20 +56,20 @@ pub(crate) struct SecretRollbackArgs {
 }
 
 /// Says what an update with `--purge` has erased, and what it has left.
-pub(super) fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool) -> String {
+pub(super) fn purge_note(region: Region<'_>, has_new_payload: bool) -> String {
     let mut note = PURGED.to_owned();
     if !has_new_payload {
         note += ". The current password was kept, and standard input was not read. To replace the password, \
                  add --docker-password-stdin";
     }
-    if !session.targets.named {
+    if !region.session.targets.named {
         note += &format!(". Only region {region} was changed. To include the others, use --all-regions");
     }
     note
 }
 
 /// The note after a change of the payload that the user may not have meant.
-pub(super) fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) -> String {
+pub(super) fn undo_note(region: Region<'_>, Id { namespace, name, .. }: &Id) -> String {
     format!("to restore the previous payload: `pi secret rollback {name} -n {namespace} -r {region}`")
 }
 
@@ -77,11 +78,11 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret history")?;
     let session = &Session::open(cx).await?;
     let id = &session.id(Kind::Secret, name.as_str());
-    let read = async |region: &RegionName| {
-        versions(session, region, id).await.map_err(|failure| if_older(failure, region, ""))
+    let read = async |region: Region<'_>| {
+        versions(region, id).await.map_err(|failure| if_older(failure, region, ""))
     };
 
-    let (found, tally) = session.targets.read_all(cx, read).await?;
+    let (found, tally) = session.read_each(read).await;
 
     let rows = found
         .iter()
@@ -101,7 +102,7 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
             .column("TIME", |(_, version)| timestamp(version.time_ms))
             .column("AUTHOR", |(_, version)| or_unknown(version.author.clone()))
             .column("REGISTRIES", |(_, version)| or_unknown(registries(version).join(",")));
-        cx.print(table.render())?;
+        cx.print(table.render());
     }
 
     for (region, _) in found.iter().filter(|(_, history)| !history.enabled) {
@@ -114,14 +115,10 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
 }
 
 /// Lists the versions of a secret, oldest first.
-pub(super) async fn versions(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-) -> Result<ListVersionsResponse> {
+pub(super) async fn versions(region: Region<'_>, id: &Id) -> Result<ListVersionsResponse> {
     let Id { namespace, name, .. } = id.clone();
     let request = ListVersionsRequest { region: region.to_string(), namespace, name };
-    session.read(region, Client::list_versions, request).await
+    region.read(Client::list_versions, request).await
 }
 
 fn state(version: &Version) -> &'static str {
@@ -162,10 +159,9 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
 
     // After an update that missed a region, a rollback there would undo a good password.
     session.targets.only("each region has its own secret history. Specify one region with -r REGION")?;
-    slips::check_empty_options(session, false, cx)?;
     let now_ms = cx.now_ms();
 
-    let roll_back = async |region: &RegionName| -> Result<Done> {
+    let roll_back = async |region: Region<'_>| -> Result<Done> {
         let request = RollbackRequest {
             region: region.to_string(),
             namespace: session.namespace(),
@@ -173,7 +169,7 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
             to_revision: args.to_revision,
             expect_revision: args.expect_revision.unwrap_or(0),
         };
-        let answer = session.change(region, Completion::Typed, Client::rollback, request).await;
+        let answer = region.change(Completion::Typed, Client::rollback, request).await;
         let answer = answer.map_err(|failure| if_older(failure, region, ""))?;
 
         let source = answer.source_revision;
@@ -202,47 +198,33 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
                 session.namespace()
             )
         });
-        Ok(Done {
-            warnings: Vec::from_iter(warning),
-            note,
-            ..Done::from_secret(answer.secret, &verb, DryRun::None)?
-        })
+        Ok(Done { warnings: Vec::from_iter(warning), note, ..Done::from_secret(answer.secret, &verb)? })
     };
 
-    print::changes(session, args.output.format, cx, async |region| vec![roll_back(region).await]).await
+    session.change_once(args.output.format, roll_back).await.outcome()
 }
 
 /// Sends the update of `pi secret update --purge`.
 pub(super) async fn update_and_purge(
-    session: &Session,
-    region: &RegionName,
+    region: Region<'_>,
     id: &Id,
     change: UpdateRequest,
 ) -> Result<UpdateResponse> {
-    let Id { namespace, name, .. } = id.clone();
-    let request = UpdateRequest { region: region.to_string(), namespace, name, ..change };
-    let completion = session.completion(id, request.validate_only);
-    let answer = session.change(region, completion, Client::update_and_purge, request).await;
+    let request = region.addressed(id, change);
+    let completion = region.session.completion(id);
+    let answer = region.change(completion, Client::update_and_purge, request).await;
     answer.map_err(|failure| if_older(failure, region, WITHOUT_PURGE))
 }
 
 /// Deletes a secret with all its payloads. A dry run only checks that there are any.
-pub(super) async fn delete_and_purge(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    dry_run: DryRun,
-) -> Result<Secret> {
+pub(super) async fn delete_and_purge(region: Region<'_>, id: &Id) -> Result<Secret> {
     let Id { namespace, name, .. } = id.clone();
-    let secret = if dry_run == DryRun::None {
+    let secret = if region.cx().dry_run == DryRun::None {
         let completion = Completion::WithId(format!("pi secret delete {name} --purge -n {namespace}"));
         let request = DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-        session
-            .change(region, completion, Client::delete_and_purge, request)
-            .await
-            .map(|response| response.secret)
+        region.change(completion, Client::delete_and_purge, request).await.map(|response| response.secret)
     } else {
-        versions(session, region, id).await.map(|mut history| history.versions.pop()?.secret)
+        versions(region, id).await.map(|mut history| history.versions.pop()?.secret)
     };
     required(secret.map_err(|failure| if_older(failure, region, WITHOUT_PURGE))?, "secret")
 }
@@ -250,7 +232,7 @@ pub(super) async fn delete_and_purge(
 const WITHOUT_PURGE: &str = ". Run the command without --purge";
 
 /// Explains the refusal by a region of an earlier release.
-pub(super) fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
+pub(super) fn if_older(failure: Failure, region: Region<'_>, advice: &str) -> Failure {
     if !failure.is(reason::UNKNOWN_METHOD) || failure.may_have_happened() {
         return failure;
     }

@@ -9,17 +9,16 @@ use std::collections::BTreeMap;
 use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
-use pi_types::RegionName;
 
-use super::print::{self, Done};
-use super::{apply, create, slips};
-use crate::args::{DryRun, ManifestFiles, ServerDryRun};
+use super::{apply, create};
+use crate::args::{ManifestFiles, ServerDryRun};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::NewSecret;
 use crate::manifest::import::{self, Candidate};
-use crate::object::{self, Id};
-use crate::session::{ObjectOrigin, Session};
+use crate::object::Id;
+use crate::runner::Done;
+use crate::session::{ObjectOrigin, Region, Session};
 
 /// `pi secret import`.
 #[derive(Debug, Args)]
@@ -46,26 +45,25 @@ pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
     let candidates = import::read(&args.files.paths, cx)?;
     let mut session = Session::open(cx).await?;
     session.source = ObjectOrigin::Applied;
-    slips::check_empty_options(&session, false, cx)?;
 
     let total = candidates.len();
-    let secrets = choose(candidates, &session, cx)?;
+    let secrets = choose(candidates, &session)?;
     if secrets.is_empty() {
         return Err(Failure::local("the input has no secret that Pi can store. Nothing was changed"));
     }
 
-    let check = async |region: &RegionName| check_quota(&session, region, &secrets).await;
-    let (_, checked) = session.targets.read_all(cx, check).await?;
+    let check = async |region: Region<'_>| check_quota(region, &secrets).await;
+    let (_, checked) = session.read_each(check).await;
     if checked.failed > 0 {
         // Also if only one region of several failed, which would otherwise be a partial success.
         return Err(Failure::local("nothing was imported"));
     }
 
-    let store = async |region: &RegionName, (id, secret): &(Id, NewSecret)| {
-        let stored = store(&session, region, id, secret, args.preview.dry_run).await;
+    let store = async |region: Region<'_>, (id, secret): &(Id, NewSecret)| {
+        let stored = store(region, id, secret).await;
         stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
     };
-    let outcome = print::series(&session, &secrets, None, cx, store).await;
+    let outcome = session.change_each(&secrets, None, store).await.outcome();
     if secrets.len() < total {
         cx.note(&format!(
             "note: skipped {} of {total} objects. The warnings name them",
@@ -76,18 +74,18 @@ pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
 }
 
 /// The secrets to store, in the order of their namespaces and names. Warns of all others.
-fn choose(candidates: Vec<Candidate>, session: &Session, cx: &Context) -> Result<Vec<(Id, NewSecret)>> {
+fn choose(candidates: Vec<Candidate>, session: &Session) -> Result<Vec<(Id, NewSecret)>> {
     let mut chosen = BTreeMap::new();
     for Candidate { header, secret, warnings } in candidates {
-        let id = apply::locate(&header, session, cx)?;
+        let id = apply::locate(&header, session)?;
         let subject = format!("{}: {}/{}", id.namespace, id.kind, id.name);
         match secret {
-            Err(reason) => cx.warn(&format!("{subject} is skipped: {reason}")),
+            Err(reason) => session.cx.warn(&format!("{subject} is skipped: {reason}")),
             Ok(_) if chosen.contains_key(&id) => {
-                cx.warn(&format!("{subject} is skipped in {}: it appears twice", header.place));
+                session.cx.warn(&format!("{subject} is skipped in {}: it appears twice", header.place));
             }
             Ok(secret) => {
-                warnings.iter().for_each(|warning| cx.warn(&format!("{subject}: {warning}")));
+                warnings.iter().for_each(|warning| session.cx.warn(&format!("{subject}: {warning}")));
                 chosen.insert(id, secret);
             }
         }
@@ -96,13 +94,13 @@ fn choose(candidates: Vec<Candidate>, session: &Session, cx: &Context) -> Result
 }
 
 /// Fails unless the tenant's quota has space for all secrets that the region lacks.
-async fn check_quota(session: &Session, region: &RegionName, secrets: &[(Id, NewSecret)]) -> Result {
+async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result {
     let mut new = 0;
     for (id, secret) in secrets {
-        new += u64::from(compare(session, region, id, secret).await? == Stored::Nothing);
+        new += u64::from(compare(region, id, secret).await? == Stored::Nothing);
     }
 
-    let info = session.describe_region(region, false).await?;
+    let info = region.describe(false).await?;
     let (tenant, used, quota) = (info.tenant, info.secrets_used, info.secrets_quota);
     let needed = u64::from(used) + new;
     if new == 0 || needed <= u64::from(quota) {
@@ -116,10 +114,10 @@ async fn check_quota(session: &Session, region: &RegionName, secrets: &[(Id, New
 }
 
 /// Uses a dry run, so that the role `write` is enough and no stored payload is read.
-async fn compare(session: &Session, region: &RegionName, id: &Id, secret: &NewSecret) -> Result<Stored> {
+async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Stored> {
     let payload = Some(secret.payload.expose().to_vec());
-    let request = UpdateRequest { payload, validate_only: true, ..UpdateRequest::default() };
-    match session.update(region, id, request).await {
+    let request = UpdateRequest { payload, ..UpdateRequest::default() };
+    match region.validate_update(id, request).await {
         Ok(updated) if updated.changed => Ok(Stored::OtherPayload),
         Ok(_) => Ok(Stored::SamePayload),
         Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => Ok(Stored::Nothing),
@@ -127,16 +125,10 @@ async fn compare(session: &Session, region: &RegionName, id: &Id, secret: &NewSe
     }
 }
 
-async fn store(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    secret: &NewSecret,
-    dry_run: DryRun,
-) -> Result<Done> {
+async fn store(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done> {
     let Id { namespace, name, .. } = id;
-    let verb = match compare(session, region, id, secret).await? {
-        Stored::Nothing => create::send(session, region, id, secret, dry_run).await.map(|_| "created")?,
+    let verb = match compare(region, id, secret).await? {
+        Stored::Nothing => create::send(region, id, secret).await.map(|_| "created")?,
         Stored::SamePayload => "unchanged",
         Stored::OtherPayload => {
             return Err(Failure::local(format!(
@@ -149,6 +141,5 @@ async fn store(
         }
     };
 
-    let done = Done::new(object::secret::object(name, serde_json::Value::Null, None), verb, dry_run);
-    Ok(Done { line: format!("{namespace}: {}", done.line), ..done })
+    Ok(Done::line(format!("{namespace}: secret/{name} {verb}")))
 }

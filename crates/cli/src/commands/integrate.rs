@@ -20,7 +20,7 @@ use crate::args::{Format, GlobalArgs, formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{Kind, Resource};
-use crate::session::{Filter, Session};
+use crate::session::{Filter, Region, Session};
 use crate::{config, output};
 
 /// The name of `docker-credential-pi` in Docker's configuration.
@@ -126,13 +126,15 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
 
     if args.output.is_some() {
         let value = json!({"configuration": configuration.text, "notes": configuration.notes});
-        return cx.print(output::json(&value)?);
+        cx.print(output::json(&value)?);
+        return Ok(());
     }
 
     for note in &configuration.notes {
         cx.note(&format!("note: {note}"));
     }
-    cx.print(configuration.text)
+    cx.print(configuration.text);
+    Ok(())
 }
 
 /// The inputs from which a configuration is generated.
@@ -181,25 +183,25 @@ impl Inputs {
         }
 
         if args.registries.is_empty() {
-            inputs.read_secrets(&Session::open(cx).await?, cx).await?;
+            inputs.read_secrets(&Session::open(cx).await?).await?;
         }
         Ok(inputs)
     }
 
     /// Takes the registries from the first region's secrets, and warns of those that a later region
     /// could not serve.
-    async fn read_secrets(&mut self, session: &Session, cx: &Context) -> Result {
+    async fn read_secrets(&mut self, session: &Session) -> Result {
         let first = &self.regions[0];
         let namespace = &self.namespace;
         let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
-        let list = async |region: &RegionName| -> Result<Vec<Secret>> {
-            let listed = session.list(Kind::Secret, region, &filter).await?;
+        let list = async |region: Region<'_>| -> Result<Vec<Secret>> {
+            let listed = region.list(Kind::Secret, &filter).await?;
             Ok(listed.iter().filter_map(Resource::as_secret).cloned().collect())
         };
 
-        self.secrets = list(first).await?;
+        self.secrets = list(session.region(first)).await?;
         for Secret { name, .. } in self.secrets.iter().filter(|secret| secret.registries.is_empty()) {
-            cx.warn(&format!(
+            session.cx.warn(&format!(
                 "skipped secret {name}, because its registry address is unknown. Possible fixes:\n  \
                  - Check that the secret contains a valid address.\n  \
                  - If the region was upgraded from version 0.1.0, ask an operator to finalize the \
@@ -219,14 +221,17 @@ impl Inputs {
 
         // A later region is a fallback only for the registries that it has a secret for.
         for region in &self.regions[1..] {
-            let there: Vec<String> =
-                list(region).await?.into_iter().flat_map(|secret| secret.registries).collect();
+            let there: Vec<String> = list(session.region(region))
+                .await?
+                .into_iter()
+                .flat_map(|secret| secret.registries)
+                .collect();
             for lacking in self
                 .registries
                 .iter()
                 .filter(|registry| !there.iter().any(|other| same_registry(registry, other)))
             {
-                cx.warn_once(&format!(
+                session.cx.warn_once(&format!(
                     "fallback region {region} has no secret for registry {lacking}. Pulls from this registry \
                      may fail if region {first} is down. To create the secret: `pi secret create NAME -n \
                      {namespace} -r {region}`"

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use pi_client::secrets::UpdateRequest;
-use pi_types::{Labels, RegionName};
+use pi_types::Labels;
 
 use super::input::{self, Names};
-use super::print::{self, Done};
 use super::update::{replacement, retry_on_conflict};
-use crate::args::{ChangeOutput, DryRun};
+use crate::args::ChangeOutput;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::Kind;
-use crate::session::{ObjectOrigin, Session};
+use crate::runner::Done;
+use crate::session::{ObjectOrigin, Region, Session};
 
 /// `pi label`.
 #[derive(Debug, Args)]
@@ -61,11 +61,10 @@ pub(super) async fn run(args: &LabelArgs, cx: &Context) -> Result {
     edit.check()?;
     let mut session = Session::open(cx).await?;
     session.source = ObjectOrigin::Applied;
-    let change = async |region: &RegionName, name: &String| {
-        retry_on_conflict(|| edit.apply(&session, region, name)).await
-    };
+    let change =
+        async |region: Region<'_>, name: &String| retry_on_conflict(|| edit.apply(region, name)).await;
 
-    print::series(&session, names, args.output.format, cx, change).await
+    session.change_each(names, args.output.format, change).await.outcome()
 }
 
 impl Edit {
@@ -81,9 +80,9 @@ impl Edit {
         Labels::from_map(self.set.clone()).map(drop).map_err(input::usage)
     }
 
-    async fn apply(&self, session: &Session, region: &RegionName, name: &str) -> Result<Done> {
-        let id = session.id(Kind::Secret, name);
-        let mut secret = session.get_secret(region, &id, false).await?;
+    async fn apply(&self, region: Region<'_>, name: &str) -> Result<Done> {
+        let id = region.session.id(Kind::Secret, name);
+        let mut secret = region.get_secret(&id, false).await?;
         for (key, value) in &self.set {
             let old = secret.labels.insert(key.clone(), value.clone());
             if let Some(old) = old.filter(|old| old != value && !self.overwrite) {
@@ -103,11 +102,7 @@ impl Edit {
             ..UpdateRequest::default()
         };
 
-        let updated = session.update(region, &id, request).await?;
-        Done::from_secret(
-            updated.secret,
-            if updated.changed { "labeled" } else { "not labeled" },
-            DryRun::None,
-        )
+        let updated = region.update(&id, request).await?;
+        Done::from_secret(updated.secret, if updated.changed { "labeled" } else { "not labeled" })
     }
 }

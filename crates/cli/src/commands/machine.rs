@@ -5,17 +5,16 @@ use pi_auth::NodeName;
 use pi_client::Client;
 use pi_client::nodes::{DeleteRequest, ListRequest, Node};
 use pi_client::settings::Side;
-use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::print;
 use super::version::release;
 use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
-use crate::fanout::labelled;
 use crate::output::{self, Table, age, or_none, timestamp};
-use crate::session::{Completion, PAGE_SIZE, Session, all_pages};
+use crate::print;
+use crate::runner::Done;
+use crate::session::{Completion, PAGE_SIZE, Region, Session, all_pages};
 
 /// `pi machine …`.
 #[derive(Debug, Subcommand)]
@@ -55,44 +54,43 @@ type Row<'a> = (&'a str, &'a Node);
 pub(super) async fn run(command: MachineCommand, cx: &Context) -> Result {
     let session = Session::open_as(Side::Operator, cx).await?;
     match command {
-        MachineCommand::List { output, no_headers } => list(output, no_headers, &session, cx).await,
-        MachineCommand::Delete { names, force } => delete(&names, force, &session, cx).await,
+        MachineCommand::List { output, no_headers } => list(output, no_headers, &session).await,
+        MachineCommand::Delete { names, force } => delete(&names, force, &session).await,
     }
 }
 
-async fn list(format: Option<Format>, no_headers: bool, session: &Session, cx: &Context) -> Result {
-    let (answers, tally) =
-        session.targets.read_all(cx, async |region| machines(session, region).await).await?;
+async fn list(format: Option<Format>, no_headers: bool, session: &Session) -> Result {
+    let (answers, tally) = session.read_each(async |region| machines(region).await).await;
     let rows = answers.iter().flat_map(|(region, all)| all.iter().map(|machine| (region.as_str(), machine)));
     let rows: Vec<Row<'_>> = rows.collect();
     match format {
         Some(Format::Name) => {
-            cx.lines(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))?
+            session.cx.lines(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))
         }
         Some(format @ (Format::Json | Format::Yaml)) => {
-            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, cx)?;
+            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, &session.cx)?;
         }
         _ if !rows.is_empty() => {
             let is_ambiguous = rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS);
-            let table = table(rows, session.targets.named, format.is_some(), cx.now_ms());
-            cx.print(table.render_part(&mut Vec::new(), no_headers))?;
+            let table = table(rows, session.targets.named, format.is_some(), session.cx.now_ms());
+            session.cx.print(table.render_part(&mut Vec::new(), no_headers));
             if is_ambiguous {
-                cx.note(
+                session.cx.note(
                     "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 \
                      reports the wrong version",
                 );
             }
         }
-        _ if tally.failed == 0 => cx.note("No machines found. No pi-kubelet has registered."),
+        _ if tally.failed == 0 => session.cx.note("No machines found. No pi-kubelet has registered."),
         _ => {}
     }
     tally.outcome()
 }
 
-async fn machines(session: &Session, region: &RegionName) -> Result<Vec<Node>> {
+async fn machines(region: Region<'_>) -> Result<Vec<Node>> {
     all_pages(async |after| {
         let request = ListRequest { region: region.to_string(), page_size: PAGE_SIZE, after };
-        let page = session.read(region, Client::list_machines, request).await?;
+        let page = region.read(Client::list_machines, request).await?;
         let next = if page.more { page.nodes.last().map(|last| last.name.clone()) } else { None };
         Ok((page.nodes, next.unwrap_or_default()))
     })
@@ -129,31 +127,20 @@ fn value((region, machine): &Row<'_>) -> Value {
     })
 }
 
-async fn delete(names: &[NodeName], force: bool, session: &Session, cx: &Context) -> Result {
-    let work = async |region: &RegionName| {
-        let mut outcomes = Vec::new();
-        for name in names {
-            let request = DeleteRequest { region: region.to_string(), node_name: name.to_string(), force };
-            let command = format!("pi machine delete {name}{}", if force { " --force" } else { "" });
-            let deleted =
-                session.change(region, Completion::WithId(command), Client::delete_machine, request);
-            outcomes.push(deleted.await.map(|response| (name, response.pods)));
-        }
-        outcomes
-    };
+async fn delete(names: &[NodeName], force: bool, session: &Session) -> Result {
+    let delete = async |region: Region<'_>, name: &NodeName| {
+        let request = DeleteRequest { region: region.to_string(), node_name: name.to_string(), force };
+        let command = format!("pi machine delete {name}{}", if force { " --force" } else { "" });
+        let deleted = region.change(Completion::WithId(command), Client::delete_machine, request).await?;
 
-    let tally = session.targets.change_all(cx, work, |cx, label, (name, pods)| {
-        cx.line(labelled(label, &format!("machine \"{name}\" deleted")))?;
-        match pods {
-            0 => {}
-            1 => cx.note("note: 1 pod from the deleted machine is waiting to be rescheduled"),
-            _ => {
-                cx.note(&format!("note: {pods} pods from the deleted machine are waiting to be rescheduled"))
-            }
-        }
-        Ok(())
-    });
-    tally.await?.outcome()
+        let note = match deleted.pods {
+            0 => None,
+            1 => Some("1 pod from the deleted machine is waiting to be rescheduled".to_owned()),
+            pods => Some(format!("{pods} pods from the deleted machine are waiting to be rescheduled")),
+        };
+        Ok(Done { note, ..Done::line(format!("machine \"{name}\" deleted")) })
+    };
+    session.change_each(names, None, delete).await.outcome()
 }
 
 #[cfg(test)]

@@ -4,15 +4,14 @@ use clap::{Args, Subcommand};
 use pi_client::pods::CreateRequest;
 use pi_client::{Client, reason};
 use pi_registry::reference;
+use pi_types::Labels;
 use pi_types::docker_config::ImageName;
 use pi_types::pod::Manifest;
-use pi_types::{Labels, RegionName};
 use serde_json::{Value, json};
 
 use super::batch::{Batch, Usage};
 use super::delete::DeleteOptions;
 use super::input::Names;
-use super::print::{self, Done};
 use super::read::{ReadOptions, Style, TableOptions};
 use super::watch::WatchArgs;
 use super::{delete, input, read, watch};
@@ -20,7 +19,8 @@ use crate::args::{ChangeOptions, DryRun, Format, SelectArgs, object_formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind, pod};
-use crate::session::{Session, required};
+use crate::runner::{Done, print_unsent};
+use crate::session::{Region, Session, required};
 
 /// `pi pod …`.
 #[derive(Debug, Subcommand)]
@@ -139,36 +139,30 @@ pub(super) async fn create(args: &PodCreateArgs, command: &str, cx: &Context) ->
     let name = input::only_name(&args.names, command)?;
     let manifest = manifest_of(name, args)?;
     let namespace = input::explicit_namespace(cx)?;
-    if args.change.dry_run == DryRun::Client {
+    if cx.dry_run == DryRun::Client {
         let object = pod::unsent(&manifest, namespace, input::explicit_region(cx));
-        return print::unsent([object], "created", args.change.output.format, cx);
+        return print_unsent([object], "created", args.change.output.format, cx);
     }
     let session = Session::open(cx).await?;
     let id = session.id(Kind::Pod, name);
-    let batch = Batch::new(args.change.dry_run);
-    let work = async |region: &RegionName| vec![send(&session, region, &id, &manifest, &batch).await];
-    print::changes(&session, args.change.output.format, cx, work).await
+    let batch = Batch::default();
+    let create = async |region: Region<'_>| send(region, &id, &manifest, &batch).await;
+    session.change_once(args.change.output.format, create).await.outcome()
 }
 
 /// Creates one pod in one region.
-pub(super) async fn send(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    manifest: &Manifest,
-    batch: &Batch,
-) -> Result<Done> {
-    let validate_only = batch.dry_run == DryRun::Server;
+pub(super) async fn send(region: Region<'_>, id: &Id, manifest: &Manifest, batch: &Batch) -> Result<Done> {
     let namespace = id.namespace.clone();
     let json = manifest.json().to_owned();
-    let request = CreateRequest { region: region.to_string(), namespace, manifest: json, validate_only };
-    let answer = session.change(region, session.completion(id, validate_only), Client::create_pod, request);
-    let answer = answer.await?;
-    batch.count(session, region, id, Usage { used: answer.quota_used, quota: answer.quota_limit }).await?;
+    let request =
+        CreateRequest { region: region.to_string(), namespace, manifest: json, validate_only: false };
+    let answer = region.change(region.session.completion(id), Client::create_pod, request).await?;
+    batch.count(region, id, Usage { used: answer.quota_used, quota: answer.quota_limit }).await?;
 
     let created = required(answer.pod, "pod")?;
-    let object = if validate_only { pod::unsent(manifest, None, None) } else { pod::existing(&created) };
-    Ok(Done { warnings: invalid_images(manifest), ..Done::new(object?, "created", batch.dry_run) })
+    let is_stored = !region.cx().dry_run.is_set();
+    let object = if is_stored { pod::existing(&created) } else { pod::unsent(manifest, None, None) };
+    Ok(Done { warnings: invalid_images(manifest), ..Done::new(object?, "created") })
 }
 
 /// As in Kubernetes, a region accepts any image name, and only the kubelet refuses an invalid one.
@@ -188,19 +182,13 @@ fn invalid_images(manifest: &Manifest) -> Vec<String> {
 }
 
 /// Creates a pod unless it exists. Fails if its manifest differs, because pods are immutable.
-pub(super) async fn apply(
-    session: &Session,
-    region: &RegionName,
-    id: &Id,
-    manifest: &Manifest,
-    batch: &Batch,
-) -> Result<Done> {
-    match send(session, region, id, manifest, batch).await {
+pub(super) async fn apply(region: Region<'_>, id: &Id, manifest: &Manifest, batch: &Batch) -> Result<Done> {
+    match send(region, id, manifest, batch).await {
         Err(failure) if failure.is(reason::POD_EXISTS) => {}
         outcome => return outcome,
     }
 
-    let existing = session.get_pod(region, id, false).await?;
+    let existing = region.get_pod(id, false).await?;
 
     // Parsing removes server-written fields that an earlier version stored.
     let stored = Manifest::parse(existing.manifest.as_bytes());
@@ -213,7 +201,7 @@ pub(super) async fn apply(
         )));
     }
 
-    Ok(Done::new(pod::existing(&existing)?, "unchanged", DryRun::None))
+    Ok(Done { is_unmarked: true, ..Done::new(pod::existing(&existing)?, "unchanged") })
 }
 
 /// Parses a manifest for a comparison that ignores field order. Drops the namespace, which the

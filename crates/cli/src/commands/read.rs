@@ -1,20 +1,26 @@
 //! `pi get` and `pi describe`, also spelled `pi secret get`, `pi pod list` and so on: finds secrets
 //! or pods in each region, sorts them and prints them.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use clap::Args;
-use pi_types::RegionName;
 
 use super::input::{self, Names};
+use super::watch;
 use super::watch::WatchArgs;
-use super::{print, watch};
 use crate::args::{Format, IgnoredInReads, SelectArgs, secret_formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::fanout::{Show, labelled};
+use crate::fanout::labelled;
 use crate::jsonpath::Template;
 use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
-use crate::session::{Filter, Session};
-use crate::{jsonpath, output};
+use crate::session::{Filter, Region, Session};
+use crate::{jsonpath, output, print};
+
+/// How often a terminal gets the rows of the regions that have responded.
+const SHOW_EVERY: Duration = Duration::from_millis(200);
 
 /// Options of `get` and `list`.
 #[derive(Debug, Default, Clone, Args)]
@@ -88,9 +94,9 @@ pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Cont
     let (tally, is_empty_table) = match read.output {
         None if read.reveal => {
             targets.only("--reveal with several regions requires -o json or -o yaml")?;
-            let (found, tally) = query.find(cx, None).await?;
+            let (found, tally) = query.find().await?;
             // Print the exact bytes without a newline, so that scripts can compare or pipe them.
-            found.iter().filter_map(Resource::payload).try_for_each(|payload| cx.print(payload))?;
+            found.iter().filter_map(Resource::payload).for_each(|payload| cx.print(payload));
             (tally, false)
         }
         None | Some(Format::Wide) => query.print_table(style, cx).await?,
@@ -112,7 +118,7 @@ pub(super) async fn describe(names: Names, select: &SelectArgs, cx: &Context) ->
     let read = ReadOptions { select: select.clone(), ..ReadOptions::default() };
     let mut query = Query::new(Session::open(cx).await?, names, read);
     query.in_full = query.kind == Kind::Pod;
-    let (found, tally) = query.find(cx, None).await?;
+    let (found, tally) = query.find().await?;
     if found.is_empty() {
         query.note_nothing_found(tally, cx);
     }
@@ -124,7 +130,7 @@ pub(super) async fn describe(names: Names, select: &SelectArgs, cx: &Context) ->
         Resource::Pod(found) => pod::describe(found, show_region, now_ms),
     });
 
-    cx.text(&texts.collect::<Result<Vec<_>>>()?.join("\n\n"))?;
+    cx.text(&texts.collect::<Result<Vec<_>>>()?.join("\n\n"));
     tally.outcome()
 }
 
@@ -137,13 +143,10 @@ impl Query {
     }
 
     /// Finds the objects of all regions, in the order of `--sort-by`.
-    async fn find(&self, cx: &Context, early: Option<Show<'_, Resource>>) -> Result<(Vec<Resource>, Tally)> {
-        let targets = &self.session.targets;
-        let search = async |region: &RegionName| self.find_in(region).await;
-        let Some(path) = &self.read.table.sort_by else {
-            return targets.find_objects(cx, search, early).await;
-        };
-        let (found, tally) = targets.find_objects(cx, search, None).await?;
+    async fn find(&self) -> Result<(Vec<Resource>, Tally)> {
+        let (found, tally) = self.session.find_each(async |region| self.find_in(region).await).await;
+        let Some(path) = &self.read.table.sort_by else { return Ok((found, tally)) };
+
         let with_key = |resource| {
             Ok((path.first(&self.object(&resource)?.value).cloned().unwrap_or_default(), resource))
         };
@@ -152,25 +155,41 @@ impl Query {
         Ok((keyed.into_iter().map(|(_, resource)| resource).collect(), tally))
     }
 
-    async fn find_in(&self, region: &RegionName) -> Result<Vec<Result<Resource>>> {
+    /// Passes the objects to `show` in batches, so that a slow region delays no other.
+    async fn find_in_batches(&self, mut show: impl FnMut(Vec<Resource>)) -> Tally {
+        let arrived = RefCell::new(BTreeMap::new());
+        let mut search = std::pin::pin!(self.session.find_each(async |region| {
+            let found = self.find_in(region).await;
+            let position = self.session.regions().position(|other| other.name == region.name);
+            arrived.borrow_mut().insert(position, Vec::from_iter(found.iter().flatten().cloned()));
+            found
+        }));
+
+        loop {
+            let ended = tokio::time::timeout(SHOW_EVERY, &mut search).await;
+            show(arrived.take().into_values().flatten().collect());
+            if let Ok((_, tally)) = ended {
+                return tally;
+            }
+        }
+    }
+
+    async fn find_in(&self, region: Region<'_>) -> Vec<Result<Resource>> {
         let Query { session, kind, names, read, .. } = self;
         let mut ids: Vec<Id> = names.iter().map(|name| session.id(*kind, name)).collect();
         if names.is_empty() {
-            let listed = session.list(*kind, region, &self.filter).await?;
-            if !self.in_full {
-                return Ok(listed.into_iter().map(Ok).collect());
+            match region.list(*kind, &self.filter).await {
+                Ok(listed) if self.in_full => ids = listed.iter().map(Resource::id).collect(),
+                Ok(listed) => return listed.into_iter().map(Ok).collect(),
+                Err(failure) => return vec![Err(failure)],
             }
-            ids = listed.iter().map(Resource::id).collect();
         }
 
         let mut found = Vec::new();
         for id in &ids {
             found.push(match read.reveal {
-                true => session
-                    .access(region, id)
-                    .await
-                    .map(|(secret, data)| Resource::Secret(secret, Some(data))),
-                false => session.get(region, id, read.stale).await,
+                true => region.access(id).await.map(|(secret, data)| Resource::Secret(secret, Some(data))),
+                false => region.get(id, read.stale).await,
             });
         }
 
@@ -178,7 +197,7 @@ impl Query {
         if names.is_empty() || read.ignore_not_found {
             found.retain(|outcome| !outcome.as_ref().is_err_and(|failure| failure.is(kind.not_found())));
         }
-        Ok(found)
+        found
     }
 
     /// A terminal gets rows without waiting for slow regions. A program always gets them in the
@@ -195,19 +214,23 @@ impl Query {
         let mut widths = Vec::new();
         let now_ms = cx.now_ms();
         let no_headers = self.read.table.no_headers;
-        let mut show = |found: Vec<Resource>, cx: &Context| {
+        let mut show = |found: Vec<Resource>| {
             let secrets = found.iter().filter_map(Resource::as_secret);
             let pods = found.iter().filter_map(Resource::as_pod);
             cx.print(match self.kind {
-                _ if found.is_empty() => return Ok(()),
+                _ if found.is_empty() => return,
                 Kind::Secret => secret::table(secrets, columns, now_ms).render_part(&mut widths, no_headers),
                 Kind::Pod => pod::table(pods, columns, now_ms).render_part(&mut widths, no_headers),
-            })
+            });
         };
 
-        let early = cx.prints_to_terminal().then_some::<Show<'_, Resource>>(&mut show);
-        let (rest, tally) = self.find(cx, early).await?;
-        show(rest, cx)?;
+        let tally = if cx.prints_to_terminal() && self.read.table.sort_by.is_none() {
+            self.find_in_batches(show).await
+        } else {
+            let (found, tally) = self.find().await?;
+            show(found);
+            tally
+        };
         Ok((tally, widths.is_empty()))
     }
 
@@ -220,16 +243,16 @@ impl Query {
             )?;
         }
 
-        let (found, tally) = self.find(cx, None).await?;
+        let (found, tally) = self.find().await?;
         let objects = found.iter().map(|resource| self.object(resource)).collect::<Result<Vec<_>>>()?;
         match format {
             Format::Name => cx.lines(found.iter().zip(&objects).map(|(resource, object)| {
                 labelled(targets.named.then(|| resource.region()), &object.reference)
-            }))?,
+            })),
             // Separate documents, because Kubernetes does not validate the fields in a `List`.
             Format::Kubernetes => {
                 let manifests = objects.into_iter().map(|object| output::sorted_yaml(object.value));
-                cx.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"))?;
+                cx.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"));
             }
             _ if self.names.len() != 1 || targets.named => print::value(object::list(&objects), format, cx)?,
             // A single name prints no `List`. A missing object has already been reported.

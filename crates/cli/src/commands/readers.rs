@@ -9,13 +9,13 @@ use pi_client::secrets::{ListReadersRequest, ListReadersResponse, Reader};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::{input, print};
+use super::input;
 use crate::args::DataOutput;
 use crate::context::Context;
 use crate::failure::Result;
-use crate::fanout::labelled;
 use crate::output::{Table, age, or_none, timestamp};
-use crate::session::Session;
+use crate::print;
+use crate::session::{Region, Session};
 
 /// `pi secret readers`.
 #[derive(Debug, Args)]
@@ -41,16 +41,16 @@ struct Row<'a> {
 pub(super) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
     let name = input::secret_name(&args.name)?;
     let session = Session::open(cx).await?;
-    let list = async |region: &RegionName| {
+    let list = async |region: Region<'_>| {
         let request = ListReadersRequest {
             region: region.to_string(),
             namespace: session.namespace(),
             name: name.clone(),
         };
-        session.read(region, Client::list_readers, request).await
+        region.read(Client::list_readers, request).await
     };
 
-    let (lists, tally) = session.targets.read_all(cx, list).await?;
+    let (lists, tally) = session.read_each(list).await;
 
     let now_ms = cx.now_ms();
     match args.output.format {
@@ -58,15 +58,15 @@ pub(super) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
             print::value(json!({ "regions": Value::from_iter(lists.iter().map(value)) }), format, cx)?
         }
         None if lists.iter().all(|(_, list)| list.readers.is_empty()) => {}
-        None => cx.print(table(&lists, session.targets.named, now_ms))?,
+        None => cx.print(table(&lists, session.targets.named, now_ms)),
     }
 
     for (region, list) in &lists {
-        let label = session.targets.label(region);
+        let region = session.region(region);
         if list.unanswered_nodes.is_empty() {
-            cx.note(&format!("note: {}", labelled(label, &completeness(list, now_ms))));
+            region.note(&completeness(list, now_ms));
         } else {
-            cx.warn(&labelled(label, &gap(list)));
+            region.warn(&gap(list));
         }
     }
     tally.outcome()

@@ -5,13 +5,12 @@ use pi_client::regions::GetRegionResponse;
 use pi_client::settings::Side;
 use serde_json::{Value, json};
 
-use super::print;
 use crate::args::{Format, formats};
-use crate::config;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::Table;
 use crate::session::{Session, region_names};
+use crate::{config, print};
 
 /// `pi region …`.
 #[derive(Debug, Subcommand)]
@@ -28,7 +27,7 @@ pub(crate) enum RegionCommand {
 
 /// Prints the regions of the cluster. Needs no credential, because new users start here.
 pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
-    let cluster = Session::anonymous(config::settings(Side::Tenant, cx)?)?.describe_cluster().await?;
+    let cluster = Session::anonymous(config::settings(Side::Tenant, cx)?, cx)?.describe_cluster().await?;
     let names = region_names(&cluster)?;
     match format {
         Some(Format::Name) => cx.lines(names.iter().map(|name| format!("region/{name}"))),
@@ -37,27 +36,27 @@ pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
                 .regions
                 .iter()
                 .map(|region| json!({"name": region.name, "available": region.available}));
-            print::value(json!({"regions": Value::from_iter(items)}), format, cx)
+            print::value(json!({"regions": Value::from_iter(items)}), format, cx)?
         }
         _ => {
             let table = Table::new(&cluster.regions).column("NAME", |region| &region.name);
-            cx.print(table.column("AVAILABLE", |region| region.available).render())
+            cx.print(table.column("AVAILABLE", |region| region.available).render());
         }
     }
+    Ok(())
 }
 
 /// Prints region, tenant and quota.
 pub(super) async fn info(format: Option<Format>, stale: bool, cx: &Context) -> Result {
     let session = Session::open(cx).await?;
-    let (infos, tally) =
-        session.targets.read_all(cx, async |region| session.describe_region(region, stale).await).await?;
+    let (infos, tally) = session.read_each(async |region| region.describe(stale).await).await;
     if stale && tally.done > 0 {
         cx.note(print::STALE_NOTE);
     }
 
     let mut values: Vec<Value> = infos.iter().map(|(_, info)| value(info)).collect();
     match format {
-        None => cx.text(&infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n"))?,
+        None => cx.text(&infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n")),
         Some(_) if values.is_empty() => {}
         Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
         Some(format) => print::value(values.remove(0), format, cx)?,

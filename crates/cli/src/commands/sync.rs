@@ -132,7 +132,9 @@ impl Frontend for Console<'_> {
     }
 
     fn change(&self, line: &str) {
-        if let Err(failure) = self.cx.line(line.to_owned()) {
+        self.cx.changes.record();
+        self.cx.line(line.to_owned());
+        if let Err(failure) = self.cx.check_output() {
             // The first failure ends the command.
             let _ = self.output_failed.try_send(failure);
         }

@@ -21,15 +21,15 @@ use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
 use super::input::MetadataArgs;
 use super::precheck::{Precheck, VerifyArgs};
-use super::print::{self, Done};
-use super::{history, input, slips};
+use super::{history, input};
 use crate::args::{ChangeOutput, DryRun, ServerDryRun};
 use crate::context::Context;
 use crate::credential::{self, CredentialArgs, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind};
-use crate::session::Session;
+use crate::runner::Done;
+use crate::session::{Region, Session};
 
 /// Maximum attempts to update a secret that other clients change concurrently.
 const ATTEMPTS: usize = 3;
@@ -120,7 +120,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
         ));
     }
 
-    if args.preview.dry_run == DryRun::Client {
+    if cx.dry_run == DryRun::Client {
         return Err(Failure::usage("--dry-run=client is not supported for updates. Use --dry-run=server"));
     }
     if args.verify.is_wanted() && !has_payload {
@@ -132,7 +132,9 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
     credential::check_one_server(&args.credential)?;
     let precheck = &Precheck::new(&args.verify, cx)?;
     let session = &Session::open(cx).await?;
-    slips::check_empty_options(session, args.purge, cx)?;
+    if args.purge {
+        session.refuse_empty_options()?;
+    }
     let id = session.id(Kind::Secret, name.as_str());
 
     // Options that the user omitted are taken from the stored login.
@@ -172,8 +174,8 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
         update.check_purge().await?;
     }
 
-    let work = async |region: &RegionName| vec![retry_on_conflict(|| update.attempt(region)).await];
-    print::changes(session, args.output.format, cx, work).await
+    let work = async |region: Region<'_>| retry_on_conflict(|| update.attempt(region)).await;
+    session.change_once(args.output.format, work).await.outcome()
 }
 
 impl Update<'_> {
@@ -182,7 +184,7 @@ impl Update<'_> {
         self.args.merge || self.is_password_only
     }
 
-    async fn attempt(&self, region: &RegionName) -> Result<Done> {
+    async fn attempt(&self, region: Region<'_>) -> Result<Done> {
         let old = self.read_stored(region).await?;
         self.check_left_out(region, &old).await?;
         if let Some(kept) = self.keep_good_token(region, &old).await? {
@@ -196,15 +198,15 @@ impl Update<'_> {
                 || (!self.merges() && old.logins.dropped_by(new).next().is_some())
         });
         let request = self.request(old)?;
-        let is_undoable = !self.args.purge && !request.validate_only;
-        let is_purged = self.args.purge && !request.validate_only;
+        let is_undoable = !self.args.purge && !region.cx().dry_run.is_set();
+        let is_purged = self.args.purge && !region.cx().dry_run.is_set();
         let updated = if self.args.purge {
-            history::update_and_purge(self.session, region, &self.id, request).await?
+            history::update_and_purge(region, &self.id, request).await?
         } else {
-            self.session.update(region, &self.id, request).await?
+            region.update(&self.id, request).await?
         };
 
-        let purged = is_purged.then(|| history::purge_note(self.session, region, self.payload.is_some()));
+        let purged = is_purged.then(|| history::purge_note(region, self.payload.is_some()));
         let undo =
             (is_doubtful && is_undoable && updated.changed).then(|| history::undo_note(region, &self.id));
         let note = untested
@@ -214,7 +216,7 @@ impl Update<'_> {
             .reduce(|first, second| format!("{first}; {second}"));
         warnings.extend(updated.warnings);
         let verb = if updated.changed { "updated" } else { "unchanged" };
-        Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, self.args.preview.dry_run)? })
+        Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb)? })
     }
 
     /// Refuses a purge that would make a likely slip final, before any region is changed.
@@ -232,9 +234,8 @@ impl Update<'_> {
             return Ok(());
         }
 
-        let regions = &self.session.targets.regions;
-        let stored = futures::future::join_all(regions.iter().map(|region| self.registries(region))).await;
-        for (region, stored) in regions.iter().zip(stored) {
+        let stored = self.session.each_region(async |region| self.registries(region).await).await;
+        for (region, stored) in self.session.regions().zip(stored) {
             match stored {
                 Ok(mut lost) => {
                     lost.retain(|registry| new.find(registry).is_none());
@@ -248,15 +249,15 @@ impl Update<'_> {
                     }
                 }
                 // The region's attempt fails with this error, so that nothing is purged unchecked.
-                Err(failure) => drop(self.prefetched.borrow_mut().insert(region.clone(), Err(failure))),
+                Err(failure) => drop(self.prefetched.borrow_mut().insert(region.name.clone(), Err(failure))),
             }
         }
         Ok(())
     }
 
     /// The secret's registries. Empty if the caller may read neither metadata nor payload.
-    async fn registries(&self, region: &RegionName) -> Result<Vec<String>> {
-        match self.session.get_secret(region, &self.id, false).await {
+    async fn registries(&self, region: Region<'_>) -> Result<Vec<String>> {
+        match region.get_secret(&self.id, false).await {
             Err(failure) if failure.is(reason::PERMISSION_DENIED) => {
                 let old = self.access_if_allowed(region).await?;
                 Ok(old.map(|old| old.logins.iter().map(|login| login.shown()).collect()).unwrap_or_default())
@@ -281,7 +282,7 @@ impl Update<'_> {
     }
 
     /// Refuses to remove a login only because Docker's credential helper failed to return it.
-    async fn check_left_out(&self, region: &RegionName, old: &Stored) -> Result {
+    async fn check_left_out(&self, region: Region<'_>, old: &Stored) -> Result {
         let Some((_, new)) = &self.payload else { return Ok(()) };
         if self.merges() || self.left_out.is_empty() {
             return Ok(());
@@ -290,7 +291,7 @@ impl Update<'_> {
         // Without the role "access", the metadata names the registries.
         let mut stored: Vec<String> = old.logins.iter().map(|login| login.shown()).collect();
         if stored.is_empty() {
-            stored = match self.session.get_secret(region, &self.id, false).await {
+            stored = match region.get_secret(&self.id, false).await {
                 Err(failure) if failure.is(reason::PERMISSION_DENIED) => Vec::new(),
                 secret => secret?.registries,
             };
@@ -354,16 +355,15 @@ impl Update<'_> {
                 .expect_revision
                 .or(self.merges().then_some(secret.revision))
                 .unwrap_or(0),
-            validate_only: self.args.preview.dry_run == DryRun::Server,
             ..UpdateRequest::default()
         })
     }
 
     /// Reads the current secret. A merge fails if the read does. Other updates need the secret only
     /// for warnings, and ignore errors other than those of `fill_in`.
-    async fn read_stored(&self, region: &RegionName) -> Result<Stored> {
-        let get = || self.session.get_secret(region, &self.id, false);
-        let prefetched = self.prefetched.borrow_mut().remove(region).transpose()?;
+    async fn read_stored(&self, region: Region<'_>) -> Result<Stored> {
+        let get = || region.get_secret(&self.id, false);
+        let prefetched = self.prefetched.borrow_mut().remove(region.name).transpose()?;
 
         // The secret may have changed while the user typed a password. A merge then fails its
         // precondition and is retried. That does not work with a fixed revision or request id.
@@ -392,14 +392,14 @@ impl Update<'_> {
         Ok(Stored { secret, logins: Logins::default() })
     }
 
-    async fn access(&self, region: &RegionName) -> Result<Stored> {
-        let (secret, payload) = self.session.access(region, &self.id).await?;
+    async fn access(&self, region: Region<'_>) -> Result<Stored> {
+        let (secret, payload) = region.access(&self.id).await?;
         Ok(Stored { secret, logins: logins_of(&payload)? })
     }
 
     /// Returns `None` without permission. Checks the roles first, because denials are audited.
-    async fn access_if_allowed(&self, region: &RegionName) -> Result<Option<Stored>> {
-        let roles = self.session.describe_region(region, true).await?.roles;
+    async fn access_if_allowed(&self, region: Region<'_>) -> Result<Option<Stored>> {
+        let roles = region.describe(true).await?.roles;
         // Regions of earlier versions report no roles.
         if !roles.is_empty() && !roles.iter().any(|role| role == "admin" || role == "access") {
             return Ok(None);

@@ -95,8 +95,7 @@ pub(super) async fn run(args: &SecretVerifyArgs, cx: &Context) -> Result {
     let session = Session::open(cx).await?;
     let secret = session.id(Kind::Secret, &name);
     let targets = &session.targets;
-    let (payloads, accessed) =
-        targets.read_all(cx, async |region| session.access(region, &secret).await).await?;
+    let (payloads, accessed) = session.read_each(async |region| region.access(&secret).await).await;
 
     // Only the checks count as successes, but a failed read counts as a failure.
     let mut tally = Tally { done: 0, ..accessed };
@@ -107,7 +106,7 @@ pub(super) async fn run(args: &SecretVerifyArgs, cx: &Context) -> Result {
         let checks = verifier.verify_stored(&payload, &secret, &region, cx.now_ms());
         for checked in fanout::wait_for(cx, "the registries", checks).await {
             if let Some(verified) = tally.record(cx, targets.label(&region), checked) {
-                cx.line(labelled(targets.label(&region), &verified.line))?;
+                cx.line(labelled(targets.label(&region), &verified.line));
             }
         }
     }

@@ -9,15 +9,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pi_client::settings::Side;
-use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::print;
 use crate::args::Format;
 use crate::config::settings;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
+use crate::print;
 use crate::session::{Session, region_names};
 
 const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -36,7 +35,7 @@ struct Servers {
 /// Prints the versions. With `client_only`, contacts no server.
 pub(super) async fn run(client_only: bool, format: Option<Format>, cx: &Context) -> Result {
     if format.is_none() {
-        cx.print(format!("pi {CLIENT_VERSION}\n"))?;
+        cx.print(format!("pi {CLIENT_VERSION}\n"));
     }
     let mut servers = Servers::default();
     if !client_only {
@@ -53,7 +52,7 @@ pub(super) async fn run(client_only: bool, format: Option<Format>, cx: &Context)
     if let Some(format) = format {
         return print::value(servers.value(), format, cx);
     }
-    cx.text(&servers.text())?;
+    cx.text(&servers.text());
     for note in servers.notes() {
         cx.note(&format!("note: {note}"));
     }
@@ -74,9 +73,9 @@ impl Servers {
         }
 
         // The gateway reports its version and the regions without a credential.
-        let mut session = Session::anonymous(settings)?;
+        let mut session = Session::anonymous(settings, cx)?;
         let cluster = fanout::wait_for(cx, "the gateway", session.describe_cluster()).await?;
-        let mut targets = Targets { regions: region_names(&cluster)?, named: true };
+        session.targets = Targets { regions: region_names(&cluster)?, named: true };
 
         // A gateway of 0.1.0 sends neither its version nor the cluster's name.
         let is_node = cluster.gateway_version.is_empty() && !cluster.cluster.is_empty();
@@ -85,20 +84,18 @@ impl Servers {
 
         // List every region first, so that one that fails is shown as unknown.
         if !cx.global.region.is_empty() {
-            targets = Targets::resolve(&session.settings, Vec::new())?;
+            session.targets = Targets::resolve(&session.settings, Vec::new())?;
         }
 
-        self.regions = targets.regions.iter().map(|region| (region.to_string(), None)).collect();
+        self.regions = session.regions().map(|region| (region.to_string(), None)).collect();
 
         session.sign_in(&cluster.cluster)?;
-        let query = async |region: &RegionName| session.describe_region(region, true).await;
-        targets
-            .for_each_region(cx, query, |cx, region, answer| {
-                let answer = answer.inspect_err(|failure| cx.warn(&format!("{region}: {failure}")));
-                self.regions.insert(region.to_string(), answer.ok().map(|region| region.version));
-                Ok(())
-            })
-            .await
+        let answers = session.each_region(async |region| region.describe(true).await).await;
+        for (region, answer) in session.regions().zip(answers) {
+            let answer = answer.inspect_err(|failure| cx.warn(&format!("{region}: {failure}")));
+            self.regions.insert(region.to_string(), answer.ok().map(|region| region.version));
+        }
+        Ok(())
     }
 
     /// The gateway and each region, as messages name them, with the reported version.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use pi_client::secrets::watch_response::Kind as Event;
-use pi_client::{CallOptions, Error, Link, Watch, Watched, pods, reason, secrets};
+use pi_client::{Client, Error, Link, Watch, Watched, pods, reason, secrets};
 use pi_types::RegionName;
 use serde_json::json;
 use tokio::sync::watch::Receiver;
@@ -21,7 +21,7 @@ use crate::failure::{Result, Tally};
 use crate::fanout::labelled;
 use crate::object::{Id, Kind, Resource, pod};
 use crate::output;
-use crate::session::{Filter, Session};
+use crate::session::{Filter, Region, Session};
 
 /// Minimum duration of a reported outage. A leader election is shorter.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
@@ -63,29 +63,28 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
     let concurrent = (args.once && !cx.prints_to_terminal()).then_some(1);
     let watcher =
         Watcher { kind, args, session, cx, tally: RefCell::default(), has_header: Cell::new(false) };
-    let regions = stream::iter(&watcher.session.targets.regions).map(Ok);
+    let regions = stream::iter(watcher.session.regions()).map(Ok);
     regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)).await?;
     watcher.tally.take().outcome()
 }
 
 impl Watcher<'_> {
-    async fn watch(&self, target: &RegionName) -> Result {
+    async fn watch(&self, target: Region<'_>) -> Result {
         let Filter { namespace, selector: label_selector, .. } = self.session.filter(&self.args.select);
         let region = target.to_string();
         let name = self.args.name.clone().unwrap_or_default();
-        let client = &self.session.client;
         let resume_token = String::new();
         if self.kind == Kind::Secret {
             let request = secrets::WatchRequest { region, namespace, name, label_selector, resume_token };
-            let start = || client.watch(request.clone(), CallOptions::default());
-            self.follow(target, start, |event| {
+            let start = || target.watch(Client::watch, request.clone());
+            self.follow(target.name, start, |event| {
                 (event.kind, event.secret.map(|secret| Resource::Secret(secret, None)))
             })
             .await
         } else {
             let request = pods::WatchRequest { region, namespace, name, label_selector, resume_token };
-            let start = || client.watch_pods(request.clone(), CallOptions::default());
-            self.follow(target, start, |event| (event.kind, event.pod.map(Resource::Pod))).await
+            let start = || target.watch(Client::watch_pods, request.clone());
+            self.follow(target.name, start, |event| (event.kind, event.pod.map(Resource::Pod))).await
         }
     }
 
@@ -113,6 +112,7 @@ impl Watcher<'_> {
                 Some(Ok((event, resource))) => {
                     let events = printed.update(Event::try_from(event).unwrap_or_default(), resource);
                     events.iter().try_for_each(|(event, resource)| self.print(event, resource))?;
+                    self.cx.check_output()?;
                 }
                 Some(Err(error)) if error.reason() == Some(reason::WATCH_TOO_OLD) => {
                     note(&format!(
@@ -143,12 +143,14 @@ impl Watcher<'_> {
         let cx = self.cx;
         if self.args.output == Some(Format::Json) {
             // Same format as a Kubernetes watch event.
-            return cx.print(output::json_line(&json!({"type": event, "object": resource.object()?.value})));
+            cx.print(output::json_line(&json!({"type": event, "object": resource.object()?.value})));
+            return Ok(());
         }
 
         if self.args.output == Some(Format::Name) {
             let label = self.session.targets.named.then_some(region);
-            return cx.line(labelled(label, &format!("{kind}/{name} {event}")));
+            cx.line(labelled(label, &format!("{kind}/{name} {event}")));
+            return Ok(());
         }
 
         let (titles, cells, uid) = match resource {
@@ -167,7 +169,8 @@ impl Watcher<'_> {
         // The first event of any region prints the header.
         let header = ["EVENT", "REGION", "NAMESPACE", "NAME", titles, "UID"];
         let header = (!self.has_header.replace(true)).then(|| self.row(header));
-        cx.lines(header.into_iter().chain([self.row([event, region, &namespace, &name, &cells, uid])]))
+        cx.lines(header.into_iter().chain([self.row([event, region, &namespace, &name, &cells, uid])]));
+        Ok(())
     }
 
     /// Columns have fixed widths, because later rows are unknown when the header is printed.

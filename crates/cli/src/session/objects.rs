@@ -1,11 +1,10 @@
 //! The requests for secrets and pods that several commands share.
 
-use pi_client::secrets::{self, Secret};
+use pi_client::secrets::{self, Secret, UpdateRequest, UpdateResponse};
 use pi_client::{Client, pods};
-use pi_types::RegionName;
 use zeroize::Zeroizing;
 
-use super::{PAGE_SIZE, Session, all_pages, consistency, required};
+use super::{PAGE_SIZE, Region, Session, all_pages, consistency, required};
 use crate::args::SelectArgs;
 use crate::failure::Result;
 use crate::object::{Id, Kind, Resource};
@@ -32,65 +31,62 @@ impl Session {
     pub(crate) fn id(&self, kind: Kind, name: &str) -> Id {
         Id { kind, namespace: self.namespace(), name: name.to_owned() }
     }
+}
 
+impl Region<'_> {
     /// Reads a secret's metadata or a pod.
-    pub(crate) async fn get(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Resource> {
+    pub(crate) async fn get(self, id: &Id, stale: bool) -> Result<Resource> {
         Ok(match id.kind {
-            Kind::Secret => Resource::Secret(self.get_secret(region, id, stale).await?, None),
-            Kind::Pod => Resource::Pod(self.get_pod(region, id, stale).await?),
+            Kind::Secret => Resource::Secret(self.get_secret(id, stale).await?, None),
+            Kind::Pod => Resource::Pod(self.get_pod(id, stale).await?),
         })
     }
 
     /// Reads a secret's metadata.
-    pub(crate) async fn get_secret(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Secret> {
+    pub(crate) async fn get_secret(self, id: &Id, stale: bool) -> Result<Secret> {
         let Id { namespace, name, .. } = id.clone();
         let consistency = consistency(stale);
-        let request = secrets::GetRequest { region: region.to_string(), namespace, name, consistency };
-        required(self.read(region, Client::get, request).await?.secret, "secret")
+        let request = secrets::GetRequest { region: self.to_string(), namespace, name, consistency };
+        required(self.read(Client::get, request).await?.secret, "secret")
     }
 
     /// Reads a pod with its manifest and events.
-    pub(crate) async fn get_pod(&self, region: &RegionName, id: &Id, stale: bool) -> Result<pods::Pod> {
+    pub(crate) async fn get_pod(self, id: &Id, stale: bool) -> Result<pods::Pod> {
         let Id { namespace, name, .. } = id.clone();
         let consistency = consistency(stale);
-        let request = pods::GetRequest { region: region.to_string(), namespace, name, consistency };
-        required(self.read(region, Client::get_pod, request).await?.pod, "pod")
+        let request = pods::GetRequest { region: self.to_string(), namespace, name, consistency };
+        required(self.read(Client::get_pod, request).await?.pod, "pod")
     }
 
     /// Reads a secret with its payload.
-    pub(crate) async fn access(&self, region: &RegionName, id: &Id) -> Result<(Secret, Zeroizing<Vec<u8>>)> {
+    pub(crate) async fn access(self, id: &Id) -> Result<(Secret, Zeroizing<Vec<u8>>)> {
         let Id { namespace, name, .. } = id.clone();
         let request =
-            secrets::AccessRequest { region: region.to_string(), namespace, name, ..Default::default() };
-        let answer = self.read(region, Client::access, request).await?;
+            secrets::AccessRequest { region: self.to_string(), namespace, name, ..Default::default() };
+        let answer = self.read(Client::access, request).await?;
         let payload = Zeroizing::new(answer.payload);
         Ok((required(answer.secret, "secret")?, payload))
     }
 
     /// Lists secrets or pods, ordered by namespace and name.
-    pub(crate) async fn list(
-        &self,
-        kind: Kind,
-        region: &RegionName,
-        filter: &Filter,
-    ) -> Result<Vec<Resource>> {
+    pub(crate) async fn list(self, kind: Kind, filter: &Filter) -> Result<Vec<Resource>> {
         all_pages(async |page_token| match kind {
             Kind::Secret => {
                 let request = secrets::ListRequest {
-                    region: region.to_string(),
+                    region: self.to_string(),
                     namespace: filter.namespace.clone(),
                     label_selector: filter.selector.clone(),
                     page_size: PAGE_SIZE,
                     page_token,
                     consistency: consistency(filter.stale),
                 };
-                let page = self.read(region, Client::list, request).await?;
+                let page = self.read(Client::list, request).await?;
                 let secrets = page.secrets.into_iter().map(|secret| Resource::Secret(secret, None));
                 Ok((secrets.collect(), page.next_page_token))
             }
             Kind::Pod => {
                 let request = pods::ListRequest {
-                    region: region.to_string(),
+                    region: self.to_string(),
                     namespace: filter.namespace.clone(),
                     label_selector: filter.selector.clone(),
                     page_size: PAGE_SIZE,
@@ -98,7 +94,7 @@ impl Session {
                     consistency: consistency(filter.stale),
                     with_manifests: filter.with_manifests,
                 };
-                let page = self.read(region, Client::list_pods, request).await?;
+                let page = self.read(Client::list_pods, request).await?;
                 Ok((page.pods.into_iter().map(Resource::Pod).collect(), page.next_page_token))
             }
         })
@@ -106,14 +102,17 @@ impl Session {
     }
 
     /// Changes a secret. Fills in the request's region, namespace and name.
-    pub(crate) async fn update(
-        &self,
-        region: &RegionName,
-        id: &Id,
-        change: secrets::UpdateRequest,
-    ) -> Result<secrets::UpdateResponse> {
+    pub(crate) async fn update(self, id: &Id, change: UpdateRequest) -> Result<UpdateResponse> {
+        self.change(self.session.completion(id), Client::update, self.addressed(id, change)).await
+    }
+
+    /// Returns what [`Self::update`] would return. It needs only the role `write`.
+    pub(crate) async fn validate_update(self, id: &Id, change: UpdateRequest) -> Result<UpdateResponse> {
+        self.validate(Client::update, self.addressed(id, change)).await
+    }
+
+    pub(crate) fn addressed(self, id: &Id, change: UpdateRequest) -> UpdateRequest {
         let Id { namespace, name, .. } = id.clone();
-        let request = secrets::UpdateRequest { region: region.to_string(), namespace, name, ..change };
-        self.change(region, self.completion(id, request.validate_only), Client::update, request).await
+        UpdateRequest { region: self.to_string(), namespace, name, ..change }
     }
 }

@@ -7,43 +7,42 @@ use std::collections::BTreeSet;
 use pi_auth::oidc;
 use pi_client::Client;
 use pi_client::admin::SetQuotaRequest;
-use pi_types::RegionName;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
-use crate::args::{ChangeOptions, ChangeOutput, DryRun};
-use crate::commands::print::{self, Done};
+use crate::args::{DryRun, Format};
 use crate::commands::verb::Verb;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::manifest::access::{Declaration, Declared, Quota};
 use crate::output::timestamp;
-use crate::session::Session;
+use crate::runner::{Done, print_unsent};
+use crate::session::Region;
 
 pub(crate) async fn run(
     verb: Verb,
     declarations: &[Declaration],
-    &ChangeOptions { dry_run, output: ChangeOutput { format: output } }: &ChangeOptions,
+    output: Option<Format>,
     cx: &Context,
 ) -> Result {
     warn_of_expired(declarations, cx);
-    if dry_run == DryRun::Client {
-        return print::unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, cx);
+    if cx.dry_run == DryRun::Client {
+        return print_unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, cx);
     }
 
     let mut session = open(cx).await?;
-    let (survey, lookups) = Survey::take(declarations, &mut session, cx).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session).await?;
 
     // The notes at the end name each credential and tenant once, however many regions changed.
     let created = RefCell::new(BTreeSet::new());
     let changed_tenants = RefCell::new(BTreeSet::new());
-    let apply = async |region: &RegionName, declaration: &Declaration| -> Result<Done> {
+    let apply = async |region: Region<'_>, declaration: &Declaration| -> Result<Done> {
         let declared = &declaration.declared;
-        let Plan { step, warnings, .. } = survey.plan(verb, region, declaration)?;
-        match (dry_run, step) {
+        let Plan { step, warnings, .. } = survey.plan(verb, region.name, declaration)?;
+        match (cx.dry_run, step) {
             (_, Step::Keep) => {}
-            (DryRun::None, _) => send(&session, region, declared, step, cx).await?,
-            _ => plan::validate(&session, region, declared, step).await?,
+            (DryRun::None, _) => send(region, declared, step, cx).await?,
+            _ => plan::validate(region, declared, step).await?,
         }
 
         if step != Step::Keep {
@@ -52,13 +51,13 @@ pub(crate) async fn run(
         if let (Step::Create, Declared::Credential(new)) = (step, declared) {
             created.borrow_mut().insert(new.name.clone());
         }
-        Ok(Done { warnings, ..Done::new(object(declared), outcome(step), dry_run) })
+        Ok(Done { warnings, ..Done::new(object(declared), outcome(step)) })
     };
 
-    let change = async |region: &RegionName, declaration: &Declaration| {
+    let change = async |region: Region<'_>, declaration: &Declaration| {
         apply(region, declaration).await.map_err(in_document(declaration))
     };
-    let tally = print::counted_series(&session, declarations, output, cx, change).await?;
+    let tally = session.change_each(declarations, output, change).await;
 
     if let Ok(cluster) = session.cluster_name.parse() {
         for name in created.take() {
@@ -74,17 +73,11 @@ pub(crate) async fn run(
     tally.with_failures_of(lookups).outcome()
 }
 
-async fn send(
-    session: &Session,
-    region: &RegionName,
-    declared: &Declared,
-    step: Step,
-    cx: &Context,
-) -> Result {
+async fn send(region: Region<'_>, declared: &Declared, step: Step, cx: &Context) -> Result {
     match declared {
         Declared::Credential(wanted) => {
-            let request = plan::request(region, wanted, step);
-            session.change(region, completion(cx), Client::apply_credential, request).await.map(drop)
+            let request = plan::request(region.name, wanted, step);
+            region.change(completion(cx), Client::apply_credential, request).await.map(drop)
         }
         Declared::Quota(Quota { tenant, secrets, pods }) => {
             let request = SetQuotaRequest {
@@ -93,7 +86,7 @@ async fn send(
                 secrets_max: *secrets,
                 pods_max: *pods,
             };
-            session.change(region, completion(cx), Client::set_quota, request).await.map(drop)
+            region.change(completion(cx), Client::set_quota, request).await.map(drop)
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use pi_client::Client;
 use pi_client::admin::DeleteCredentialRequest;
-use pi_types::RegionName;
 
 use super::plan::Survey;
 use super::{completion, in_document, object, open};
 use crate::args::DryRun;
 use crate::commands::delete::DeleteOptions;
-use crate::commands::print::{self, Done};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
+use crate::runner::Done;
+use crate::session::Region;
 
 pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, cx: &Context) -> Result {
     if options.purge {
@@ -20,11 +20,11 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
         ));
     }
     let mut session = open(cx).await?;
-    let (survey, lookups) = Survey::take(declarations, &mut session, cx).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session).await?;
 
-    let delete = async |region: &RegionName, declared: &Declared| -> Result<&'static str> {
+    let delete = async |region: Region<'_>, declared: &Declared| -> Result<&'static str> {
         let Declared::Credential(wanted) = declared else { return Ok("kept: a quota cannot be deleted") };
-        match (survey.credential(region, wanted)?, options.dry_run) {
+        match (survey.credential(region.name, wanted)?, cx.dry_run) {
             (None, _) if options.ignore_not_found => Ok("was not there"),
             (None, _) => Err(Failure::local(format!("credential {} not found in {region}", wanted.name))),
             (Some(_), DryRun::Client | DryRun::Server) => Ok("deleted"),
@@ -32,16 +32,16 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
                 let access_key_id = wanted.name.access_key().to_string();
                 let request =
                     DeleteCredentialRequest { region: region.to_string(), access_key_id, force: false };
-                session.change(region, completion(cx), Client::delete_credential, request).await?;
+                region.change(completion(cx), Client::delete_credential, request).await?;
                 Ok("deleted")
             }
         }
     };
 
-    let change = async |region: &RegionName, declaration: &Declaration| {
+    let change = async |region: Region<'_>, declaration: &Declaration| {
         let outcome = delete(region, &declaration.declared).await.map_err(in_document(declaration))?;
-        Ok(Done::new(object(&declaration.declared), outcome, options.dry_run))
+        Ok(Done::new(object(&declaration.declared), outcome))
     };
-    let tally = print::counted_series(&session, declarations, options.output, cx, change).await?;
+    let tally = session.change_each(declarations, options.output, change).await;
     tally.with_failures_of(lookups).outcome()
 }

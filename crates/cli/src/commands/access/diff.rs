@@ -11,9 +11,9 @@ use super::{in_document, open};
 use crate::commands::verb::Verb;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::fanout::labelled;
 use crate::manifest::access::{Declaration, Declared};
 use crate::manifest::{self, Manifests};
+use crate::session::Region;
 
 pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
     let Manifests::Access(declarations) = manifest::read(files, cx)? else {
@@ -23,35 +23,35 @@ pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
         ));
     };
     let mut session = open(cx).await?;
-    let (survey, lookups) = Survey::take(&declarations, &mut session, cx).await?;
+    session.warn_of_empty_options();
+    let (survey, lookups) = Survey::take(&declarations, &mut session).await?;
 
-    let check = async |region: &RegionName, declaration: &Declaration| -> Result<Plan> {
-        let plan = survey.plan(Verb::Replace, region, declaration)?;
-        match plan::validate(&session, region, &declaration.declared, plan.step).await {
+    let check = async |region: Region<'_>, declaration: &Declaration| -> Result<Plan> {
+        let plan = survey.plan(Verb::Replace, region.name, declaration)?;
+        match plan::validate(region, &declaration.declared, plan.step).await {
             // A caller that can only list credentials still gets the diff.
             Err(failure) if !failure.is(reason::PERMISSION_DENIED) => Err(failure),
             _ => Ok(plan),
         }
     };
-    let check_all = async |region: &RegionName| {
+    let check_all = async |region: Region<'_>| {
         let mut plans = Vec::new();
         for declaration in &declarations {
             let plan = check(region, declaration).await.map_err(in_document(declaration));
-            plans.push(plan.map(|plan| (region.clone(), declaration, plan)));
+            plans.push(plan.map(|plan| (region.name.clone(), declaration, plan)));
         }
-        Ok(plans)
+        plans
     };
-    let (plans, tally) = session.targets.find_objects(cx, check_all, None).await?;
+    let (plans, tally) = session.find_each(check_all).await;
 
     for (region, declaration, plan) in &plans {
-        let label = session.targets.label(region);
-        plan.warnings.iter().for_each(|warning| cx.warn(&labelled(label, warning)));
+        let region = session.region(region);
+        plan.warnings.iter().for_each(|warning| region.warn(warning));
         if plan.step != Step::Keep {
-            cx.text(&difference(region, declaration, plan.current.as_ref())?)?;
+            cx.text(&difference(region.name, declaration, plan.current.as_ref())?);
         }
         if plan.step == Step::Replace {
-            let needs_force = format!("this change of {} needs --force", declaration.declared.reference());
-            cx.note(&format!("note: {}", labelled(label, &needs_force)));
+            region.note(&format!("this change of {} needs --force", declaration.declared.reference()));
         }
     }
 

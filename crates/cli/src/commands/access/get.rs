@@ -11,14 +11,13 @@ use serde_json::Value;
 
 use self::rows::{Row, Type};
 use crate::args::Format;
-use crate::commands::print;
 use crate::commands::read::ReadOptions;
 use crate::context::Context;
 use crate::failure::{Failure, Result, error_line};
-use crate::jsonpath;
 use crate::object::{self, Object};
 use crate::output::Table;
-use crate::session::Session;
+use crate::session::{Region, Session};
+use crate::{jsonpath, print};
 
 /// The objects that a command line asks for.
 pub(crate) struct Listing {
@@ -56,8 +55,8 @@ impl Listing {
         check_options(read)?;
         let session = Session::open_as(Side::Operator, cx).await?;
         let now_ms = cx.now_ms();
-        let list = async |region: &RegionName| self.of.rows(&session, region, now_ms).await;
-        let (answers, mut tally) = session.targets.read_all(cx, list).await?;
+        let list = async |region: Region<'_>| self.of.rows(region, now_ms).await;
+        let (answers, mut tally) = session.read_each(list).await;
         if answers.is_empty() {
             return tally.outcome();
         }
@@ -87,11 +86,11 @@ impl Listing {
                 }
             }
             None | Some(Format::Wide) => {
-                cx.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))?
+                cx.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))
             }
             Some(Format::Name) => {
                 rows.dedup_by(|(a, _), (b, _)| a.id == b.id);
-                cx.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)))?;
+                cx.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)));
             }
             Some(format) => self.print_manifests(rows, format, cx)?,
         }

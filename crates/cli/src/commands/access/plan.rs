@@ -12,10 +12,9 @@ use pi_types::{RegionName, TenantId};
 use crate::commands::api_credential::tenants::{self, NewTenant};
 use crate::commands::api_credential::{declared, fetch, list, wire_roles};
 use crate::commands::verb::Verb;
-use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::manifest::access::{Credential, Declaration, Declared, Quota};
-use crate::session::{Completion, Session};
+use crate::session::{Region, Session};
 
 /// What the regions that answered store about the tenants of the manifests.
 pub(super) struct Survey(BTreeMap<RegionName, Stored>);
@@ -46,27 +45,23 @@ pub(super) enum Step {
 
 impl Survey {
     /// Reads all regions. Prints those that fail, and drops them from the session.
-    pub(super) async fn take(
-        declarations: &[Declaration],
-        session: &mut Session,
-        cx: &Context,
-    ) -> Result<(Self, Tally)> {
+    pub(super) async fn take(declarations: &[Declaration], session: &mut Session) -> Result<(Self, Tally)> {
         let with_credentials =
             declarations.iter().filter(|it| matches!(it.declared, Declared::Credential(_)));
         let owners = Vec::from_iter(with_credentials.map(|it| Some(it.declared.tenant())));
         let tenant = fetch::only_tenant(owners.iter().copied());
 
-        let read = async |region: &RegionName| -> Result<Stored> {
-            let tenants = tenants::list(session, region).await?;
+        let read = async |region: Region<'_>| -> Result<Stored> {
+            let tenants = tenants::list(region).await?;
             let credentials =
-                if owners.is_empty() { Vec::new() } else { fetch::stored(session, region, tenant).await? };
+                if owners.is_empty() { Vec::new() } else { fetch::stored(region, tenant).await? };
             Ok(Stored {
                 credentials: credentials.into_iter().map(|it| (it.access_key_id.clone(), it)).collect(),
                 tenants: tenants.into_iter().map(|it| (it.name.clone(), it)).collect(),
             })
         };
 
-        let (answers, tally) = session.targets.read_all(cx, read).await?;
+        let (answers, tally) = session.read_each(read).await;
         let survey = Self(answers.into_iter().collect());
         session.targets.regions.retain(|region| survey.0.contains_key(region));
         Ok((survey, tally))
@@ -225,17 +220,11 @@ pub(super) fn request(
 }
 
 /// Lets the region check a change without making it.
-pub(super) async fn validate(
-    session: &Session,
-    region: &RegionName,
-    declared: &Declared,
-    step: Step,
-) -> Result {
+pub(super) async fn validate(region: Region<'_>, declared: &Declared, step: Step) -> Result {
     if let Declared::Credential(wanted) = declared
         && step != Step::Keep
     {
-        let request = ApplyCredentialRequest { validate_only: true, ..request(region, wanted, step) };
-        session.change(region, Completion::DryRun, Client::apply_credential, request).await?;
+        region.validate(Client::apply_credential, request(region.name, wanted, step)).await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
 use pi_client::settings::Authority;
 use pi_client::{CallOptions, Client, Connection, Error, KeyFile};
 use pi_types::terminal::shell_word;
-use pi_types::{PrincipalName, RegionName, TenantId};
+use pi_types::{PrincipalName, TenantId};
 
 use super::restrictions::RestrictionArgs;
 use super::tenants::NewTenant;
@@ -22,7 +22,8 @@ use crate::config::{self, ConfigFile};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::session::{Completion, Session, required};
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session, required};
 
 /// The name under which a region stores the credential of its `[operator]` section.
 const CONFIGURED_OPERATOR: &str = "operator";
@@ -101,7 +102,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     // A user's file also gets the connection settings, so that it works with `--config` alone.
     if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
     {
-        let connection = connection(&session, cx).await?;
+        let connection = connection(&session).await?;
         if connection.region.is_none() && args.output.is_some() {
             cx.note(
                 "note: the credential file has no default region, so commands that use it need -r REGION",
@@ -117,9 +118,9 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
 
     let file = args.resume.as_deref().or(args.output.as_deref());
     let is_printed = file.is_none() && args.set_credentials.is_none();
-    let tally = register(&new, &session, is_printed, cx).await?;
+    let tally = register(&new, &session, is_printed).await;
     if tally.done > 0 {
-        note_audience(&new, &session, cx);
+        note_audience(&new, &session);
         if let Some(tenant) = new_tenant {
             let remedy = format!("If so, delete this credential: `pi credential delete {}`", new.access_key);
             tenant.report(&remedy, cx);
@@ -157,7 +158,10 @@ fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resu
     let has_file = args.resume.is_some() || args.output.is_some();
     let handed_out = match &args.set_credentials {
         Some(user) => write_user(user, new, cx),
-        None if !has_file => cx.print(new.to_yaml()?.as_bytes()),
+        None if !has_file => {
+            cx.print(new.to_yaml()?.as_bytes());
+            cx.check_output()
+        }
         None => Ok(()),
     };
 
@@ -172,13 +176,13 @@ fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resu
 }
 
 /// Names the audience that the holder must request its tokens for.
-fn note_audience(new: &KeyFile, session: &Session, cx: &Context) {
+fn note_audience(new: &KeyFile, session: &Session) {
     let cluster =
         new.connection.as_ref().map_or(&session.cluster_name, |connection| &connection.cluster_name);
     if let (Some(_), Ok(cluster)) = (new.grant.binding(), cluster.parse()) {
         let region = if let [only] = session.targets.regions.as_slice() { Some(only) } else { None };
         let audience = oidc::audience(&cluster, region, &new.access_key);
-        cx.note(&format!(
+        session.cx.note(&format!(
             "note: this credential uses OIDC tokens instead of a secret key. Request tokens with the \
              audience {audience}"
         ));
@@ -232,7 +236,7 @@ async fn open_for(new: &KeyFile, user: Option<&str>, cx: &Context) -> Result<Ses
 }
 
 /// Returns this session's connection settings, to be stored in the key file for its holder.
-pub(super) async fn connection(session: &Session, cx: &Context) -> Result<Connection> {
+pub(super) async fn connection(session: &Session) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {
@@ -245,8 +249,8 @@ pub(super) async fn connection(session: &Session, cx: &Context) -> Result<Connec
 
     // Prefer the cluster name that a region reports. The configured name may differ.
     let mut cluster_name = session.cluster_name.clone();
-    for region in &session.targets.regions {
-        if let Ok(info) = session.describe_region(region, true).await {
+    for region in session.regions() {
+        if let Ok(info) = region.describe(true).await {
             cluster_name = info.cluster;
             break;
         }
@@ -258,12 +262,12 @@ pub(super) async fn connection(session: &Session, cx: &Context) -> Result<Connec
         server: session.settings.endpoints()?.join(","),
         cluster_name,
         certificate_authority_data: pem.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
-        region: input::explicit_region(cx).or(only).map(str::to_owned),
+        region: only.map(str::to_owned),
     })
 }
 
 /// Registers the credential with all regions, and prints a line for each.
-async fn register(new: &KeyFile, session: &Session, is_printed: bool, cx: &Context) -> Result<Tally> {
+async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
     let user = |tenant: &TenantId, roles: &Roles| admin::TenantGrant {
         tenant: tenant.to_string(),
         roles: wire_roles(*roles),
@@ -283,7 +287,7 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool, cx: &Conte
         Grant::Operator => WireGrant::Operator(admin::OperatorGrant {}),
     };
 
-    let work = async |region: &RegionName| {
+    let work = async |region: Region<'_>| {
         let request = admin::CreateCredentialRequest {
             region: region.to_string(),
             access_key_id: new.access_key.to_string(),
@@ -292,20 +296,17 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool, cx: &Conte
             grant: Some(grant.clone()),
         };
         let completion = Completion::Repeat("pi credential create --resume FILE".to_owned());
-        let created = session.change(region, completion, create_credential, request).await;
-        vec![created.and_then(|response| required(response.credential, "credential"))]
-    };
+        required(region.change(completion, create_credential, request).await?.credential, "credential")?;
 
-    let tally = session.targets.change_all(cx, work, |cx, label, _| {
-        let line = labelled(label, &format!("credential/{} created", new.access_key));
-        if !is_printed {
-            return cx.line(line);
+        let line = format!("credential/{} created", new.access_key);
+        if is_printed {
+            // Standard output is reserved for the keys.
+            session.cx.note(&labelled(region.label(), &line));
+            return Ok(Done::default());
         }
-        // Standard output is reserved for the keys.
-        cx.note(&line);
-        Ok(())
-    });
-    tally.await
+        Ok(Done::line(line))
+    };
+    session.change_once(None, work).await
 }
 
 /// Sends the request. An older region sees no grant in a restricted one, which needs explaining.
@@ -340,6 +341,7 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resul
 
     if let Some(file) = &args.output {
         new.write(file)?;
+        cx.changes.record();
     }
     if let Some(user) = &args.set_credentials {
         write_user(user, new, cx)?;
@@ -356,7 +358,7 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resul
             ));
         }
         cx.note("note: add this section to the configuration file of every pi-region node:");
-        cx.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""))?;
+        cx.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""));
     }
     Ok(())
 }

@@ -11,8 +11,7 @@ use crate::failure::{Failure, Result};
 pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
     let mut session = open(cx.global.region.clone(), cx).await?;
     keep_own_regions(&mut session, cx).await;
-    let (answers, _) =
-        names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session, cx).await?;
+    let (answers, _) = names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session).await?;
     let stored = names::only(name, &answers, &session)?;
 
     let grant = grant_of(stored).filter(|grant| grant.binding().is_some());
@@ -32,6 +31,7 @@ pub(super) async fn run(name: &CredentialName, cx: &Context) -> Result {
 
     let mut file = KeyFile::generate(principal, grant)?;
     file.access_key = access_key;
-    file.connection = Some(create::connection(&session, cx).await?);
-    cx.print(file.to_yaml()?.as_bytes())
+    file.connection = Some(create::connection(&session).await?);
+    cx.print(file.to_yaml()?.as_bytes());
+    Ok(())
 }

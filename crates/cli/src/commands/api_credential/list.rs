@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use super::fetch::stored;
 use super::{keep_own_regions, open, restrictions, tenants, wire_role};
 use crate::args::{Format, formats};
-use crate::commands::print;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{Table, age, or_none, timestamp};
+use crate::print;
+use crate::session::Region;
 
 /// `pi credential list`.
 #[derive(Debug, Args)]
@@ -43,15 +44,15 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
     let mut session = open(cx.global.region.clone(), cx).await?;
     let has_skipped = keep_own_regions(&mut session, cx).await;
 
-    let list = async |region: &RegionName| stored(&session, region, args.tenant.as_ref()).await;
-    let (answers, tally) = session.targets.read_all(cx, list).await?;
+    let list = async |region: Region<'_>| stored(region, args.tenant.as_ref()).await;
+    let (answers, tally) = session.read_each(list).await;
     let mut rows = merged(answers);
     match args.output {
         Some(Format::Name) => {
             rows.dedup_by(|a, b| a.credential.access_key_id == b.credential.access_key_id);
             cx.lines(
                 rows.iter().map(|Row { credential, .. }| format!("credential/{}", credential.access_key_id)),
-            )?;
+            );
         }
         Some(format) => {
             print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, cx)?
@@ -69,7 +70,7 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
             // A region that failed or was not queried may disagree.
             let all =
                 (tally.failed == 0 && cx.global.region.is_empty() && !has_skipped).then_some(tally.done);
-            cx.print(table(&rows, all, cx.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
+            cx.print(table(&rows, all, cx.now_ms()).render_part(&mut Vec::new(), args.no_headers));
         }
     }
     tally.outcome()

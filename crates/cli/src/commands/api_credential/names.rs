@@ -11,9 +11,8 @@ use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
 use super::list::{grant, user};
-use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::session::Session;
+use crate::session::{Region, Session};
 
 /// The error for an ambiguous name lists at most this many credentials.
 const CANDIDATES_MAX: usize = 10;
@@ -56,6 +55,7 @@ impl fmt::Display for CredentialName {
 }
 
 /// A credential of the command line.
+#[derive(Clone)]
 pub(crate) struct Resolved {
     pub key: AccessKeyId,
     /// What the output calls it: the access key if the user gave one, or else its full name.
@@ -78,11 +78,10 @@ pub(crate) async fn resolve(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-    cx: &Context,
 ) -> Result<(Vec<Resolved>, Tally)> {
     let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
     let (answers, tally) =
-        if needs_lookup { look_up(names, unanswered, session, cx).await? } else { Default::default() };
+        if needs_lookup { look_up(names, unanswered, session).await? } else { Default::default() };
 
     let find = |name: &CredentialName| match name {
         CredentialName::AccessKey(key) => Ok(Resolved { key: *key, label: key.to_string() }),
@@ -103,11 +102,10 @@ pub(crate) async fn look_up(
     names: &[CredentialName],
     unanswered: Unanswered,
     session: &mut Session,
-    cx: &Context,
 ) -> Result<(Answers, Tally)> {
     let tenant = only_tenant(names.iter().map(tenant));
-    let list = async |region: &RegionName| stored(session, region, tenant).await;
-    let (answers, tally) = session.targets.read_all(cx, list).await?;
+    let list = async |region: Region<'_>| stored(region, tenant).await;
+    let (answers, tally) = session.read_each(list).await;
     if answers.is_empty() {
         return Err(Failure::Counted(tally));
     }

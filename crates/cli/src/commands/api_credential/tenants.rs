@@ -7,12 +7,12 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pi_client::admin::{ListTenantsRequest, Tenant};
 use pi_client::{Client, reason};
-use pi_types::{RegionName, TenantId};
+use pi_types::TenantId;
 
 use super::fetch::stored;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::session::{PAGE_SIZE, Session, all_pages};
+use crate::session::{PAGE_SIZE, Region, Session, all_pages};
 
 /// Maximum edit distance between a new tenant and one that the user may have meant.
 const EDIT_DISTANCE_MAX: usize = 2;
@@ -27,13 +27,13 @@ pub(crate) struct NewTenant {
 impl NewTenant {
     /// `None` if a region has a credential of `tenant`, or if no region responds.
     pub(crate) async fn find(session: &Session, tenant: &TenantId) -> Option<Self> {
-        let ask = async |region| (region, stored(session, region, Some(tenant)).await);
-        let mut answers: FuturesUnordered<_> = session.targets.regions.iter().map(ask).collect();
+        let ask = async |region| (region, stored(region, Some(tenant)).await);
+        let mut answers: FuturesUnordered<_> = session.regions().map(ask).collect();
 
         let mut without = BTreeSet::new();
         while let Some((region, answer)) = answers.next().await {
             match answer {
-                Ok(credentials) if credentials.is_empty() => _ = without.insert(region.as_str()),
+                Ok(credentials) if credentials.is_empty() => _ = without.insert(region.name.as_str()),
                 Ok(_) => return None,
                 Err(_) => {}
             }
@@ -69,10 +69,10 @@ impl NewTenant {
 }
 
 /// Reads a region's tenants, ordered by name. A tenant's user gets only its own.
-pub(crate) async fn list(session: &Session, region: &RegionName) -> Result<Vec<Tenant>> {
+pub(crate) async fn list(region: Region<'_>) -> Result<Vec<Tenant>> {
     let pages = all_pages(async |page_token| {
         let request = ListTenantsRequest { region: region.to_string(), page_size: PAGE_SIZE, page_token };
-        let page = session.read(region, Client::list_tenants, request).await?;
+        let page = region.read(Client::list_tenants, request).await?;
         Ok((page.tenants, page.next_page_token))
     });
 
@@ -87,8 +87,7 @@ pub(crate) async fn list(session: &Session, region: &RegionName) -> Result<Vec<T
 
 /// The existing tenant whose name is most similar, according to the first region that responds.
 pub(crate) async fn similar(session: &Session, tenant: &TenantId) -> Option<String> {
-    let mut answers: FuturesUnordered<_> =
-        session.targets.regions.iter().map(|region| list(session, region)).collect();
+    let mut answers: FuturesUnordered<_> = session.regions().map(|region| list(region)).collect();
 
     while let Some(answer) = answers.next().await {
         if let Ok(known) = answer {

@@ -1,7 +1,5 @@
 //! `pi auth token`: prints the token that `pi` would send, for programs that use gRPC directly.
 
-use pi_client::CallOptions;
-
 use crate::context::Context;
 use crate::failure::Result;
 use crate::session::Session;
@@ -10,8 +8,8 @@ pub(crate) async fn run(cx: &Context) -> Result {
     let session = Session::open(cx).await?;
     let region = session.targets.only("a token is valid in one region. Specify one region with -r REGION")?;
 
-    let options = CallOptions { region: Some(region.clone()), ..CallOptions::default() };
-    let token = session.client.token(options).await?;
-    cx.print(token.expose())?;
-    cx.print("\n")
+    let token = session.region(region).token().await?;
+    cx.print(token.expose());
+    cx.print("\n");
+    Ok(())
 }

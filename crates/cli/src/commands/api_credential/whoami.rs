@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use super::list::{grant, roles};
 use super::restrictions;
 use crate::args::Format;
-use crate::commands::print;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{or_none, timestamp};
-use crate::session::{Session, required};
+use crate::print;
+use crate::session::{Region, Session, required};
 
 /// A region's answer, with the credential that it must contain.
 type Answer = (Credential, GetCallerResponse);
@@ -21,19 +21,19 @@ type Answer = (Credential, GetCallerResponse);
 /// Prints the caller's identity, roles, scope and expiry.
 pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
     let session = Session::open(cx).await?;
-    let ask = async |region: &RegionName| -> Result<Answer> {
+    let ask = async |region: Region<'_>| -> Result<Answer> {
         let request = GetCallerRequest { region: region.to_string() };
-        let mut answer = session.read(region, Client::get_caller, request).await?;
+        let mut answer = region.read(Client::get_caller, request).await?;
         Ok((required(answer.credential.take(), "credential")?, answer))
     };
 
-    let (answers, tally) = session.targets.read_all(cx, ask).await?;
+    let (answers, tally) = session.read_each(ask).await;
 
     let mut values: Vec<Value> = answers.iter().map(|(region, answer)| value(region, answer)).collect();
     match format {
         None => cx.print(
             answers.iter().map(|(region, answer)| text(region, answer)).collect::<Vec<_>>().join("\n"),
-        )?,
+        ),
         Some(_) if values.is_empty() => {}
         Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
         Some(format) => print::value(values.remove(0), format, cx)?,

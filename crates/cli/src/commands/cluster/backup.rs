@@ -7,13 +7,12 @@ use pi_client::admin::BackupRequest;
 use pi_client::{Client, plain};
 use pi_proto::raft::v1::BackupHeader;
 use pi_runtime::partial::Partial;
-use pi_types::RegionName;
+use pi_types::terminal::shell_word;
 use prost::Message as _;
 
-use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output;
-use crate::session::Session;
+use crate::session::Region;
 
 /// The first bytes of every backup file.
 const BACKUP_MAGIC: &[u8] = b"pibackup";
@@ -21,7 +20,8 @@ const BACKUP_MAGIC: &[u8] = b"pibackup";
 const BACKUP_START_BYTES: usize = 64 * 1024;
 
 /// Downloads a region's backup. The file appears at `path` only once it is complete.
-pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, cx: &Context) -> Result {
+pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
+    let cx = region.cx();
     let shown = &path.display().to_string();
     let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
 
@@ -33,8 +33,7 @@ pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, cx:
 
     // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
     let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
-    let mut stream =
-        session.read(region, Client::backup, BackupRequest { region: region.to_string() }).await?;
+    let mut stream = region.read(Client::backup, BackupRequest { region: region.to_string() }).await?;
     let mut revision = 0;
     let mut size = 0;
     let mut start = Vec::new();
@@ -56,6 +55,7 @@ pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, cx:
         let group: String = old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         let kept = path.with_added_extension(group);
         std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
+        cx.changes.record();
         cx.warn(&format!(
             "{shown} was a backup of region {} of cluster {}{which}. It was moved to {}. Pass a file name \
              for each region to --output",
@@ -66,10 +66,12 @@ pub(super) async fn run(region: &RegionName, path: &Path, session: &Session, cx:
     }
 
     partial.persist().map_err(|cause| failed(shown, cause))?;
-    cx.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
+    cx.changes.record();
+    cx.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)));
     cx.note(&format!(
         "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
-         {shown}`"
+         {}`",
+        shell_word(shown)
     ));
     Ok(())
 }

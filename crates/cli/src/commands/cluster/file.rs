@@ -166,6 +166,7 @@ fn cause_of(failure: &Failure) -> String {
         Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
             cause.clone()
         }
+        Failure::Unvalidated { cause, .. } => cause.clone(),
         _ => failure.to_string(),
     }
 }

@@ -4,13 +4,11 @@
 use clap::{Args, ValueEnum};
 use pi_client::admin::{GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest};
 use pi_client::{Client, reason};
-use pi_types::RegionName;
 
 use crate::commands::history::if_older;
-use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::fanout::labelled;
-use crate::session::{Completion, Session};
+use crate::runner::Done;
+use crate::session::{Completion, Region, Session};
 
 /// A region that refuses the caller, or is too old to have a history, erases nothing.
 const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
@@ -43,52 +41,59 @@ pub(crate) enum HistorySetting {
 }
 
 /// Runs the command in each region.
-pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session, cx: &Context) -> Result {
-    if args.setting == Some(HistorySetting::Off) && !args.dry_run {
-        announce(args, session, cx).await?;
+pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session) -> Result {
+    let Some(wanted) = args.setting else { return show(session).await };
+    let enabled = wanted == HistorySetting::On;
+    if !enabled && !args.dry_run {
+        announce(args, session).await?;
     }
 
-    let apply = async |region: &RegionName| -> Result<String> {
-        let Some(wanted) = args.setting else {
-            return Ok(format!("history is {}", word(read(session, region).await?.enabled)));
-        };
-        let enabled = wanted == HistorySetting::On;
+    let set = async |region: Region<'_>| {
         if args.dry_run {
-            return Ok(preview(&read(session, region).await?, wanted));
+            return Ok(Done::line(preview(&read(region).await?, wanted)));
         }
 
         let request = SetHistoryRequest { region: region.to_string(), enabled: Some(enabled) };
-        session.change(region, Completion::Typed, Client::set_history, request).await?;
-        Ok(format!("history is {}", word(enabled)))
+        region.change(Completion::Typed, Client::set_history, request).await?;
+        Ok(Done::line(format!("history is {}", word(enabled))))
     };
+    session
+        .change_once(None, async |region| set(region).await.map_err(|failure| if_older(failure, region, "")))
+        .await
+        .outcome()
+}
 
-    let work = async |region: &RegionName| {
-        vec![apply(region).await.map_err(|failure| if_older(failure, region, ""))]
-    };
-    let tally = session.targets.change_all(cx, work, |cx, label, line| cx.line(labelled(label, &line)));
-    tally.await?.outcome()
+async fn show(session: &Session) -> Result {
+    let (settings, tally) = session
+        .read_each(async |region| read(region).await.map_err(|failure| if_older(failure, region, "")))
+        .await;
+    for (name, history) in &settings {
+        session.region(name).line(&format!("history is {}", word(history.enabled)));
+    }
+    tally.outcome()
 }
 
 /// Shows what each region will erase, and asks on a terminal. A region that does not answer counts
 /// as one with history, and the change itself reports its error.
-async fn announce(args: &ClusterHistoryArgs, session: &Session, cx: &Context) -> Result {
+async fn announce(args: &ClusterHistoryArgs, session: &Session) -> Result {
     let mut affected = Vec::new();
-    let work = async |region: &RegionName| read(session, region).await;
-    let announced = session.targets.for_each_region(cx, work, |cx, region, answer| {
+    for (region, answer) in session.regions().zip(session.each_region(read).await) {
         let count = match answer {
-            Ok(GetHistoryResponse { enabled: false, .. }) => return Ok(()),
+            Ok(GetHistoryResponse { enabled: false, .. }) => continue,
             Ok(history) => history.count,
-            Err(failure) if ALSO_REFUSE_THE_CHANGE.iter().any(|reason| failure.is(reason)) => return Ok(()),
+            Err(failure) if ALSO_REFUSE_THE_CHANGE.iter().any(|reason| failure.is(reason)) => continue,
             Err(_) => None,
         };
-        cx.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
+        session.cx.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
         affected.push(region.to_string());
-        Ok(())
-    });
-    announced.await?;
+    }
 
-    let asks = !affected.is_empty() && !args.yes && cx.interactive();
-    if asks && !cx.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", "))) {
+    let asks = !affected.is_empty() && !args.yes && session.cx.interactive();
+    if asks
+        && !session
+            .cx
+            .confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", ")))
+    {
         return Err(Failure::local("nothing was changed. To skip the question, add --yes"));
     }
     Ok(())
@@ -96,11 +101,11 @@ async fn announce(args: &ClusterHistoryArgs, session: &Session, cx: &Context) ->
 
 fn preview(now: &GetHistoryResponse, wanted: HistorySetting) -> String {
     match (now.enabled, wanted) {
-        (false, HistorySetting::On) => "history would be turned on (dry run)".to_owned(),
+        (false, HistorySetting::On) => "history would be turned on".to_owned(),
         (true, HistorySetting::Off) => {
-            format!("history would be turned off, which erases {} (dry run)", erased(now.count))
+            format!("history would be turned off, which erases {}", erased(now.count))
         }
-        (enabled, _) => format!("history is already {} (dry run)", word(enabled)),
+        (enabled, _) => format!("history is already {}", word(enabled)),
     }
 }
 
@@ -116,8 +121,8 @@ fn erased(count: Option<HistoryCount>) -> String {
     format!("{bound}{payloads} earlier payload(s) of {secrets} secret(s) of {tenants} tenant(s){deleted}")
 }
 
-async fn read(session: &Session, region: &RegionName) -> Result<GetHistoryResponse> {
-    session.read(region, Client::get_history, GetHistoryRequest { region: region.to_string() }).await
+async fn read(region: Region<'_>) -> Result<GetHistoryResponse> {
+    region.read(Client::get_history, GetHistoryRequest { region: region.to_string() }).await
 }
 
 fn word(enabled: bool) -> &'static str {

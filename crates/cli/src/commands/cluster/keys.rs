@@ -10,19 +10,20 @@ use serde_json::{Value, json};
 
 use super::{POLL_EVERY, STUCK_AFTER};
 use crate::args::Format;
-use crate::commands::print;
-use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
-use crate::fanout::labelled;
 use crate::output::{Table, age, timestamp};
-use crate::session::{Completion, Session};
+use crate::print;
+use crate::session::{Completion, Region, Session};
 
 /// Prints the seeds of each region, and the progress of a rotation.
-pub(super) async fn list(format: Option<Format>, session: &Session, cx: &Context) -> Result {
-    let (rotations, tally) =
-        session.targets.read_all(cx, async |region| rotation(session, region).await).await?;
+pub(super) async fn list(format: Option<Format>, session: &Session) -> Result {
+    let (rotations, tally) = session.read_each(async |region| rotation(region).await).await;
     if let Some(format) = format {
-        print::value(json!({"regions": Value::from_iter(rotations.into_iter().map(value))}), format, cx)?;
+        print::value(
+            json!({"regions": Value::from_iter(rotations.into_iter().map(value))}),
+            format,
+            &session.cx,
+        )?;
         return tally.outcome();
     }
 
@@ -33,17 +34,19 @@ pub(super) async fn list(format: Option<Format>, session: &Session, cx: &Context
         .column("SEED", |(_, seed)| &seed.id)
         .column("ACTIVE", |(_, seed)| seed.active)
         .column("PAYLOADS", |(_, seed)| seed.payloads)
-        .column("AGE", |(_, seed)| age(cx.now_ms() - seed.create_time_ms))
+        .column("AGE", |(_, seed)| age(session.cx.now_ms() - seed.create_time_ms))
         .column("PROVIDER", |(_, seed)| &seed.provider)
         .column("KEY", |(_, seed)| &seed.key_id);
-    cx.print(table.render())?;
+    session.cx.print(table.render());
     for (region, rotation) in rotations {
         if rotation.payloads_waiting > 0 {
-            cx.note(&format!("note: {region}: {} left to re-encrypt", payloads(rotation.payloads_waiting)));
+            session
+                .cx
+                .note(&format!("note: {region}: {} left to re-encrypt", payloads(rotation.payloads_waiting)));
         }
         let seal = rotation.seal.unwrap_or_default();
         if seal.state != "healthy" {
-            cx.warn(&format!("{region}: {}", seal.detail));
+            session.cx.warn(&format!("{region}: {}", seal.detail));
         }
     }
     tally.outcome()
@@ -68,22 +71,27 @@ fn value((region, rotation): (RegionName, GetRotationResponse)) -> Value {
 }
 
 /// Rotates the regions sequentially, so that a KMS misconfiguration affects only the first.
-pub(super) async fn rotate(no_wait: bool, session: &Session, cx: &Context) -> Result {
+pub(super) async fn rotate(no_wait: bool, session: &Session) -> Result {
     let mut tally = Tally::default();
-    for region in &session.targets.regions {
-        let outcome = rotate_region(region, no_wait, session, cx).await;
-        if let Err(Failure::Output(_)) = outcome {
-            return outcome;
-        } else if tally.record(cx, session.targets.label(region), outcome).is_none() {
+    let mut regions = session.regions();
+    for region in regions.by_ref() {
+        if tally.record(&session.cx, region.label(), rotate_region(region, no_wait).await).is_none() {
             break;
         }
+    }
+
+    let skipped = Vec::from_iter(regions.map(|region| region.to_string())).join(",");
+    if !skipped.is_empty() {
+        session.cx.note(&format!(
+            "note: skipped {skipped} after that failure. To continue: `pi cluster rotate-key -r {skipped}`"
+        ));
     }
     tally.outcome()
 }
 
-async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, cx: &Context) -> Result {
-    let label = session.targets.label(region);
-    let before = rotation(session, region).await?;
+async fn rotate_region(region: Region<'_>, no_wait: bool) -> Result {
+    let cx = region.cx();
+    let before = rotation(region).await?;
 
     // The request is idempotent only if it names the currently active seed.
     if before.active_seed.is_empty() {
@@ -94,12 +102,12 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, cx
     }
 
     let request = RotateKeyRequest { region: region.to_string(), expect_active_seed: before.active_seed };
-    let after = session.change(region, Completion::Typed, Client::rotate_key, request).await?;
+    let after = region.change(Completion::Typed, Client::rotate_key, request).await?;
     if !after.rotated {
         cx.note(&format!("note: {region}: another request has already rotated the encryption seed"));
     }
 
-    cx.line(labelled(label, &format!("seed/{} active", after.active_seed)))?;
+    region.line(&format!("seed/{} active", after.active_seed));
     if no_wait {
         return Ok(());
     }
@@ -108,18 +116,19 @@ async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, cx
     let mut left = after.payloads_waiting;
     while left > 0 {
         cx.note(&format!("{region}: {} left to re-encrypt", payloads(left)));
-        left = wait_for_progress(region, left, session).await?;
+        left = wait_for_progress(region, left).await?;
     }
 
-    cx.line(labelled(label, "all secrets are encrypted with the active encryption seed"))
+    region.line("all secrets are encrypted with the active encryption seed");
+    Ok(())
 }
 
 /// Polls until the number of payloads to reseal differs from `left`, and returns it.
-async fn wait_for_progress(region: &RegionName, left: u64, session: &Session) -> Result<u64> {
+async fn wait_for_progress(region: Region<'_>, left: u64) -> Result<u64> {
     let started = Instant::now();
     let stuck = loop {
         tokio::time::sleep(POLL_EVERY).await;
-        match rotation(session, region).await {
+        match rotation(region).await {
             Ok(now) if now.payloads_waiting != left => return Ok(now.payloads_waiting),
             now if started.elapsed() >= STUCK_AFTER => break now?,
             // An error may be due to a leader election, after which the rotation continues.
@@ -137,8 +146,8 @@ async fn wait_for_progress(region: &RegionName, left: u64, session: &Session) ->
     )))
 }
 
-async fn rotation(session: &Session, region: &RegionName) -> Result<GetRotationResponse> {
-    session.read(region, Client::get_rotation, GetRotationRequest { region: region.to_string() }).await
+async fn rotation(region: Region<'_>) -> Result<GetRotationResponse> {
+    region.read(Client::get_rotation, GetRotationRequest { region: region.to_string() }).await
 }
 
 fn payloads(count: u64) -> String {

@@ -5,257 +5,222 @@
 
 use std::time::Instant;
 
+use pi_client::Client;
 use pi_client::admin::{self, MemberChange};
-use pi_client::{CallOptions, Client, Error};
 use pi_types::RegionName;
 
 use super::{POLL_EVERY, STUCK_AFTER};
-use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::session::{Completion, Session};
+use crate::runner::Done;
+use crate::session::{Completion, Region};
 
 /// The note after a node has left its region.
 pub(super) const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
      its data directory, save its audit trail (`audit/`): no other node has these records";
 
-/// Membership commands for one region. Node ids are only meaningful within their region.
-pub(super) struct Members<'a> {
-    pub session: &'a Session,
-    pub region: &'a RegionName,
-    /// Set by `--dry-run`.
-    pub validate_only: bool,
+/// Bootstraps the region's Raft group with its initial members.
+pub(super) async fn form(region: Region<'_>, members: Vec<admin::Member>) -> Result<Done> {
+    let request = admin::BootstrapRequest { region: region.to_string(), members };
+    region.change(Completion::Typed, Client::bootstrap, request).await?;
+    Ok(Done::line(format!("region/{region} formed")))
 }
 
-impl Members<'_> {
-    /// Bootstraps the region's Raft group with its initial members.
-    pub(super) async fn form(self, members: Vec<admin::Member>, cx: &Context) -> Result {
-        self.send(Client::bootstrap, admin::BootstrapRequest { region: self.region.to_string(), members })
-            .await?;
-        cx.line(format!("region/{} formed", self.region))
+/// Adds node `new`, replacing `old` if given. If `new` is `None`, only reserves a node id.
+pub(super) async fn add(
+    region: Region<'_>,
+    new: Option<u64>,
+    address: Option<String>,
+    old: Option<u64>,
+) -> Result<Done> {
+    let Some(node_id) = new else { return reserve(region, old).await };
+    let raft_address = address.unwrap_or_default();
+    let replaces = old.unwrap_or_default();
+    let validate_only = region.cx().dry_run.is_set();
+    let request =
+        admin::AddNodeRequest { region: region.to_string(), node_id, raft_address, replaces, validate_only };
+    let step = async || Ok(region.step(Client::add_node, request.clone()).await?.change);
+    let done = match old {
+        Some(old) => format!("node/{old} replaced by node/{node_id}"),
+        None => format!("node/{node_id} added"),
+    };
+    change(region, step, done).await.map(|done| if old.is_some() { with_removal(done) } else { done })
+}
+
+pub(super) async fn remove(region: Region<'_>, node_id: u64) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let request = admin::RemoveNodeRequest { region: region.to_string(), node_id, validate_only };
+    let step = async || Ok(region.step(Client::remove_node, request.clone()).await?.change);
+    change(region, step, format!("node/{node_id} removed")).await.map(with_removal)
+}
+
+/// Adds [`REMOVED`] to the note of a finished change.
+fn with_removal(done: Done) -> Done {
+    Done { note: done.note.map(|note| format!("{note}\n{REMOVED}")), ..done }
+}
+
+/// Lets the region use log formats that only the current version reads.
+pub(super) async fn finalize_upgrade(region: Region<'_>) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let request = admin::FinalizeUpgradeRequest { region: region.to_string(), validate_only };
+    let format = region.change(Completion::Typed, Client::finalize_upgrade, request).await?.log_format;
+    if !validate_only {
+        return Ok(Done::line(format!("region/{region} upgraded: log format {format}")));
     }
 
-    /// Adds node `new`, replacing `old` if given. If `new` is `None`, only reserves a node id.
-    pub(super) async fn add(
-        self,
-        new: Option<u64>,
-        address: Option<String>,
-        old: Option<u64>,
-        cx: &Context,
-    ) -> Result {
-        let Some(node_id) = new else { return self.reserve(old, cx).await };
-        let region = self.region.to_string();
-        let validate_only = self.validate_only;
-        let raft_address = address.unwrap_or_default();
-        let replaces = old.unwrap_or_default();
-        let request = admin::AddNodeRequest { region, node_id, raft_address, replaces, validate_only };
-        let step = async |options| Ok(self.session.client.add_node(request.clone(), options).await?.change);
-        let done = match old {
-            Some(old) => format!("node/{old} replaced by node/{node_id}"),
-            None => format!("node/{node_id} added"),
-        };
-        self.change(step, done, cx).await?;
-        if old.is_some() && !validate_only {
-            cx.note(REMOVED);
-        }
-        Ok(())
+    // The response does not say whether the format would change.
+    let outcome = if log_format(region).await? >= format {
+        format!("region/{region} already uses log format {format}")
+    } else {
+        format!("region/{region} would be upgraded to log format {format}")
+    };
+    Ok(Done::line(outcome))
+}
+
+/// The log format that the region uses. A lagging node may still report an older one.
+async fn log_format(region: Region<'_>) -> Result<u32> {
+    let request = admin::InspectRegionRequest { region: region.to_string() };
+    let inspected = region.read(Client::inspect_region, request).await?;
+
+    let statuses = inspected.nodes.iter().flat_map(|node| &node.status);
+    Ok(statuses.map(|status| status.region_log_format).max().unwrap_or(0))
+}
+
+/// Transfers leadership, by default to the node with the longest log.
+pub(super) async fn transfer_leader(region: Region<'_>, to: Option<u64>) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let node_id = to.unwrap_or_default();
+    let request = admin::TransferLeaderRequest { region: region.to_string(), node_id, validate_only };
+    let leader = region.change(Completion::Typed, Client::transfer_leader, request).await?.leader_id;
+    let verb = if validate_only { "would become the leader" } else { "leads" };
+    Ok(Done::line(format!("node/{leader} {verb}")))
+}
+
+/// Prepares a node for a restart.
+pub(super) async fn drain(region: Region<'_>, node_id: u64) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let request = admin::DrainNodeRequest { region: region.to_string(), node_id, validate_only };
+    let leader = region.change(Completion::Typed, Client::drain_node, request).await?.leader_id;
+    if validate_only {
+        return Ok(Done::line(format!("node/{node_id} can be drained; node/{leader} would be the leader")));
     }
 
-    pub(super) async fn remove(self, node_id: u64, cx: &Context) -> Result {
-        let region = self.region.to_string();
-        let validate_only = self.validate_only;
-        let request = admin::RemoveNodeRequest { region, node_id, validate_only };
-        let step =
-            async |options| Ok(self.session.client.remove_node(request.clone(), options).await?.change);
-        self.change(step, format!("node/{node_id} removed"), cx).await?;
-        if !validate_only {
-            cx.note(REMOVED);
-        }
-        Ok(())
+    let note = "restart the node now (`systemctl restart pi-region`). It cannot become the leader until it \
+                has restarted";
+    let line = format!("node/{node_id} drained; node/{leader} leads");
+    Ok(Done { note: Some(note.to_owned()), ..Done::line(line) })
+}
+
+/// Puts a drained node back into service.
+pub(super) async fn undrain(region: Region<'_>, node_id: u64) -> Result<Done> {
+    let request = admin::UndrainNodeRequest { region: region.to_string(), node_id };
+    region.change(Completion::Typed, Client::undrain_node, request).await?;
+    Ok(Done::line(format!("node/{node_id} undrained")))
+}
+
+/// Records a node's new addresses.
+pub(super) async fn move_node(region: Region<'_>, node_id: u64, address: &str) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let raft_address = address.to_owned();
+    let request = admin::MoveNodeRequest { region: region.to_string(), node_id, raft_address, validate_only };
+    let seed = region
+        .change(Completion::Typed, Client::move_node, request)
+        .await?
+        .member
+        .unwrap_or_default()
+        .client_address;
+    if validate_only {
+        return Ok(Done::line(format!("node/{node_id} would move to {address}")));
     }
 
-    /// Lets the region use log formats that only the current version reads.
-    pub(super) async fn finalize_upgrade(self, cx: &Context) -> Result {
-        let Members { region, validate_only, .. } = self;
-        let request = admin::FinalizeUpgradeRequest { region: region.to_string(), validate_only };
-        let format = self.send(Client::finalize_upgrade, request).await?.log_format;
-        if !validate_only {
-            return cx.line(format!("region/{region} upgraded: log format {format}"));
-        }
+    let note = format!(
+        "the node's client address is {seed}. In each gateway's configuration, make sure that \
+         `seeds` lists this address"
+    );
+    Ok(Done { note: Some(note), ..Done::line(format!("node/{node_id} moved to {address}")) })
+}
 
-        // The response does not say whether the format would change.
-        let outcome = if self.log_format().await? >= format {
-            format!("region/{region} already uses log format {format} (dry run)")
-        } else {
-            format!("region/{region} would be upgraded to log format {format} (dry run)")
-        };
-        cx.line(outcome)
+async fn reserve(region: Region<'_>, old: Option<u64>) -> Result<Done> {
+    let validate_only = region.cx().dry_run.is_set();
+    let request = admin::ReserveNodeRequest { region: region.to_string(), validate_only };
+    let id = region.change(Completion::Typed, Client::reserve_node, request).await?.node_id;
+    if validate_only {
+        return Ok(Done::line(format!("node/{id} would be reserved")));
     }
 
-    /// The log format that the region uses. A lagging node may still report an older one.
-    async fn log_format(&self) -> Result<u32> {
-        let request = admin::InspectRegionRequest { region: self.region.to_string() };
-        let inspected = self.session.read(self.region, Client::inspect_region, request).await?;
+    let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
+    let note = format!(
+        "with a cluster file, add node {id} there instead: /usr/share/doc/pi-secrets/operating/scaling.md\n\
+         Next steps without one:\n\
+         1. On the machine that has the cluster's CA, create the node's certificate:\n   \
+         pi-region cert node --region {region} --node-id {id} --ca DIR --out DIR\n\
+         2. Copy the certificate and its key to the new machine. From another node, copy \
+         /etc/pi-region.toml and every file that it names: ca.crt, seal.keys, audit-names.key, and each \
+         issuer's ca, keys_file and token_file.\n\
+         3. In the configuration, set node_id = {id}, the certificate and the addresses. If it has \
+         [backup], prepare that directory. Then run as root:\n   \
+         chown -R pi-region: /etc/pi-region\n   \
+         install -d -o pi-region -m 0700 /var/lib/pi-region\n   \
+         runuser -u pi-region -- pi-region init --config /etc/pi-region.toml\n   \
+         systemctl enable --now pi-region\n\
+         4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
+         pi cluster {command} {id} --address ADDRESS -r {region}\n\
+         5. Add the node's client address to `seeds` of every gateway, and reload the gateways."
+    );
+    Ok(Done { note: Some(note), ..Done::line(format!("node/{id} given out")) })
+}
 
-        let statuses = inspected.nodes.iter().flat_map(|node| &node.status);
-        Ok(statuses.map(|status| status.region_log_format).max().unwrap_or(0))
+/// Runs a membership change whose result line is `done`. A dry run only validates the next step.
+async fn change(
+    region: Region<'_>,
+    step: impl AsyncFn() -> Result<Option<MemberChange>>,
+    done: String,
+) -> Result<Done> {
+    let step = async || step().await.map(Option::unwrap_or_default);
+    if region.cx().dry_run.is_set() {
+        return Ok(Done::line(format!("next: {}", step().await?.step)));
     }
+    let change = follow(region, step).await?;
+    Ok(Done { note: Some(tolerance_note(region.name, &change)), ..Done::line(done) })
+}
 
-    /// Transfers leadership, by default to the node with the longest log.
-    pub(super) async fn transfer_leader(self, to: Option<u64>, cx: &Context) -> Result {
-        let region = self.region.to_string();
-        let validate_only = self.validate_only;
-        let request = admin::TransferLeaderRequest { region, node_id: to.unwrap_or_default(), validate_only };
-        let leader = self.send(Client::transfer_leader, request).await?.leader_id;
-        cx.line(format!(
-            "node/{leader} {}",
-            if validate_only { "would become the leader (dry run)" } else { "leads" }
-        ))
-    }
-
-    /// Prepares a node for a restart.
-    pub(super) async fn drain(self, node_id: u64, cx: &Context) -> Result {
-        let region = self.region.to_string();
-        let validate_only = self.validate_only;
-        let request = admin::DrainNodeRequest { region, node_id, validate_only };
-        let leader = self.send(Client::drain_node, request).await?.leader_id;
-        if validate_only {
-            return cx
-                .line(format!("node/{node_id} can be drained; node/{leader} would be the leader (dry run)"));
-        }
-
-        cx.line(format!("node/{node_id} drained; node/{leader} leads"))?;
-        cx.note(
-            "note: restart the node now (`systemctl restart pi-region`). It cannot become the leader until \
-             it has restarted",
-        );
-        Ok(())
-    }
-
-    /// Puts a drained node back into service.
-    pub(super) async fn undrain(self, node_id: u64, cx: &Context) -> Result {
-        let request = admin::UndrainNodeRequest { region: self.region.to_string(), node_id };
-        self.send(Client::undrain_node, request).await?;
-        cx.line(format!("node/{node_id} undrained"))
-    }
-
-    /// Records a node's new addresses.
-    pub(super) async fn move_node(self, node_id: u64, address: &str, cx: &Context) -> Result {
-        let region = self.region.to_string();
-        let validate_only = self.validate_only;
-        let request = admin::MoveNodeRequest { region, node_id, raft_address: address.into(), validate_only };
-        let seed = self.send(Client::move_node, request).await?.member.unwrap_or_default().client_address;
-        if validate_only {
-            return cx.line(format!("node/{node_id} would move to {address} (dry run)"));
-        }
-        cx.line(format!("node/{node_id} moved to {address}"))?;
-        cx.note(&format!(
-            "note: the node's client address is {seed}. In each gateway's configuration, make sure that \
-             `seeds` lists this address"
-        ));
-        Ok(())
-    }
-
-    async fn reserve(self, old: Option<u64>, cx: &Context) -> Result {
-        let Members { region, validate_only, .. } = self;
-        let request = admin::ReserveNodeRequest { region: region.to_string(), validate_only };
-        let id = self.send(Client::reserve_node, request).await?.node_id;
-        if validate_only {
-            return cx.line(format!("node/{id} would be reserved (dry run)"));
-        }
-
-        cx.line(format!("node/{id} given out"))?;
-        let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
-        cx.note(&format!(
-            "With a cluster file, add node {id} there instead: /usr/share/doc/pi-secrets/operating/scaling.md\n\
-             Next steps without one:\n\
-             1. On the machine that has the cluster's CA, create the node's certificate:\n   \
-             pi-region cert node --region {region} --node-id {id} --ca DIR --out DIR\n\
-             2. Copy the certificate and its key to the new machine. From another node, copy \
-             /etc/pi-region.toml and every file that it names: ca.crt, seal.keys, audit-names.key, and each \
-             issuer's ca, keys_file and token_file.\n\
-             3. In the configuration, set node_id = {id}, the certificate and the addresses. If it has \
-             [backup], prepare that directory. Then run as root:\n   \
-             chown -R pi-region: /etc/pi-region\n   \
-             install -d -o pi-region -m 0700 /var/lib/pi-region\n   \
-             runuser -u pi-region -- pi-region init --config /etc/pi-region.toml\n   \
-             systemctl enable --now pi-region\n\
-             4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
-             pi cluster {command} {id} --address ADDRESS -r {region}\n\
-             5. Add the node's client address to `seeds` of every gateway, and reload the gateways."
-        ));
-        Ok(())
-    }
-
-    async fn send<R: Clone, T>(
-        &self,
-        call: impl AsyncFn(&Client, R, CallOptions) -> Result<T, Error>,
-        request: R,
-    ) -> Result<T> {
-        self.session.change(self.region, Completion::Typed, call, request).await
-    }
-
-    /// Runs a membership change and prints `done`. A dry run only validates the next step.
-    async fn change(
-        &self,
-        step: impl AsyncFn(CallOptions) -> Result<Option<MemberChange>>,
-        done: String,
-        cx: &Context,
-    ) -> Result {
-        // Each step needs a new request id, so `--request-id` does not apply.
-        let step = async || step(CallOptions::default()).await.map(Option::unwrap_or_default);
-        if self.validate_only {
-            return cx.line(format!("next: {} (dry run)", step().await?.step));
-        }
-        let change = self.follow(step, cx).await?;
-        cx.line(done)?;
-        cx.note(&tolerance_note(self.region, &change));
-        Ok(())
-    }
-
-    /// Requests and prints steps until the change is done, fails or stalls.
-    async fn follow(
-        &self,
-        step: impl AsyncFn() -> Result<MemberChange>,
-        cx: &Context,
-    ) -> Result<MemberChange> {
-        let region = self.region;
-        let mut last_step = String::new();
-        let mut since = Instant::now();
-        loop {
-            let pause = match step().await {
-                Ok(change) => {
-                    if change.step != last_step {
-                        cx.note(&change.step);
-                        (last_step, since) = (change.step.clone(), Instant::now());
-                    }
-                    if change.done {
-                        return Ok(change);
-                    }
-                    change.behind > 0
+/// Requests and prints steps until the change is done, fails or stalls.
+async fn follow(region: Region<'_>, step: impl AsyncFn() -> Result<MemberChange>) -> Result<MemberChange> {
+    let mut last_step = String::new();
+    let mut since = Instant::now();
+    loop {
+        let pause = match step().await {
+            Ok(change) => {
+                if change.step != last_step {
+                    region.cx().note(&change.step);
+                    (last_step, since) = (change.step.clone(), Instant::now());
                 }
-                // An election may be in progress. The next leader resumes the change.
-                Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
-                Err(failure) => {
-                    if !last_step.is_empty() {
-                        cx.note(
-                            "note: the membership change is incomplete. Run the same command again to \
-                             continue",
-                        );
-                    }
-                    return Err(failure);
+                if change.done {
+                    return Ok(change);
                 }
-            };
-            if since.elapsed() >= STUCK_AFTER {
-                return Err(Failure::local(format!(
-                    "the membership change in region {region} has been stuck at step \"{last_step}\" for \
-                     {} s. Check `pi cluster status -r {region}`, then run the same command again to \
-                     continue",
-                    STUCK_AFTER.as_secs()
-                )));
+                change.behind > 0
             }
-            if pause {
-                tokio::time::sleep(POLL_EVERY).await;
+            // An election may be in progress. The next leader resumes the change.
+            Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
+            Err(failure) => {
+                if !last_step.is_empty() {
+                    region.cx().note(
+                        "note: the membership change is incomplete. Run the same command again to \
+                         continue",
+                    );
+                }
+                return Err(failure);
             }
+        };
+        if since.elapsed() >= STUCK_AFTER {
+            return Err(Failure::local(format!(
+                "the membership change in region {region} has been stuck at step \"{last_step}\" for \
+                 {} s. Check `pi cluster status -r {region}`, then run the same command again to \
+                 continue",
+                STUCK_AFTER.as_secs()
+            )));
+        }
+        if pause {
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 }
@@ -275,5 +240,5 @@ fn tolerance_note(region: &RegionName, change: &MemberChange) -> String {
         _ => String::new(),
     };
 
-    format!("note: {region} has {voters} voter(s) and tolerates {failures} node failure(s){advice}")
+    format!("{region} has {voters} voter(s) and tolerates {failures} node failure(s){advice}")
 }

@@ -8,34 +8,28 @@ use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use crate::args::Format;
-use crate::commands::print;
 use crate::commands::version::release;
-use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, age, bytes, timestamp};
-use crate::session::Session;
-use crate::typed;
+use crate::session::{Region, Session};
+use crate::{print, typed};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
-pub(super) async fn run(
-    format: Option<Format>,
-    ignore_warnings: bool,
-    session: &Session,
-    cx: &Context,
-) -> Result {
-    let inspect = async |region: &RegionName| {
+pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: &Session) -> Result {
+    let inspect = async |region: Region<'_>| {
         let request = InspectRegionRequest { region: region.to_string() };
-        session.read(region, Client::inspect_region, request).await.map_err(if_down)
+        region.read(Client::inspect_region, request).await.map_err(if_down)
     };
 
-    let (regions, tally) = session.targets.read_all(cx, inspect).await?;
+    let (regions, tally) = session.read_each(inspect).await;
     if let Some(format) = format {
-        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, cx)?;
+        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, &session.cx)?;
     } else {
-        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, cx.now_ms())).collect();
-        cx.text(&texts.join("\n"))?;
+        let texts: Vec<_> =
+            regions.iter().map(|(name, region)| text(name, region, session.cx.now_ms())).collect();
+        session.cx.text(&texts.join("\n"));
         for note in regions.iter().filter_map(|(name, region)| upgrade_note(name, region)) {
-            cx.note(&note);
+            session.cx.note(&note);
         }
     }
 

@@ -72,13 +72,13 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
 
     let failed = checks.iter().filter(|row| !row.ok).count();
     if args.output.is_some() {
-        cx.print(output::json(&json!({"ok": failed == 0, "checks": checks}))?)?;
+        cx.print(output::json(&json!({"ok": failed == 0, "checks": checks}))?);
     } else {
         let table = Table::new(&checks)
             .column("CHECK", |row| &row.check)
             .column("RESULT", |row| if row.ok { "ok" } else { "FAILED" })
             .column("DETAIL", |row| &row.detail);
-        cx.print(table.render())?;
+        cx.print(table.render());
     }
 
     Tally { failed, ..Tally::default() }.outcome()

@@ -50,7 +50,7 @@ pub(super) async fn configuration(file: &Path, args: &IntegrateArgs, cx: &Contex
 
 /// The registries of the secrets in all namespaces.
 async fn all_registries(region: &RegionName, cx: &Context) -> Result<Vec<String>> {
-    let listed = Session::open(cx).await?.list(Kind::Secret, region, &Filter::default()).await?;
+    let listed = Session::open(cx).await?.region(region).list(Kind::Secret, &Filter::default()).await?;
     let secrets = listed.iter().filter_map(Resource::as_secret);
     Ok(secrets.flat_map(|secret| secret.registries.clone()).collect())
 }

@@ -48,11 +48,12 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
 
     if args.output.is_some() {
         let file = path.to_string_lossy();
-        return cx.print(output::json(&json!({"file": file, "added": added, "notes": notes}))?);
+        cx.print(output::json(&json!({"file": file, "added": added, "notes": notes}))?);
+        return Ok(());
     }
 
     let verb = if added.is_empty() { "unchanged" } else { "updated" };
-    cx.line(format!("{} {verb}", path.display()))?;
+    cx.line(format!("{} {verb}", path.display()));
     notes.push(format!("Pi provides the login for {}. {}", keys.join(", "), how_to_verify(args.puller)));
     notes.iter().for_each(|note| cx.note(&format!("note: {note}")));
     Ok(())

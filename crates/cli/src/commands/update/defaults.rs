@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use pi_client::Client;
 use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::{StringMap, UpdateRequest, Version};
+use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
-use pi_types::{DEFAULT_SERVER, RegionName};
 
 use super::{Stored, Update};
 use crate::commands::history::{self, registries};
@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::credential::CredentialArgs;
 use crate::failure::{Failure, Result};
 use crate::object::Id;
-use crate::session::required;
+use crate::session::{Region, required};
 
 /// The login that gets the new password.
 struct ChosenLogin {
@@ -37,7 +37,7 @@ impl Update<'_> {
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
         let mut authors = BTreeSet::new();
-        for region in &self.session.targets.regions {
+        for region in self.session.regions() {
             let Some(read) = self.read_with_history(region).await.transpose() else {
                 denied.push(region);
                 continue;
@@ -57,7 +57,7 @@ impl Update<'_> {
                 authors.insert(versions.last().map(|current| current.author.clone()).unwrap_or_default());
                 agreed = Some(target);
             }
-            self.prefetched.get_mut().insert(region.clone(), read.map(|(old, _)| old));
+            self.prefetched.get_mut().insert(region.name.clone(), read.map(|(old, _)| old));
         }
 
         // The stored values apply only if every region that has the secret could be read.
@@ -75,7 +75,7 @@ impl Update<'_> {
                     self.require_docker_hub(region).await?;
                 }
             }
-            (_, Some(region)) => return Err(self.cannot_look_up(region)),
+            (_, Some(region)) => return Err(self.cannot_look_up(*region)),
             (None, None) => {}
         }
         Ok(())
@@ -83,14 +83,14 @@ impl Update<'_> {
 
     /// Reads the secret, and its versions if it must supply the registry. There are none if the
     /// region keeps no history or does not show it. Returns `None` without the role `access`.
-    async fn read_with_history(&self, region: &RegionName) -> Result<Option<(Stored, Vec<Version>)>> {
+    async fn read_with_history(&self, region: Region<'_>) -> Result<Option<(Stored, Vec<Version>)>> {
         let Some(old) = self.access_if_allowed(region).await? else { return Ok(None) };
         if self.args.credential.docker_server.is_some() {
             return Ok(Some((old, Vec::new())));
         }
 
         // The history is read second, so that it includes the change that stored `old`.
-        let versions = match history::versions(self.session, region, &self.id).await {
+        let versions = match history::versions(region, &self.id).await {
             Ok(history) if history.enabled => history.versions,
             Err(failure) if failure.retryable() => return Err(failure),
             _ => Vec::new(),
@@ -99,7 +99,7 @@ impl Update<'_> {
     }
 
     /// Finds the stored login that the options mean.
-    fn target(&self, region: &RegionName, logins: &Logins) -> Result<ChosenLogin> {
+    fn target(&self, region: Region<'_>, logins: &Logins) -> Result<ChosenLogin> {
         let mut options = self.args.credential.clone();
         let name = &self.id.name;
         let all = || logins.iter().map(|login| login.shown()).collect::<Vec<_>>().join(", ");
@@ -137,10 +137,10 @@ impl Update<'_> {
     }
 
     /// Refuses if another credential made the last change of the secret's registries.
-    async fn check_who_chose(&self, region: &RegionName, versions: &[Version]) -> Result {
+    async fn check_who_chose(&self, region: Region<'_>, versions: &[Version]) -> Result {
         let Some((before, after)) = last_change_of_registries(versions) else { return Ok(()) };
         let request = GetCallerRequest { region: region.to_string() };
-        let caller = self.session.read(region, Client::get_caller, request).await?.credential;
+        let caller = region.read(Client::get_caller, request).await?.credential;
         if required(caller, "credential")?.principal == after.author {
             return Ok(());
         }
@@ -178,11 +178,11 @@ impl Update<'_> {
 
     /// A caller that cannot read the stored login gets kubectl's default, but only if the secret
     /// already has that registry and no other.
-    async fn require_docker_hub(&self, region: &RegionName) -> Result {
+    async fn require_docker_hub(&self, region: Region<'_>) -> Result {
         // The answer to a dry run has the metadata, and needs only the role `write`.
         let labels = Some(StringMap::default());
-        let dry_run = UpdateRequest { labels, validate_only: true, ..UpdateRequest::default() };
-        match self.session.update(region, &self.id, dry_run).await {
+        let dry_run = UpdateRequest { labels, ..UpdateRequest::default() };
+        match region.validate_update(&self.id, dry_run).await {
             Ok(answer) => {
                 let stored = required(answer.secret, "secret")?.registries;
                 if stored.is_empty() || !stored.iter().all(|it| same_registry(it, DEFAULT_SERVER)) {
@@ -193,12 +193,12 @@ impl Update<'_> {
                     )));
                 }
             }
-            Err(failure) => _ = self.prefetched.borrow_mut().insert(region.clone(), Err(failure)),
+            Err(failure) => _ = self.prefetched.borrow_mut().insert(region.name.clone(), Err(failure)),
         }
         Ok(())
     }
 
-    fn cannot_look_up(&self, region: &RegionName) -> Failure {
+    fn cannot_look_up(&self, region: Region<'_>) -> Failure {
         Failure::usage(format!(
             "you do not have permission to look up the registry and username of secret \"{}\" in {region}, \
              which needs the role \"access\". Specify --docker-server and --docker-username. That \

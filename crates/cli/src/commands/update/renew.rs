@@ -4,16 +4,17 @@
 //! as many generations, and `pi sync` would copy each one into every namespace.
 
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
+use pi_types::Payload;
 use pi_types::docker_config::Keyring;
-use pi_types::{Payload, RegionName};
 
 use super::{Done, Stored, Update};
 use crate::failure::Result;
 use crate::output;
+use crate::session::Region;
 
 impl Update<'_> {
     /// The result for a region whose secret needs no update, or `None` if it does.
-    pub(super) async fn keep_good_token(&self, region: &RegionName, old: &Stored) -> Result<Option<Done>> {
+    pub(super) async fn keep_good_token(&self, region: Region<'_>, old: &Stored) -> Result<Option<Done>> {
         if !self.only_renews() {
             return Ok(None);
         }
@@ -37,10 +38,7 @@ impl Update<'_> {
 
         let note =
             format!("kept the stored token, which expires {}", output::end(stored.expire_time_ms, now_ms));
-        Ok(Some(Done {
-            note: Some(note),
-            ..Done::from_secret(Some(stored), "unchanged", self.args.preview.dry_run)?
-        }))
+        Ok(Some(Done { note: Some(note), ..Done::from_secret(Some(stored), "unchanged")? }))
     }
 
     fn only_renews(&self) -> bool {
@@ -52,13 +50,9 @@ impl Update<'_> {
 
     /// The secret without its labels. The role "write" cannot get a secret, but the answer to a dry
     /// run contains it. A region refuses a dry run that sets nothing.
-    async fn metadata(&self, region: &RegionName) -> Result<Secret> {
-        let request = UpdateRequest {
-            labels: Some(StringMap::default()),
-            validate_only: true,
-            ..UpdateRequest::default()
-        };
-        Ok(self.session.update(region, &self.id, request).await?.secret.unwrap_or_default())
+    async fn metadata(&self, region: Region<'_>) -> Result<Secret> {
+        let request = UpdateRequest { labels: Some(StringMap::default()), ..UpdateRequest::default() };
+        Ok(region.validate_update(&self.id, request).await?.secret.unwrap_or_default())
     }
 }
 

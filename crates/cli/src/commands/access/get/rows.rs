@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pi_client::Client;
 use pi_client::admin::{Credential, InspectRegionRequest, IssuerStatus, Tenant};
-use pi_types::{RegionName, TenantId};
+use pi_types::TenantId;
 use serde_json::{Value, json};
 
 use crate::commands::api_credential::names::CredentialName;
@@ -12,7 +12,7 @@ use crate::commands::api_credential::{declared, fetch, list, names, restrictions
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{API_VERSION, Declared, Quota};
 use crate::output::or_none;
-use crate::session::Session;
+use crate::session::Region;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Type {
@@ -74,15 +74,15 @@ impl Type {
         }
     }
 
-    pub(super) async fn rows(self, session: &Session, region: &RegionName, now_ms: i64) -> Result<Vec<Row>> {
+    pub(super) async fn rows(self, region: Region<'_>, now_ms: i64) -> Result<Vec<Row>> {
         Ok(match self {
             Self::Credential => {
-                let all = fetch::stored(session, region, None).await?;
-                all.iter().map(|it| credential(it, &session.cluster_name, now_ms)).collect()
+                let all = fetch::stored(region, None).await?;
+                all.iter().map(|it| credential(it, &region.session.cluster_name, now_ms)).collect()
             }
-            Self::Quota => tenants::list(session, region).await?.iter().map(quota).collect(),
-            Self::Tenant => tenants::list(session, region).await?.iter().map(tenant).collect(),
-            Self::Issuer => issuers(session, region, now_ms).await?,
+            Self::Quota => tenants::list(region).await?.iter().map(quota).collect(),
+            Self::Tenant => tenants::list(region).await?.iter().map(tenant).collect(),
+            Self::Issuer => issuers(region, now_ms).await?,
         })
     }
 }
@@ -144,9 +144,9 @@ fn tenant(it: &Tenant) -> Row {
 }
 
 /// Issuers are settings of each node, so a name has one row for each variant of its settings.
-async fn issuers(session: &Session, region: &RegionName, now_ms: i64) -> Result<Vec<Row>> {
+async fn issuers(region: Region<'_>, now_ms: i64) -> Result<Vec<Row>> {
     let request = InspectRegionRequest { region: region.to_string() };
-    let nodes = session.read(region, Client::inspect_region, request).await?.nodes;
+    let nodes = region.read(Client::inspect_region, request).await?.nodes;
 
     let mut variants = BTreeMap::<_, Vec<_>>::new();
     for status in nodes.iter().filter_map(|node| node.status.as_ref()) {

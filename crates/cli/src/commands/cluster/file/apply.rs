@@ -11,7 +11,7 @@ use pi_client::admin::{
     AddNodeRequest, InspectRegionRequest, InspectRegionResponse, MemberChange, NodeReport, RemoveNodeRequest,
     ReserveNodeRequest,
 };
-use pi_client::{CallOptions, Client, reason};
+use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
@@ -20,7 +20,7 @@ use crate::commands::cluster::members::REMOVED;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
-use crate::session::Session;
+use crate::session::{self, Session};
 
 /// Whether the command changes anything.
 #[derive(Clone, Copy)]
@@ -70,6 +70,10 @@ pub(super) struct FileRegion<'a> {
 }
 
 impl FileRegion<'_> {
+    pub(super) fn target(&self) -> session::Region<'_> {
+        self.session.region(&self.region.name)
+    }
+
     /// Takes steps until the region matches the file.
     pub(super) async fn converge(&self, cx: &Context) -> Result {
         let mut retry = RetryDeadline::new(self.file.wait);
@@ -133,21 +137,20 @@ impl FileRegion<'_> {
 
     /// Asks the leader for one step.
     async fn send(&self, change: Change) -> Result<MemberChange> {
-        let (client, region) = (&self.session.client, self.region.name.to_string());
-        let options = CallOptions::default();
+        let (target, region) = (self.target(), self.region.name.to_string());
         let step = match change {
             Change::Reserve => {
                 let request = ReserveNodeRequest { region, validate_only: false };
-                let id = client.reserve_node(request, options).await?.node_id;
+                let id = target.step(Client::reserve_node, request).await?.node_id;
                 Some(MemberChange { step: format!("node id {id} is reserved"), ..MemberChange::default() })
             }
             Change::Add { id, replaces } => {
                 let request = AddNodeRequest { replaces: replaces.unwrap_or_default(), ..self.addition(id) };
-                client.add_node(request, options).await?.change
+                target.step(Client::add_node, request).await?.change
             }
             Change::Remove(node_id) => {
                 let request = RemoveNodeRequest { region, node_id, validate_only: false };
-                client.remove_node(request, options).await?.change
+                target.step(Client::remove_node, request).await?.change
             }
         };
         Ok(step.unwrap_or_default())
@@ -182,7 +185,7 @@ impl FileRegion<'_> {
     /// `None` if a follower answered, whose list of members may be outdated.
     pub(super) async fn ask_leader(&self) -> Result<Option<Observed>> {
         let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
-        let next_id = self.session.read(&self.region.name, Client::reserve_node, request).await?.node_id;
+        let next_id = self.target().validate(Client::reserve_node, request).await?.node_id;
         let Some(seen) = self.inspect(next_id).await? else { return Ok(None) };
 
         let mut used = BTreeSet::new();
@@ -208,14 +211,13 @@ impl FileRegion<'_> {
     /// The region's status; `None` if a node other than the leader answered.
     pub(super) async fn leader_status(&self) -> Result<Option<InspectRegionResponse>> {
         let request = InspectRegionRequest { region: self.region.name.to_string() };
-        let status = self.session.client.inspect_region(request, CallOptions::default()).await?;
+        let status = self.target().read(Client::inspect_region, request).await?;
         Ok((status.answered_by == status.leader_id).then_some(status))
     }
 
     /// Whether an id that was given out can no longer join. Only a dry run of adding it shows that.
     async fn is_used(&self, id: u64) -> Result<bool> {
-        let request = AddNodeRequest { validate_only: true, ..self.addition(id) };
-        match self.session.client.add_node(request, CallOptions::default()).await.map_err(Failure::from) {
+        match self.target().validate(Client::add_node, self.addition(id)).await {
             Err(failure) if failure.is(reason::INVALID_ARGUMENT) => Ok(true),
             Err(failure) if failure.retryable() => Err(failure),
             // Any other refusal is reported when the node is added.
@@ -231,13 +233,14 @@ impl FileRegion<'_> {
         let added = (&after.voters() - &before.voters()).into_iter().map(|id| format!("node/{id} added"));
         let removed = before.members.keys().filter(|id| !after.members.contains_key(id));
         let lines = added.chain(removed.map(|id| format!("node/{id} removed")));
-        cx.lines(lines.map(|line| self.labelled(&line)))
+        cx.lines(lines.map(|line| self.labelled(&line)));
+        Ok(())
     }
 
     fn print_match(&self, seen: &Observed, cx: &Context) -> Result {
         let name = &self.region.name;
         let ids: Vec<_> = seen.members.keys().map(u64::to_string).collect();
-        cx.line(format!("region/{name} matches {}: nodes {}", self.file.path.display(), ids.join(", ")))?;
+        cx.line(format!("region/{name} matches {}: nodes {}", self.file.path.display(), ids.join(", ")));
 
         for (id, _) in seen.members.iter().filter(|(_, member)| !member.is_up) {
             cx.warn(&format!("node {id} does not answer. For the cause: `pi cluster status -r {name}`"));
@@ -248,7 +251,8 @@ impl FileRegion<'_> {
     fn print_plan(&self, changes: &[Change], cx: &Context) -> Result {
         if changes.is_empty() {
             let path = self.file.path.display();
-            return cx.line(format!("region/{} matches {path} (dry run)", self.region.name));
+            cx.line(format!("region/{} matches {path} (dry run)", self.region.name));
+            return Ok(());
         }
 
         let lines = changes.iter().filter_map(|change| match change {
@@ -257,7 +261,8 @@ impl FileRegion<'_> {
             Change::Add { id, replaces: Some(old) } => Some(format!("node/{id} would replace node/{old}")),
             Change::Remove(id) => Some(format!("node/{id} would be removed")),
         });
-        cx.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))))
+        cx.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))));
+        Ok(())
     }
 }
 

@@ -51,7 +51,7 @@ async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path
     let access_key = config::load_key_file(path, cx)?.access_key.to_string();
     for region in file.cluster.regions.values() {
         let session = file.open(region, cx).await?;
-        let stored = fetch::stored(&session, &region.name, Some(tenant)).await?;
+        let stored = fetch::stored(session.region(&region.name), Some(tenant)).await?;
         if !stored.iter().any(|credential| credential.access_key_id == access_key) {
             return Err(Failure::local(format!(
                 "{path} exists, but tenant {tenant} has no such credential in region {}. If an earlier run was \

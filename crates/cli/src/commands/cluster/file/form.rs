@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResponse, Member};
-use pi_client::{CallOptions, Client, reason};
+use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 
 use super::{ClusterFile, POLL_EVERY, RESTORE, RetryDeadline};
@@ -56,9 +56,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
         match outcome {
             Outcome::Formed => {
                 settle(region, &session).await;
-                cx.line(format!("region/{} formed", region.name))?;
+                cx.line(format!("region/{} formed", region.name));
             }
-            Outcome::AlreadyFormed => cx.line(format!("region/{} is already formed", region.name))?,
+            Outcome::AlreadyFormed => cx.line(format!("region/{} is already formed", region.name)),
         }
     }
     tally.outcome()
@@ -133,8 +133,8 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session, cx: &C
     let mut retry = RetryDeadline::new(file.wait);
     let mut may_have_formed = false;
     loop {
-        let sent = session.client.bootstrap(request.clone(), CallOptions::default());
-        let Err(failure) = wait_for(cx, &servers, sent).await.map_err(Failure::from) else { break };
+        let sent = session.region(&region.name).step(Client::bootstrap, request.clone());
+        let Err(failure) = wait_for(cx, &servers, sent).await else { break };
         match failure.is(reason::ALREADY_BOOTSTRAPPED) {
             true if may_have_formed => break,
             true => return Ok(Outcome::AlreadyFormed),
@@ -157,5 +157,5 @@ async fn settle(region: &Region, session: &Session) {
 
 async fn inspect(region: &Region, session: &Session) -> Result<InspectRegionResponse> {
     let request = InspectRegionRequest { region: region.name.to_string() };
-    session.read(&region.name, Client::inspect_region, request).await
+    session.region(&region.name).read(Client::inspect_region, request).await
 }

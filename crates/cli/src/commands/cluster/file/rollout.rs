@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pi_client::admin::DrainNodeRequest;
-use pi_client::{CallOptions, reason};
+use pi_client::{Client, reason};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
@@ -49,7 +49,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let mut noted = String::new();
     loop {
         let cause = match step(&target, &namespace, cx).await {
-            Ok(Step::Done) => return cx.line(format!("region/{} is rolled out", region.name)),
+            Ok(Step::Done) => {
+                cx.line(format!("region/{} is rolled out", region.name));
+                return Ok(());
+            }
             Ok(Step::Changed) => continue,
             Ok(Step::Refused(why)) => return Err(Failure::local(why)),
             Ok(Step::Wait(cause)) => cause,
@@ -94,11 +97,11 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
         Next::Wait(cause) => Ok(Step::Wait(cause)),
         Next::Restart(id) => restart(id, &pods, namespace, cx).await,
         Next::DrainAndRestart(node_id) => {
-            let (client, region) = (&target.session.client, target.region.name.to_string());
+            let region = target.region.name.to_string();
             let request = DrainNodeRequest { region, node_id, validate_only: false };
-            let leader = client.drain_node(request, CallOptions::default()).await?.leader_id;
+            let leader = target.target().step(Client::drain_node, request).await?.leader_id;
             let role = if node_id == seen.leader { " as the leader" } else { "" };
-            cx.line(format!("node/{node_id} drained{role}; node/{leader} leads"))?;
+            cx.line(format!("node/{node_id} drained{role}; node/{leader} leads"));
             restart(node_id, &pods, namespace, cx).await
         }
     }
@@ -106,7 +109,8 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
 
 async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> Result<Step> {
     namespace.delete(id, &pods[&id]).await?;
-    cx.line(format!("node/{id} restarts"))?;
+    cx.changes.record();
+    cx.line(format!("node/{id} restarts"));
     Ok(Step::Changed)
 }
 
@@ -117,7 +121,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let deployed = Namespace::in_cluster(kubernetes)?.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
     if deployed.is_empty() || deployed == wanted {
-        return cx.line("no node is added or removed".to_owned());
+        cx.line("no node is added or removed".to_owned());
+        return Ok(());
     }
 
     let target = FileRegion { file, region, session: file.open(region, cx).await? };
@@ -125,7 +130,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         Ok(seen) => seen,
         // The release may bring back the pods whose absence stops the region.
         Err(_) if deployed.is_subset(&wanted) => {
-            return cx.line("the region does not answer, but no pod is deleted".to_owned());
+            cx.line("the region does not answer, but no pod is deleted".to_owned());
+            return Ok(());
         }
         Err(failure) => {
             return Err(Failure::local(format!(
@@ -141,9 +147,10 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
     plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
     match without_new_nodes(region, &seen).map_err(unchanged)? {
-        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(cx).await,
+        Some(smaller) => FileRegion { region: &smaller, ..target }.converge(cx).await?,
         None => cx.line("no running node leaves the region".to_owned()),
     }
+    Ok(())
 }
 
 /// The members that the region must have before pods are deleted. `None` if all nodes that leave

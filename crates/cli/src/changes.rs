@@ -1,0 +1,89 @@
+//! Records whether this process has changed anything, and handles Ctrl-C while it does.
+//!
+//! **Invariant:** the exit codes 1 and 2 mean that nothing has changed.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
+
+use crate::failure::{EXIT_ERROR, EXIT_PARTIAL, EXIT_UNKNOWN, EXIT_USAGE, Failure, Result};
+
+/// Exit code of a program that was ended by Ctrl-C.
+const EXIT_INTERRUPTED: i32 = 130;
+
+/// The changes of all sessions of one command.
+#[derive(Default)]
+pub(crate) struct Changes {
+    state: Mutex<State>,
+    /// Wakes the requests that are in flight when the user presses Ctrl-C.
+    pub interrupt: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    has_changed: bool,
+    may_have_changed: bool,
+    /// The number of running calls of [`Changes::protect`].
+    protected: usize,
+    has_handler: bool,
+    is_interrupted: bool,
+}
+
+impl Changes {
+    /// Records a change of a region or of a file.
+    pub(crate) fn record(&self) {
+        self.state.lock().has_changed = true;
+    }
+
+    /// Records a change whose outcome is unknown.
+    pub(crate) fn record_unknown(&self) {
+        self.state.lock().may_have_changed = true;
+    }
+
+    /// The exit code of a command that ends with `failure`.
+    pub(crate) fn exit_code(&self, failure: &Failure) -> u8 {
+        let state = self.state.lock();
+        match failure.exit_code() {
+            EXIT_ERROR | EXIT_USAGE if state.may_have_changed => EXIT_UNKNOWN,
+            EXIT_ERROR | EXIT_USAGE if state.has_changed => EXIT_PARTIAL,
+            code => code,
+        }
+    }
+
+    /// Runs `work`, which has outcomes to report. The first Ctrl-C meanwhile ends its requests, and
+    /// not the process.
+    pub(crate) async fn protect<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
+        let had_handler = std::mem::replace(&mut self.state.lock().has_handler, true);
+        if !had_handler && let Ok(signals) = signal(SignalKind::interrupt()) {
+            tokio::spawn(Arc::clone(self).handle(signals));
+        }
+
+        self.state.lock().protected += 1;
+        let outcome = work.await;
+        self.state.lock().protected -= 1;
+        outcome
+    }
+
+    /// Tokio's handler permanently replaces the default action, so this task must exit itself.
+    async fn handle(self: Arc<Self>, mut signals: Signal) {
+        while signals.recv().await.is_some() {
+            let mut state = self.state.lock();
+            if state.is_interrupted || state.protected == 0 {
+                #[expect(clippy::disallowed_methods, reason = "output is not buffered")]
+                std::process::exit(EXIT_INTERRUPTED);
+            }
+            state.is_interrupted = true;
+            self.interrupt.notify_waiters();
+        }
+    }
+
+    /// Fails after Ctrl-C.
+    pub(crate) fn check_not_interrupted(&self) -> Result {
+        if self.state.lock().is_interrupted {
+            return Err(Failure::local("interrupted: no further changes were made"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! Runs a command's changes: concurrently in its regions, and in order within each. It prints the
+//! results, marks those of a dry run, counts the outcomes, and stops after Ctrl-C.
+//!
+//! [`Region::change`] sends each request, and [`crate::changes`] decides the exit code.
+
+use std::cell::RefCell;
+
+use pi_client::reason;
+use pi_client::secrets::Secret;
+
+use crate::args::Format;
+use crate::context::Context;
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::labelled;
+use crate::object::{self, Object};
+use crate::print;
+use crate::session::{Region, Session, required};
+
+/// A series stops after this many consecutive refusals for a quota. The region remembers each
+/// refusal, and thousands would fill the tenant's table of requests.
+const OVER_QUOTA_MAX: usize = 100;
+
+/// The advice for an option whose value is empty.
+const CHECK_VARIABLE: &str = "Check the variable that sets the option, or omit the option to use the default";
+
+/// A successful change in one region.
+#[derive(Default)]
+pub(crate) struct Done {
+    /// The default output, such as `secret/x created`. An empty line is not printed.
+    pub line: String,
+    /// Whether the line is equal in a dry run, and so lacks the words "dry run".
+    pub is_unmarked: bool,
+    pub warnings: Vec<String>,
+    pub note: Option<String>,
+    /// The output for `-o`.
+    pub object: Option<Object>,
+}
+
+impl Done {
+    pub(crate) fn line(line: String) -> Done {
+        Done { line, ..Done::default() }
+    }
+
+    /// `verb` is what happened to the object, such as `created`.
+    pub(crate) fn new(object: Object, verb: &str) -> Done {
+        Done { line: format!("{} {verb}", object.reference), object: Some(object), ..Done::default() }
+    }
+
+    /// Builds the result from the `secret` field of a response.
+    pub(crate) fn from_secret(secret: Option<Secret>, verb: &str) -> Result<Done> {
+        Ok(Done::new(object::secret::existing(&required(secret, "secret")?, None), verb))
+    }
+
+    /// Prints the result. For JSON and YAML, returns the object instead.
+    pub(crate) fn print(self, label: Option<&str>, format: Option<Format>, cx: &Context) -> Option<Object> {
+        for warning in &self.warnings {
+            cx.warn(&labelled(label, warning));
+        }
+
+        let suffix = if self.is_unmarked { "" } else { cx.dry_run.suffix() };
+        match (format, &self.object) {
+            (None, _) if !self.line.is_empty() => cx.line(labelled(label, &(self.line + suffix))),
+            (Some(Format::Name), Some(object)) => cx.line(labelled(label, &object.reference)),
+            _ => {}
+        }
+
+        if let Some(note) = &self.note {
+            cx.note(&format!("note: {}", labelled(label, note)));
+        }
+        format.and(self.object)
+    }
+}
+
+/// Prints the objects of a `--dry-run=client` that needs no region.
+pub(crate) fn print_unsent(
+    unsent: impl IntoIterator<Item = Result<Object>>,
+    verb: &str,
+    format: Option<Format>,
+    cx: &Context,
+) -> Result {
+    let mut all = Vec::new();
+    for object in unsent {
+        all.extend(Done::new(object?, verb).print(None, format, cx));
+    }
+    print::objects(&all, format, cx)
+}
+
+impl Session {
+    /// Makes one change in each region.
+    pub(crate) async fn change_once(
+        &self,
+        format: Option<Format>,
+        change: impl AsyncFn(Region<'_>) -> Result<Done>,
+    ) -> Tally {
+        self.change_each(&[()], format, async |region, ()| change(region).await).await
+    }
+
+    /// Makes one change for each item in each region. An item that returns `None` is not counted.
+    pub(crate) async fn change_each<I, D: Into<Option<Done>>>(
+        &self,
+        items: &[I],
+        format: Option<Format>,
+        change: impl AsyncFn(Region<'_>, &I) -> Result<D>,
+    ) -> Tally {
+        self.change_found(async |_| items.iter().map(Ok).collect(), format, change).await
+    }
+
+    /// Like [`Self::change_each`], for the items that `find` returns in each region.
+    pub(crate) async fn change_found<I, D: Into<Option<Done>>>(
+        &self,
+        find: impl AsyncFn(Region<'_>) -> Vec<Result<I>>,
+        format: Option<Format>,
+        change: impl AsyncFn(Region<'_>, I) -> Result<D>,
+    ) -> Tally {
+        self.warn_of_empty_options();
+        let tally = RefCell::new(Tally::default());
+        let report = |region: Region<'_>, outcome: Result<Option<Done>>| {
+            self.has_progressed.set(true);
+            let done = tally.borrow_mut().record(&self.cx, region.label(), outcome.transpose()?)?;
+            done.print(region.label(), format, &self.cx)
+        };
+
+        let all = self.each_region(async |region| {
+            let items = find(region).await;
+            let mut objects = Vec::new();
+            let mut over_quota = 0;
+            for (left, item) in (1..=items.len()).rev().zip(items) {
+                if let Err(stop) = self.check_may_continue(over_quota, left) {
+                    report(region, Err(stop));
+                    break;
+                }
+
+                let outcome = async { change(region, item?).await }.await;
+                over_quota = if outcome.as_ref().is_err_and(is_over_quota) { over_quota + 1 } else { 0 };
+                objects.extend(report(region, outcome.map(Into::into)));
+            }
+            objects
+        });
+        let objects = Vec::from_iter(self.cx.changes.protect(all).await.into_iter().flatten());
+
+        if let failed @ Err(_) = print::objects(&objects, format, &self.cx) {
+            tally.borrow_mut().record(&self.cx, None, failed);
+        }
+        tally.take()
+    }
+
+    fn check_may_continue(&self, over_quota: usize, left: usize) -> Result {
+        if over_quota == OVER_QUOTA_MAX {
+            return Err(Failure::local(format!(
+                "stopped after {OVER_QUOTA_MAX} quota errors in a row. The remaining {left} objects were \
+                 not sent"
+            )));
+        }
+        self.cx.changes.check_not_interrupted()
+    }
+
+    /// An empty option selects the default, as in kubectl, but usually comes from an unset
+    /// variable. An empty `-r` never selects a default.
+    pub(crate) fn warn_of_empty_options(&self) {
+        for option in self.cx.global.empty_options() {
+            let place = self.place();
+            self.cx.warn_once(&format!(
+                "{option} is empty, so this command uses the default ({place}). {CHECK_VARIABLE}"
+            ));
+        }
+    }
+
+    /// Refuses an empty option of a command with `--purge`.
+    pub(crate) fn refuse_empty_options(&self) -> Result {
+        let Some(option) = self.cx.global.empty_options().next() else { return Ok(()) };
+        Err(Failure::usage(format!(
+            "{option} is empty, so --purge would erase earlier payloads in {}. Nothing was changed. \
+             {CHECK_VARIABLE}",
+            self.place()
+        )))
+    }
+
+    fn place(&self) -> String {
+        format!("region {}, namespace {}", self.targets.join(","), self.namespace())
+    }
+}
+
+fn is_over_quota(failure: &Failure) -> bool {
+    failure.is(reason::QUOTA_EXCEEDED) || failure.is(reason::POD_QUOTA_EXCEEDED)
+}

@@ -1,0 +1,77 @@
+//! Divides the requests into reads and changes. A request that is not listed cannot be sent.
+
+use pi_client::{admin, nodes, pods, regions, secrets};
+
+/// A request that changes nothing.
+pub(crate) trait Query {}
+
+/// A request that changes a region.
+pub(crate) trait Change: Clone {
+    /// The form of the request that a region only validates, if it has one.
+    fn validation(self) -> Option<Self> {
+        None
+    }
+}
+
+macro_rules! implement {
+    ($name:ident $body:tt for $($request:ty,)*) => { $(impl $name for $request $body)* };
+}
+
+implement! { Query {} for
+    admin::BackupRequest,
+    admin::GetCallerRequest,
+    admin::GetHistoryRequest,
+    admin::GetRotationRequest,
+    admin::InspectRegionRequest,
+    admin::ListCredentialsRequest,
+    admin::ListTenantsRequest,
+    nodes::ListRequest,
+    pods::GetRequest,
+    pods::ListRequest,
+    pods::WatchRequest,
+    regions::GetRegionRequest,
+    secrets::AccessRequest,
+    secrets::GetRequest,
+    secrets::ListRequest,
+    secrets::ListReadersRequest,
+    secrets::ListVersionsRequest,
+    secrets::WatchRequest,
+}
+
+implement! { Change {} for
+    admin::BootstrapRequest,
+    admin::CreateCredentialRequest,
+    admin::DeleteCredentialRequest,
+    admin::RotateKeyRequest,
+    admin::SetCredentialDisabledRequest,
+    admin::SetCredentialRolesRequest,
+    admin::SetHistoryRequest,
+    admin::SetQuotaRequest,
+    admin::UndrainNodeRequest,
+    nodes::DeleteRequest,
+    pods::DeleteRequest,
+    secrets::DeleteRequest,
+    secrets::RollbackRequest,
+}
+
+// A region ignores unknown fields. List a request here only if every release that serves it knows
+// its `validate_only`.
+implement! {
+    Change {
+        fn validation(mut self) -> Option<Self> {
+            self.validate_only = true;
+            Some(self)
+        }
+    } for
+    admin::AddNodeRequest,
+    admin::ApplyCredentialRequest,
+    admin::DrainNodeRequest,
+    admin::FinalizeUpgradeRequest,
+    admin::MoveNodeRequest,
+    admin::RemoveNodeRequest,
+    admin::ReserveNodeRequest,
+    admin::TransferLeaderRequest,
+    pods::CreateRequest,
+    secrets::CreateRequest,
+    secrets::UpdateRequest,
+}
