@@ -24,7 +24,7 @@ use crate::commands::Command;
 
 pub(crate) use format::{Format, formats, object_formats, output_file, secret_formats};
 pub(crate) use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
-pub(crate) use meant::{meant_argument, meant_command};
+pub(crate) use meant::meant_command;
 pub(crate) use options::{
     ChangeOptions, ChangeOutput, DataOutput, DryRun, InvalidDryRun, ManifestFiles, SelectArgs, ServerDryRun,
 };

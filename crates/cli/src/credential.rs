@@ -242,12 +242,6 @@ fn read_password(
             "--docker-password is visible in the process list and your shell history. Omit it to be \
              prompted, or use --docker-password-stdin",
         );
-        if std::path::Path::new(password.expose()).is_file() {
-            cx.warn(
-                "the value of --docker-password is the path of a file, and that path becomes the password. \
-                 To read the file, use --docker-password-file",
-            );
-        }
         ("--docker-password", Zeroizing::new(password.expose().to_owned()))
     } else if cx.interactive() {
         let typed = rpassword::prompt_password(escaped(&format!("Password for {username} at {server}: ")));

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use pi_client::explain;
 use pi_client::settings::Unusable;
+use pi_client::{explain, reason};
 
 pub(crate) const EXIT_OK: u8 = 0;
 /// The command failed and changed nothing.
@@ -21,6 +21,10 @@ pub(crate) const EXIT_UNKNOWN: u8 = 5;
 pub(crate) const EXIT_WARNED: u8 = 6;
 /// `pi diff` found differences. kubectl uses 1 for that, which means an error here.
 pub(crate) const EXIT_DIFFERS: u8 = 7;
+
+/// The error for every request that a region is too old to know.
+pub(crate) const OLDER_REGION: &str = "the region runs an older release, which does not support this command \
+     or one of its options. Nothing was changed there. To see the versions: `pi version`";
 
 /// The result of a command, or of a part of it.
 pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -70,6 +74,7 @@ fn service_text(error: &pi_client::Error, retry_hint: Option<&str>) -> String {
         pi_client::Error::Unavailable(unavailable) if unavailable.cause.contains("`seeds`") => {
             format!("{}. Nothing was changed", unavailable.cause)
         }
+        _ if error.reason() == Some(reason::UNKNOWN_METHOD) => OLDER_REGION.to_owned(),
         _ => explain::text(error, retry_hint),
     }
 }

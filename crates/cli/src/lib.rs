@@ -58,10 +58,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             cx.global.typed = typed;
             session::block_on(commands::run(cli.command, &cx))
         }
-        Err(error) => match args::meant_argument(&error, &args)
-            .or_else(|| args::better_message(&error))
-            .or_else(|| args::meant_command(&error, &args))
-        {
+        Err(error) => match args::better_message(&error).or_else(|| args::meant_command(&error, &args)) {
             Some(text) => Err(Failure::usage(text)),
             // clap would repeat an invalid argument unescaped.
             None if has_controls && error.use_stderr() => {

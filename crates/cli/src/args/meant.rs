@@ -58,28 +58,6 @@ pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<St
     Some(format!("unknown command {unknown:?}: did you mean {}{kubectl}?", meant.join(" or ")))
 }
 
-/// The error for an argument that the command does not take, if its purpose is clear. It does not
-/// quote the argument.
-pub(crate) fn meant_argument(error: &clap::Error, args: &[OsString]) -> Option<String> {
-    let (ErrorKind::UnknownArgument, Some(ContextValue::String(unknown))) =
-        (error.kind(), error.get(ContextKind::InvalidArg))
-    else {
-        return None;
-    };
-
-    let has = |word: &str| args.iter().any(|arg| arg == word);
-    let text = if has("delete") && unknown.starts_with("--docker-server") {
-        "unknown option --docker-server: a delete removes the whole secret, with the logins for all its \
-         registries. To remove one login, update the secret with --from-file and a Docker config that has \
-         only the others"
-    } else if (has("-f") || has("--filename")) && std::path::Path::new(unknown).is_file() {
-        "unexpected argument: -f takes one file. Repeat -f for each file, or specify their directory"
-    } else {
-        return None;
-    };
-    Some(text.to_owned())
-}
-
 /// The command of `group` that `verb` or one of its synonyms names, in backticks.
 fn in_group(group: &Command, verb: &str) -> Option<String> {
     let synonyms = SYNONYMS.iter().filter(|(others, _)| others.contains(&verb)).flat_map(|(_, ours)| *ours);

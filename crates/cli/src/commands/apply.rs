@@ -8,9 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
-use pi_types::RegionName;
 use pi_types::docker_config::same_registry;
-use pi_types::terminal::shell_word;
 
 use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck, VerifyArgs};
@@ -116,12 +114,7 @@ pub(super) async fn run(
                 "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
                 id.kind, id.name
             ))),
-            (Content::Secret(secret), _) => {
-                let written = write_secret(verb, region, id, secret, &batch).await;
-                written.map_err(|failure| {
-                    create::if_exists(failure, region.name, id, &how_to_apply(files, cx, region.name))
-                })
-            }
+            (Content::Secret(secret), _) => write_secret(verb, region, id, secret, &batch).await,
             (Content::Pod(manifest), Verb::Create) => pod::send(region, id, manifest, &batch).await,
             (Content::Pod(manifest), _) => pod::apply(region, id, manifest, &batch).await,
         };
@@ -130,14 +123,6 @@ pub(super) async fn run(
     };
 
     session.change_each(&objects, output, change).await.outcome()
-}
-
-/// The advice for a secret of these files that exists.
-fn how_to_apply(files: &[PathBuf], cx: &Context, region: &RegionName) -> String {
-    let files = files.iter().map(|file| format!("-f {}", shell_word(&file.to_string_lossy())));
-    let namespace = cx.global.namespace.iter().map(|namespace| format!("-n {}", shell_word(namespace)));
-    let options = files.chain(namespace).collect::<Vec<_>>().join(" ");
-    format!("To replace it: `pi apply {options} -r {region}`")
 }
 
 fn new_payloads(documents: &[Document]) -> Vec<NewPayload<'_>> {

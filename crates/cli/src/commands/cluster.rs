@@ -340,7 +340,7 @@ async fn set_quota(args: &SetQuotaArgs, session: &Session) -> Result {
     if tally.done > 0
         && let Some(tenant) = NewTenant::find(session, &args.tenant).await
     {
-        tenant.report("If so, run the command again with that name", &session.cx);
+        tenant.report(&session.cx);
     }
     tally.outcome()
 }

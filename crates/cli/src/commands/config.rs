@@ -2,7 +2,6 @@
 //! `--access-key` supply the values to write. Environment variables are never written.
 
 mod keyless;
-mod overrides;
 mod user;
 
 use std::collections::BTreeMap;
@@ -120,8 +119,6 @@ pub(crate) enum ConfigCommand {
 /// Runs `pi config …`.
 pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
     let (mut loaded, path) = load_current(cx)?;
-    let is_switch = matches!(command, ConfigCommand::UseContext { operator: false, .. });
-    let before = if is_switch { Config::default() } else { loaded.config.clone() };
     let config = &mut loaded.config;
     let file = path.display();
     let message = match command {
@@ -193,7 +190,6 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
     };
 
     store(&path, &loaded, cx)?;
-    overrides::warn(&before, &loaded.config, cx);
     cx.line(typed::with_connection(&message));
     Ok(())
 }
@@ -262,15 +258,6 @@ fn import(
         )));
     }
 
-    if is_kubeconfig(&other) {
-        cx.warn(&format!(
-            "{} looks like a kubeconfig, and pi cannot use a Kubernetes cluster's address or credential. \
-             Import the credential file from your Pi operator instead. To undo this import, use the \
-             subcommands delete-context and delete-credentials",
-            file.display()
-        ));
-    }
-
     let servers: Vec<&str> = source.config.clusters.iter().map(|entry| &*entry.cluster.server).collect();
     for NamedUser { name, .. } in &other.users {
         let keyless = source.keyless(name);
@@ -333,14 +320,6 @@ fn import(
     };
 
     Ok(format!("Imported context {} ({used}).", names.join(", ")))
-}
-
-/// Whether the servers are URLs, as in a kubeconfig, and nothing in the file is specific to Pi.
-fn is_kubeconfig(config: &Config) -> bool {
-    let is_foreign = |it: &Cluster| it.server.starts_with("https://") && it.cluster_name.is_none();
-    config.clusters.iter().any(|entry| is_foreign(&entry.cluster))
-        && config.users.iter().all(|entry| entry.user.access_key.is_none() && entry.user.region.is_none())
-        && config.contexts.iter().all(|entry| entry.context.region.is_none())
 }
 
 /// Returns the first unused name among `name`, `name-2`, `name-3` and so on.

@@ -6,8 +6,7 @@ use clap::{Args, Subcommand};
 use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_client::{Client, Hidden, reason};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
-use pi_types::terminal::shell_word;
-use pi_types::{PAYLOAD_KEY, RegionName, SECRET_TYPE};
+use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 
 use super::input::MetadataArgs;
 use super::pod::PodCreateArgs;
@@ -159,67 +158,8 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, cx));
     let secret = NewSecret { name, labels, annotations, payload };
 
-    let id = session.id(Kind::Secret, secret.name.as_str());
-    let Id { namespace, name, .. } = &id;
-    let options = same_credential(&args.credential, cx);
-    let work = async |region: Region<'_>| {
-        let advice = format!(
-            "To replace its payload: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
-             other registries, add --merge"
-        );
-        let mut created = create(region, &secret).await;
-        if let Ok(done) = &mut created
-            && cx.dry_run == DryRun::None
-            && credential::looks_wrong(&secret.payload)
-        {
-            done.note = Some(format!(
-                "to correct the login: `pi secret update {name} {options} -n {namespace} -r {region}`"
-            ));
-        }
-        created.map_err(|failure| if_exists(failure, region.name, &id, &advice))
-    };
+    let work = async |region: Region<'_>| create(region, &secret).await;
     session.change_once(args.change.output.format, work).await.outcome()
-}
-
-/// Replaces the region's advice for an existing secret, because the region does not know the user's
-/// options. Returns other failures unchanged.
-pub(super) fn if_exists(failure: Failure, region: &RegionName, id: &Id, advice: &str) -> Failure {
-    let Id { namespace, name, .. } = id;
-    if !failure.is(reason::SECRET_EXISTS) {
-        return failure;
-    }
-    Failure::local(format!(
-        "secret \"{name}\" already exists in region {region}, namespace {namespace}. {advice}"
-    ))
-}
-
-/// The options that give an update the same credential. They always name the registry, or the
-/// update would store this password for the secret's current one.
-fn same_credential(args: &CredentialArgs, cx: &Context) -> String {
-    let option = |name: &str, value: &str| format!("--{name}={}", shell_word(value));
-    if let Some(file) = &args.from_file {
-        return option("from-file", file);
-    }
-
-    // An address with `@` may contain a password.
-    let server =
-        args.docker_server.as_deref().map(|server| if server.contains('@') { "SERVER" } else { server });
-    let mut options = Vec::new();
-    if args.from_docker_config {
-        options.push("--from-docker-config".to_owned());
-        options.extend(server.map(|server| option("docker-server", server)));
-        return options.join(" ");
-    }
-
-    // Without a server, the user may have forgotten it. Docker Hub would replace the stored logins.
-    options.push(option("docker-server", server.unwrap_or("SERVER")));
-    options.extend(args.docker_username.as_deref().map(|user| option("docker-username", user)));
-    if let Some(file) = &args.docker_password_file {
-        options.push(option("docker-password-file", &file.to_string_lossy()));
-    } else if args.docker_password_stdin || !cx.interactive() {
-        options.push("--docker-password-stdin".to_owned());
-    }
-    options.join(" ")
 }
 
 async fn create(region: Region<'_>, secret: &NewSecret) -> Result<Done> {

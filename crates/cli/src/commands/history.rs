@@ -3,19 +3,19 @@
 //! The region chooses the version of a rollback, so the command needs no permission to read.
 
 use clap::Args;
+use pi_client::Client;
 use pi_client::secrets::version::State;
 use pi_client::secrets::{
     DeleteRequest, ListVersionsRequest, ListVersionsResponse, RollbackRequest, Secret, UpdateRequest,
     UpdateResponse, Version,
 };
-use pi_client::{Client, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::input;
 use crate::args::{ChangeOutput, DataOutput, DryRun};
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
 use crate::print;
@@ -78,9 +78,7 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret history")?;
     let session = &Session::open(cx).await?;
     let id = &session.id(Kind::Secret, name.as_str());
-    let read = async |region: Region<'_>| {
-        versions(region, id).await.map_err(|failure| if_older(failure, region, ""))
-    };
+    let read = async |region: Region<'_>| versions(region, id).await;
 
     let (found, tally) = session.read_each(read).await;
 
@@ -169,8 +167,7 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
             to_revision: args.to_revision,
             expect_revision: args.expect_revision.unwrap_or(0),
         };
-        let answer = region.change(Completion::Typed, Client::rollback, request).await;
-        let answer = answer.map_err(|failure| if_older(failure, region, ""))?;
+        let answer = region.change(Completion::Typed, Client::rollback, request).await?;
 
         let source = answer.source_revision;
         let verb = match (answer.changed, answer.restored) {
@@ -212,8 +209,7 @@ pub(super) async fn update_and_purge(
 ) -> Result<UpdateResponse> {
     let request = region.addressed(id, change);
     let completion = region.session.completion(id);
-    let answer = region.change(completion, Client::update_and_purge, request).await;
-    answer.map_err(|failure| if_older(failure, region, WITHOUT_PURGE))
+    region.change(completion, Client::update_and_purge, request).await
 }
 
 /// Deletes a secret with all its payloads. A dry run only checks that there are any.
@@ -226,18 +222,5 @@ pub(super) async fn delete_and_purge(region: Region<'_>, id: &Id) -> Result<Secr
     } else {
         versions(region, id).await.map(|mut history| history.versions.pop()?.secret)
     };
-    required(secret.map_err(|failure| if_older(failure, region, WITHOUT_PURGE))?, "secret")
-}
-
-const WITHOUT_PURGE: &str = ". Run the command without --purge";
-
-/// Explains the refusal by a region of an earlier release.
-pub(super) fn if_older(failure: Failure, region: Region<'_>, advice: &str) -> Failure {
-    if !failure.is(reason::UNKNOWN_METHOD) || failure.may_have_happened() {
-        return failure;
-    }
-    Failure::local(format!(
-        "nothing was changed: region {region} runs a release before 0.3.0, which does not support secret \
-         history{advice}"
-    ))
+    required(secret?, "secret")
 }

@@ -246,15 +246,13 @@ fn a_region_that_is_down_still_fails_a_revocation() {
 }
 
 #[test]
-fn a_new_tenant_is_reported_with_the_one_that_was_probably_meant() {
+fn a_new_tenant_is_reported() {
     let (home, _) = operator(&[]);
     let create = |tenant| home.pi(&["credential", "create", "ci", "--tenant", tenant, "--role=read"]).err;
 
     assert!(create("acme").contains("note: tenant \"acme\" is new"));
     assert!(!create("acme").contains("is new"));
-    assert!(create("amce").contains("Did you mean \"acme\"? If so, delete this credential"));
     assert!(create("zeta").contains("note: tenant \"zeta\" is new"));
-    assert!(home.pi(&["credential", "list", "--tenant=zetta"]).err.contains("the tenant \"zeta\"?"));
 }
 
 #[test]
@@ -273,11 +271,9 @@ fn a_format_is_not_taken_for_the_name_of_a_file() {
 }
 
 #[test]
-fn lost_roles_and_a_short_life_are_pointed_out() {
+fn lost_roles_are_pointed_out() {
     let (home, _) = operator(&[]);
     let create = |more| home.pi(&["credential", "create", "ci", "--tenant=acme", "--role=read,write", more]);
-    assert!(create("--expires=6m").err.contains("expires in 6 minute(s)"));
-    assert!(!create("--expires=180d").err.contains("expires"));
 
     let created = create("--all-regions");
     let key = field(&created.out, "access-key");
@@ -351,8 +347,10 @@ fn a_region_that_is_older_or_down_does_not_stop_a_manifest_in_the_others() {
     for command in ["apply", "diff"] {
         let ran = home.pi(&[command, "-f", "quota.yaml", "--all-regions", "--request-timeout=60s"]);
         assert!(ran.code == 3 && ran.out.contains("us-central1") && !ran.out.contains("older"), "{ran:?}");
-        assert!(ran.err.contains("error: down: ") && ran.err.contains("older runs a release before 0.4.0"));
+        assert!(
+            ran.err.contains("error: down: ") && ran.err.contains("older: the region runs an older release")
+        );
     }
-    home.pi(&["apply", "-f", "quota.yaml", "-r", "older"]).fails(1, "Upgrade the region");
-    home.pi(&["diff", "-f", "quota.yaml", "-r", "older"]).fails(1, "Upgrade the region");
+    home.pi(&["apply", "-f", "quota.yaml", "-r", "older"]).fails(1, "an older release");
+    home.pi(&["diff", "-f", "quota.yaml", "-r", "older"]).fails(1, "an older release");
 }

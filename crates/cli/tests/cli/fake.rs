@@ -183,7 +183,7 @@ impl Secrets for Fake {
         self.with(&metadata, &request.region, |stored| {
             let key = key(&request.namespace, &request.name);
             if stored.contains_key(&key) {
-                let text = format!("secrets {:?} already exists", request.name);
+                let text = format!("secret {:?} already exists", request.name);
                 return Err(status(Code::AlreadyExists, reason::SECRET_EXISTS, &text, &[]).build());
             }
             if stored.len() >= QUOTA {

@@ -70,8 +70,7 @@ fn add_node_prints_each_step_and_survives_an_election() {
     assert_eq!(
         added.err,
         "node 4 receives the log, without a vote\nnode 4 catches up, 5000 log entries to go\nnode 4 gets a vote\n\
-         note: us-central1 has 4 voter(s) and tolerates 1 node failure(s). Use an odd number of voters: 4 \
-         voters tolerate only as many failures as 3 voters\n"
+         note: us-central1 has 4 voter(s) and tolerates 1 node failure(s)\n"
     );
 }
 

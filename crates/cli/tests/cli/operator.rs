@@ -185,26 +185,3 @@ fn a_secret_key_that_leaves_the_configuration_can_be_put_back() {
     home.pi_stdin(&undo, &std::fs::read_to_string(file).unwrap());
     assert_eq!(view(), before);
 }
-
-#[test]
-fn a_variable_that_overrides_a_new_setting_is_named() {
-    let home = Home::new().var("PI_REGION", "us-central1").var("PI_TOKEN", "hidden");
-    let config = |line: &str| home.pi(&Vec::from_iter(["config"].into_iter().chain(line.split(' ')))).err;
-
-    assert_eq!(config("set-context a --user a -r us-central1"), "");
-    assert!(config("set-context --current -r eu-west1").contains("PI_REGION=us-central1 in your"));
-    assert_eq!(config("set-context --current -n dev"), "");
-    assert!(config("use-context a").contains("unset PI_REGION"));
-    assert!(config("set-credentials a --token=t").starts_with("Warning: PI_TOKEN in your"));
-}
-
-#[test]
-fn a_full_quota_and_an_imported_kubeconfig_get_a_warning() {
-    let home = home_of(&Fake::start(&["us-central1"], &[]));
-    let set = |secrets| home.pi(&["cluster", "set-quota", "acme", "--secrets", secrets]).err;
-    assert!(set("5").contains("set-quota acme --secrets 27 -r us-central1`"));
-    assert_eq!(set("23"), "");
-
-    home.file("kube", "clusters:\n- name: k\n  cluster: {server: 'https://127.0.0.1:1'}\n", 0o600);
-    assert!(home.pi(&["config", "import", "kube"]).err.contains("looks like a kubeconfig"));
-}

@@ -44,7 +44,7 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
     let applied = run(&home, "apply -f -", &manifest("${PW}"));
     assert!(applied.err.contains("unexpanded variable") && applied.err.contains(UNDO), "{applied:?}");
     let created = run(&home, &format!("secret create new {LOGIN}"), "a\nb");
-    assert!(created.err.contains(&format!("`pi secret update new {LOGIN} -n default")), "{created:?}");
+    assert!(created.err.contains("Warning: the password for r.io "), "{created:?}");
     run(&home, "secret update db --docker-server=r.io --docker-password -", "pw")
         .fails(2, "use --docker-password-stdin");
 }
@@ -95,19 +95,15 @@ fn slips_in_manifests_are_explained() {
 fn habits_from_other_tools_get_a_hint() {
     let home = home();
     let update = format!("secret update db {LOGIN}");
-    let file = env!("CARGO_BIN_EXE_pi");
     run(&home, "config set-context first -n a", "");
     for (line, stdin, hint) in [
         (update.replace("bob", "ghp_0123456789abcdefghij").as_str(), "bob", "are swapped"),
         (&update, "Ym9iOmNhbmFyeQ==", "USERNAME:PASSWORD in base64"),
-        (&update.replace("-stdin", &format!("={file}")), "", "use --docker-password-file"),
         ("secret create key --from-file -", r#"{"type": "service_account"}"#, "_json_key"),
         (&format!("{update} --dry-run server"), "pw", "--dry-run=server"),
         (&format!("{update} canary"), "", "pipe the password"),
-        ("secret delete db --docker-server=r.io", "", "removes the whole secret"),
         ("secret delete tmp-*", "", "no wildcards"),
         ("secret get prod/db", "", "-n NAMESPACE"),
-        (&format!("apply -f a.yaml {file}"), "", "Repeat -f"),
         ("apply -f -", &manifest("canary").repeat(2), "a line of ---"),
         ("secret list -e PIAKAAAAAAAAAAAAAAAAAAAA -k REDACTED", "", "--raw"),
         ("config set-context second", "", "use-context"),

@@ -68,7 +68,7 @@ pub(crate) async fn run(
         }
     }
     for tenant in changed_tenants.take().iter().filter_map(|tenant| survey.new_tenant(tenant)) {
-        tenant.report("If so, correct the manifest, and delete the credentials that it has created", cx);
+        tenant.report(cx);
     }
     tally.with_failures_of(lookups).outcome()
 }

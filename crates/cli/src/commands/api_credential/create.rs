@@ -20,7 +20,7 @@ use crate::args::output_file;
 use crate::commands::input;
 use crate::config::{self, ConfigFile};
 use crate::context::{Context, unreadable};
-use crate::failure::{Failure, Result, Tally};
+use crate::failure::{Failure, OLDER_REGION, Result, Tally};
 use crate::fanout::labelled;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
@@ -81,12 +81,6 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
         );
     }
 
-    if args.resume.is_none()
-        && let Some(time_ms) = new.grant.expire_time_ms()
-    {
-        restrictions::note_short_life(time_ms, cx);
-    }
-
     if args.offline {
         return offline(&new, args, cx);
     }
@@ -122,8 +116,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     if tally.done > 0 {
         note_audience(&new, &session);
         if let Some(tenant) = new_tenant {
-            let remedy = format!("If so, delete this credential: `pi credential delete {}`", new.access_key);
-            tenant.report(&remedy, cx);
+            tenant.report(cx);
         }
     }
 
@@ -315,16 +308,9 @@ async fn create_credential(
     request: admin::CreateCredentialRequest,
     options: CallOptions,
 ) -> Result<admin::CreateCredentialResponse, Error> {
-    let region = request.region.clone();
     client.create_credential(request, options).await.map_err(|error| match error.details() {
         Some(details) if details.violations.iter().any(|violation| violation.field == "grant") => {
-            Error::Invalid {
-                reason: format!(
-                    "region {region} does not yet support --namespaces, --expires and --issuer, so the \
-                     credential was not created. Upgrade the region to 0.3.0, then run `pi cluster upgrade \
-                     finalize -r {region}`"
-                ),
-            }
+            Error::Invalid { reason: OLDER_REGION.to_owned() }
         }
         _ => error,
     })

@@ -10,7 +10,7 @@ use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
 use super::fetch::stored;
-use super::{keep_own_regions, open, restrictions, tenants, wire_role};
+use super::{keep_own_regions, open, restrictions, wire_role};
 use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
@@ -57,14 +57,7 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
         Some(format) => {
             print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, cx)?
         }
-        None if rows.is_empty() && tally.failed == 0 => {
-            cx.note("No credentials found.");
-            if let Some(tenant) = &args.tenant
-                && let Some(similar) = tenants::similar(&session, tenant).await
-            {
-                cx.note(&format!("note: did you mean the tenant {similar:?}?"));
-            }
-        }
+        None if rows.is_empty() && tally.failed == 0 => cx.note("No credentials found."),
         None if rows.is_empty() => {}
         None => {
             // A region that failed or was not queried may disagree.

@@ -8,12 +8,8 @@ use pi_types::Namespace;
 use pi_types::credential::{IssuerName, RawRestrictions};
 use serde_json::Value;
 
-use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::timestamp;
-
-/// A shorter life of a new credential gets a note.
-const SHORT_LIFE_MINUTES: i64 = 60;
 
 /// The options that restrict a tenant's credential.
 #[derive(Debug, Default, Args)]
@@ -77,18 +73,6 @@ fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
             "invalid --expires {text:?}: expected a duration such as 12h or 90d, or a timestamp such as \
              2027-03-01T12:00:00Z"
         ))),
-    }
-}
-
-/// Points out an expiry within the hour, because `6m` may be meant as six months.
-pub(crate) fn note_short_life(expire_time_ms: i64, cx: &Context) {
-    let minutes = (expire_time_ms - cx.now_ms() + 30_000) / 60_000;
-    if minutes < SHORT_LIFE_MINUTES {
-        cx.note(&format!(
-            "note: the credential expires in {minutes} minute(s), at {}. In --expires, m means minutes. For \
-             months, create a credential with days instead, such as --expires 180d",
-            timestamp(expire_time_ms)
-        ));
     }
 }
 

@@ -5,7 +5,6 @@ use clap::{Args, ValueEnum};
 use pi_client::admin::{GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest};
 use pi_client::{Client, reason};
 
-use crate::commands::history::if_older;
 use crate::failure::{Failure, Result};
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session};
@@ -57,16 +56,11 @@ pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session) -> Result 
         region.change(Completion::Typed, Client::set_history, request).await?;
         Ok(Done::line(format!("history is {}", word(enabled))))
     };
-    session
-        .change_once(None, async |region| set(region).await.map_err(|failure| if_older(failure, region, "")))
-        .await
-        .outcome()
+    session.change_once(None, set).await.outcome()
 }
 
 async fn show(session: &Session) -> Result {
-    let (settings, tally) = session
-        .read_each(async |region| read(region).await.map_err(|failure| if_older(failure, region, "")))
-        .await;
+    let (settings, tally) = session.read_each(read).await;
     for (name, history) in &settings {
         session.region(name).line(&format!("history is {}", word(history.enabled)));
     }

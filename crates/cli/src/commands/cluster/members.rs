@@ -225,20 +225,10 @@ async fn follow(region: Region<'_>, step: impl AsyncFn() -> Result<MemberChange>
     }
 }
 
-/// Describes the region after a membership change, with advice if it has an unusual size.
+/// Describes the region after a membership change.
 fn tolerance_note(region: &RegionName, change: &MemberChange) -> String {
     let voters = change.voters.len();
     let failures = change.failure_tolerance;
-    let advice = match voters {
-        1 | 2 => ". Add nodes until the region has 3 voters".to_owned(),
-        _ if voters.is_multiple_of(2) => {
-            format!(
-                ". Use an odd number of voters: {voters} voters tolerate only as many failures as {} voters",
-                voters - 1
-            )
-        }
-        _ => String::new(),
-    };
 
-    format!("{region} has {voters} voter(s) and tolerates {failures} node failure(s){advice}")
+    format!("{region} has {voters} voter(s) and tolerates {failures} node failure(s)")
 }

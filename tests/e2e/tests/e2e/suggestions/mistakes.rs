@@ -91,13 +91,7 @@ pub const MISTAKES: &[Mistake] = &[
     // Secrets and pods that exist, or do not.
     mistake("pi secret get far", 1, "--all-regions"),
     mistake("pi pod get missing", 1, "not found"),
-    mistake("pi secret create db --from-file=login.json", 1, "already exists"),
-    mistake(
-        "pi secret create db --docker-server=r.example.com --docker-username='robot$ci' --docker-password=x",
-        1,
-        "--docker-server=r.example.com --docker-username='robot$ci' --docker-password-stdin",
-    ),
-    mistake("pi create -f app.yaml", 1, "already exists"),
+    mistake("pi secret create db --from-file=login.json", 1, "already exists").with(&[("FILE", "login.json")]),
     mistake("pi pod create web --image=r.example.com/web", 1, "already exists").repaired(),
     mistake("pi secret update db -l team=db --expect-revision 1", 1, "has been modified"),
     mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", 0, "unexpanded"),
@@ -124,7 +118,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi apply -f anywhere.yaml", 1, "not a manifest").with(&[("FILE", "anywhere.yaml")]),
     mistake("pi diff -f app.yaml", 2, "only credentials and quotas").with(&[("FILE", "app.yaml")]),
     mistake("pi credential disable PIAKAAAAAAAAAAAAAAAAAAAA", 1, "no credential with this access key"),
-    mistake("pi credential create ci --tenant ${TENANT}x --role read --output ci.yaml", 0, "Did you mean"),
+    mistake("pi credential create ci --tenant ${TENANT}x --role read --output ci.yaml", 0, "is new"),
     mistake(
         "pi credential set-roles $(pi credential create roles --tenant $TENANT --role read 2>/dev/null | sed -n 's/^access-key: //p') --role pull",
         0,
