@@ -7,6 +7,7 @@ mod history;
 mod keys;
 mod members;
 mod status;
+mod wait;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,11 +28,6 @@ use crate::context::Context;
 use crate::failure::Result;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session};
-
-/// Poll interval during a key rotation or a membership change.
-const POLL_EVERY: Duration = Duration::from_millis(500);
-/// The command fails after this long without progress, so that an operator investigates.
-const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// `pi cluster …`.
 #[derive(Debug, Subcommand)]

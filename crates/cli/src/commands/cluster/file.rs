@@ -1,5 +1,5 @@
-//! What `pi cluster form -f` and `pi cluster apply -f` share: the regions of a cluster file, a
-//! session for each, and waiting for servers that have just been installed.
+//! What `pi cluster form -f` and `pi cluster apply -f` share: the regions of a cluster file, and
+//! a session for each.
 
 pub(super) mod apply;
 pub(super) mod credentials;
@@ -7,20 +7,16 @@ pub(super) mod form;
 pub(super) mod rollout;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use pi_client::reason;
 use pi_client::settings::Side;
 use pi_cluster_file::{Cluster, Region};
 use pi_types::terminal::shell_word;
 
-use super::POLL_EVERY;
+use super::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
-
-/// How many times longer than `--wait` a new node may catch up without visible progress.
-const CATCH_UP_FACTOR: u32 = 10;
 
 /// A cluster file, and the options of the command that reads it.
 pub(super) struct ClusterFile<'a> {
@@ -99,75 +95,6 @@ impl<'a> ClusterFile<'a> {
             )));
         }
         Ok(session)
-    }
-}
-
-/// Limits the time without progress, and reports what the command waits for.
-struct RetryDeadline {
-    limit: Duration,
-    since: Instant,
-    /// The last cause that was printed.
-    noted: String,
-}
-
-impl RetryDeadline {
-    fn new(limit: Duration) -> Self {
-        Self { limit, since: Instant::now(), noted: String::new() }
-    }
-
-    fn restart(&mut self) {
-        self.since = Instant::now();
-    }
-
-    /// Pauses before the next attempt. Fails with `cause` once the time is up.
-    async fn pause(&self, cause: &str) -> Result {
-        self.pause_within(self.limit, cause).await
-    }
-
-    /// Pauses while a new node catches up. A snapshot shows no progress until it is complete.
-    async fn pause_for_catch_up(&self, cause: &str) -> Result {
-        self.pause_within(self.limit.saturating_mul(CATCH_UP_FACTOR), cause).await
-    }
-
-    async fn pause_within(&self, limit: Duration, cause: &str) -> Result {
-        if self.since.elapsed() >= limit {
-            return Err(Failure::local(format!(
-                "no progress for {} s: {cause}\nTo continue, run the same command again. To wait longer, add \
-                 --wait",
-                self.since.elapsed().as_secs()
-            )));
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-        Ok(())
-    }
-
-    /// Pauses after a failure that ends when a server has started, reloaded or caught up. Returns
-    /// any other failure.
-    async fn wait_after(&mut self, failure: Failure, cx: &Context) -> Result {
-        let temporary = [reason::NODE_NOT_READY, reason::QUORUM_AT_RISK, reason::UNKNOWN_REGION];
-        if !failure.retryable() && !temporary.iter().any(|reason| failure.is(reason)) {
-            return Err(failure);
-        }
-
-        let cause = cause_of(&failure);
-        self.pause(&cause).await?;
-        if cause != self.noted {
-            cx.note(&format!("waiting: {cause}"));
-            self.noted = cause;
-        }
-        Ok(())
-    }
-}
-
-/// The text of a failure without the advice for an unknown outcome, which does not apply: every
-/// request can be repeated.
-fn cause_of(failure: &Failure) -> String {
-    match failure {
-        Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
-            cause.clone()
-        }
-        Failure::Unvalidated { cause, .. } => cause.clone(),
-        _ => failure.to_string(),
     }
 }
 

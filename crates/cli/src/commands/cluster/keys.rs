@@ -1,14 +1,12 @@
 //! `pi cluster keys` and `pi cluster rotate-key`: show and rotate the seeds from which a region
 //! derives the keys that seal (encrypt) payloads.
 
-use std::time::Instant;
-
 use pi_client::Client;
 use pi_client::admin::{GetRotationRequest, GetRotationResponse, RotateKeyRequest};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::{POLL_EVERY, STUCK_AFTER};
+use super::wait::RetryDeadline;
 use crate::args::Format;
 use crate::failure::{Failure, Result, Tally};
 use crate::output::{Table, age, timestamp};
@@ -113,37 +111,24 @@ async fn rotate_region(region: Region<'_>, no_wait: bool) -> Result {
     }
 
     // The region reseals in the background. Waiting only reports its progress.
-    let mut left = after.payloads_waiting;
-    while left > 0 {
-        cx.note(&format!("{region}: {} left to re-encrypt", payloads(left)));
-        left = wait_for_progress(region, left).await?;
+    let mut retry = RetryDeadline::with_advice(format!(
+        "The region keeps retrying. Check the leader's log for decryption errors. To see the progress: `pi \
+         cluster keys -r {region}`"
+    ));
+    let mut now = GetRotationResponse { payloads_waiting: after.payloads_waiting, ..Default::default() };
+    while now.payloads_waiting > 0 {
+        let left = format!("{region}: {} left to re-encrypt", payloads(now.payloads_waiting));
+        if retry.note(left.clone(), cx) {
+            retry.restart();
+        }
+        retry.pause(&format!("{left} ({})", now.seal.clone().unwrap_or_default().detail)).await?;
+
+        // An error may be due to a leader election, after which the rotation continues.
+        now = rotation(region).await.unwrap_or(now);
     }
 
     region.line("all secrets are encrypted with the active encryption seed");
     Ok(())
-}
-
-/// Polls until the number of payloads to reseal differs from `left`, and returns it.
-async fn wait_for_progress(region: Region<'_>, left: u64) -> Result<u64> {
-    let started = Instant::now();
-    let stuck = loop {
-        tokio::time::sleep(POLL_EVERY).await;
-        match rotation(region).await {
-            Ok(now) if now.payloads_waiting != left => return Ok(now.payloads_waiting),
-            now if started.elapsed() >= STUCK_AFTER => break now?,
-            // An error may be due to a leader election, after which the rotation continues.
-            _ => {}
-        }
-    };
-
-    Err(Failure::local(format!(
-        "key rotation in region {region} is stalled, with {} left to re-encrypt. There has been no progress \
-         for {} s ({}). The region keeps retrying. Check the leader's log for decryption \
-         errors. To see the progress: `pi cluster keys -r {region}`",
-        payloads(left),
-        STUCK_AFTER.as_secs(),
-        stuck.seal.unwrap_or_default().detail
-    )))
 }
 
 async fn rotation(region: Region<'_>) -> Result<GetRotationResponse> {

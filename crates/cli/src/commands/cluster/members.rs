@@ -3,14 +3,12 @@
 //! Adding or removing a node takes several steps, which the region chooses. The command requests
 //! and prints one step at a time. After an interruption, rerunning the command resumes the change.
 
-use std::time::Instant;
-
 use pi_client::Client;
 use pi_client::admin::{self, MemberChange};
 use pi_types::RegionName;
 
-use super::{POLL_EVERY, STUCK_AFTER};
-use crate::failure::{Failure, Result};
+use super::wait::{RetryDeadline, cause_of};
+use crate::failure::Result;
 use crate::runner::Done;
 use crate::session::{Completion, Region};
 
@@ -185,42 +183,36 @@ async fn change(
 
 /// Requests and prints steps until the change is done, fails or stalls.
 async fn follow(region: Region<'_>, step: impl AsyncFn() -> Result<MemberChange>) -> Result<MemberChange> {
-    let mut last_step = String::new();
-    let mut since = Instant::now();
+    let cx = region.cx();
+    let mut retry = RetryDeadline::with_advice(format!(
+        "Check `pi cluster status -r {region}`, then run the same command again to continue"
+    ));
+
+    let mut has_begun = false;
     loop {
-        let pause = match step().await {
-            Ok(change) => {
-                if change.step != last_step {
-                    region.cx().note(&change.step);
-                    (last_step, since) = (change.step.clone(), Instant::now());
-                }
-                if change.done {
-                    return Ok(change);
-                }
-                change.behind > 0
-            }
+        let change = match step().await {
             // An election may be in progress. The next leader resumes the change.
-            Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
-            Err(failure) => {
-                if !last_step.is_empty() {
-                    region.cx().note(
-                        "note: the membership change is incomplete. Run the same command again to \
-                         continue",
-                    );
-                }
+            Err(failure) if failure.retryable() => {
+                retry.pause(&cause_of(&failure)).await?;
+                continue;
+            }
+            Err(failure) if has_begun => {
+                cx.note("note: the membership change is incomplete. Run the same command again to continue");
                 return Err(failure);
             }
+            change => change?,
         };
-        if since.elapsed() >= STUCK_AFTER {
-            return Err(Failure::local(format!(
-                "the membership change in region {region} has been stuck at step \"{last_step}\" for \
-                 {} s. Check `pi cluster status -r {region}`, then run the same command again to \
-                 continue",
-                STUCK_AFTER.as_secs()
-            )));
+
+        has_begun = true;
+        let is_new = retry.note(change.step.clone(), cx);
+        if is_new {
+            retry.restart();
         }
-        if pause {
-            tokio::time::sleep(POLL_EVERY).await;
+        if change.done {
+            return Ok(change);
+        }
+        if change.behind > 0 || !is_new {
+            retry.pause(&change.step).await?;
         }
     }
 }

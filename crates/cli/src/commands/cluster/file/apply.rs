@@ -15,8 +15,9 @@ use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
-use super::{ClusterFile, RESTORE, RetryDeadline, form};
+use super::{ClusterFile, RESTORE, form};
 use crate::commands::cluster::members::REMOVED;
+use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;

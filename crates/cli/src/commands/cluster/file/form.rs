@@ -13,7 +13,8 @@ use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResp
 use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 
-use super::{ClusterFile, POLL_EVERY, RESTORE, RetryDeadline};
+use super::{ClusterFile, RESTORE};
+use crate::commands::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::wait_for;

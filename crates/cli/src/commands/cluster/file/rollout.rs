@@ -18,8 +18,9 @@ use pi_cluster_file::{Kubernetes, Region};
 
 use self::order::Next;
 use self::pods::{Namespace, Pods};
+use super::ClusterFile;
 use super::apply::FileRegion;
-use super::{ClusterFile, RetryDeadline, cause_of};
+use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -46,7 +47,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let namespace = Namespace::in_cluster(kubernetes)?;
     let target = FileRegion { file, region, session: file.open(region, cx).await? };
 
-    let mut noted = String::new();
+    let mut retry = RetryDeadline::new(file.wait);
     loop {
         let cause = match step(&target, &namespace, cx).await {
             Ok(Step::Done) => {
@@ -59,10 +60,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
             Err(failure) => explain(&failure, region),
         };
 
-        if cause != noted {
-            cx.note(&format!("waiting: {cause}"));
-            noted = cause;
-        }
+        retry.note(format!("waiting: {cause}"), cx);
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }
