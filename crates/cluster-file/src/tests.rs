@@ -60,7 +60,7 @@ fn each_mistake_gets_one_error_with_its_key() {
         ("nodes = { 1 = 'a' }\nkubernetes = {}", "expected only ids in Kubernetes"),
         ("nodes = [1]\n[regions.us]\nnodes = { 1 = 'a' }", "needs a cluster file of its own"),
         ("nodes = { 1 = 'a' }\nremoved = [1]", "key `regions.eu.removed`: node 1 is also in `nodes`"),
-        ("nodes = { 1 = 'a' }\n[regions.eu.issuers]", "Write `[[regions.eu.issuers]]`"),
+        ("nodes = { 1 = 'a' }\n[regions.eu.issuers]", "expected a sequence"),
     ] {
         let error = parse(&format!("{START}{region}")).unwrap_err();
         let is_one = error.starts_with("cluster.toml: ") && error.lines().count() == 1;

@@ -263,11 +263,6 @@ impl<'de> Visitor<'de> for NodesVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, ids: A) -> Result<WrittenNodes, A::Error> {
         Deserialize::deserialize(SeqAccessDeserializer::new(ids)).map(WrittenNodes::Pods)
     }
-
-    /// This key has two shapes, too: see [`HostOrVisitor`].
-    fn visit_bool<E: de::Error>(self, found: bool) -> Result<WrittenNodes, E> {
-        Err(E::custom(format!("found {found}, expected {HOSTS_OR_IDS}")))
-    }
 }
 
 /// A section with the key `host`, or only that key's value: `"a"` is short for `{ host = "a" }`.
@@ -298,11 +293,5 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for HostOrVisitor<T> {
 
     fn visit_map<A: MapAccess<'de>>(self, section: A) -> Result<T, A::Error> {
         T::deserialize(MapAccessDeserializer::new(section))
-    }
-
-    /// The loader finds a key's one valid shape from serde's standard error for a boolean. This key
-    /// has two shapes, so it returns another error.
-    fn visit_bool<E: de::Error>(self, found: bool) -> Result<T, E> {
-        Err(E::custom(format!("found {found}, expected {HOST_OR_SECTION}")))
     }
 }

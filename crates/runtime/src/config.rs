@@ -4,7 +4,6 @@
 //! loaded type ([`Settings`]) defines the keys, their defaults and their validation.
 
 mod problems;
-mod shape;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -162,7 +161,7 @@ impl Merged {
                 Ok(settings) => break Some(settings),
                 Err(error) => error,
             };
-            let (problem, mut path) = unreadable::<T>(&error, &values);
+            let (problem, mut path) = unreadable::<T>(&error);
             let key = problem.key().to_owned();
             let replacement = example::<T>(&path);
             let is_new = !reported.contains(&key);
@@ -217,15 +216,9 @@ fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static
 }
 
 /// Converts a deserialization error to a problem and the path of its key.
-fn unreadable<T: Settings>(
-    error: &serde_path_to_error::Error<toml::de::Error>,
-    values: &Value,
-) -> (Problem, Vec<Segment>) {
+fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
     let is_key_or_index = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
     let mut path: Vec<Segment> = error.path().iter().filter(is_key_or_index).cloned().collect();
-    if let Some((path, reason)) = shape::mix_up::<T>(values, &path) {
-        return (Problem::new(key_of(&path), reason), path);
-    }
 
     let reason = error.inner().message();
     // serde reports a missing key only as text, and with the path of its section.
@@ -415,21 +408,17 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_up_of_section_list_and_value_shows_the_right_spelling() {
-        for (text, spelling) in [
-            ("[tiers]\nstreams = 1", "key `tiers`: expected a list of sections. Write `[[tiers]]`"),
-            ("[tiers.gold]\nstreams = 1", "Write `[[tiers]]`"),
-            ("[tiers]\n[tiers]", "every entry begins with `[[NAME]]`"),
+    fn a_mix_up_of_section_list_and_value_is_refused() {
+        for (text, cause) in [
+            ("[tiers]\nstreams = 1", "key `tiers`: invalid type: map, expected a sequence"),
             ("[[tiers]]\n[tiers]", "every entry begins with `[[NAME]]`"),
-            ("[[limits]]\nstreams = 1", "key `limits`: found a list, expected one section. Write `[limits]`"),
-            ("limits = 1", "expected a section. Write `[limits]`"),
-            ("[limits]\nnames = 'a'", "key `limits.names`: expected a list. Write `names = [VALUE, …]`"),
-            ("[[tiers]]\nnames = 'a'", "key `tiers[0].names`: expected a list. Write `names = ["),
-            ("[limits]\nstreams = [1]", "expected a single value. Write `streams = VALUE`"),
-            ("[limit]\nstreams = 1", "unknown field `limit`"),
+            ("[[limits]]\nstreams = 1", "key `limits[0]`: invalid type: map"),
+            ("limits = 1", "key `limits`: invalid type: integer"),
+            ("[[tiers]]\nnames = 'a'", "key `tiers[0].names`: invalid type: string"),
+            ("[limits]\nstreams = [1]", "key `limits.streams`: invalid type: sequence"),
         ] {
             let error = sample(&format!("listen = 'a:1'\n{text}"), &[], &[]).unwrap_err();
-            assert!(error.contains(spelling) && error.lines().count() == 1, "{text}: {error}");
+            assert!(error.contains(cause) && error.lines().count() == 1, "{text}: {error}");
         }
     }
 }

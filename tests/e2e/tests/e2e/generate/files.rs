@@ -162,7 +162,7 @@ async fn a_mistake_in_the_settings_is_found_before_anything_is_written() {
         ("settings.limits.watches = 1", "cluster.toml, node 1 of us-central1: key `limits.watches`: unknown"),
         ("settings.raft.heartbeat_ms = 1", "key `raft.heartbeat_ms`: found 1, expected 10 to 10000"),
         ("settings.node_id = 7", "key `node_id`: this setting is generated"),
-        ("settings.seal = 7", "key `seal`: found a single value, expected a section"),
+        ("settings.seal = 7", "key `seal`: invalid type: integer"),
         ("[gateway_settings]\nlimits.connection_max = 1", "key `limits.connection_max`: unknown"),
         (&format!("{issuer}\nurl = 'http://a'"), "needs a URL that starts with https://"),
         (&format!("{issuer}\nurl = 'https://a'\nca = 'typo.crt'"), "key `ca` of issuer-ci: cannot read"),
