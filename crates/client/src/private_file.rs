@@ -1,7 +1,7 @@
 //! Reads a configuration or a credential file, and refuses one with secrets that other users can
 //! access, because its keys may have leaked.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -36,11 +36,7 @@ impl<'a> PrivateFile<'a> {
 
         let metadata = file.metadata().map_err(failed)?;
         let is_mounted_secret = files::is_mounted_secret(&file);
-        let mut bytes = Zeroizing::new(Vec::new());
-        file.take(bytes_max + 1).read_to_end(&mut bytes).map_err(failed)?;
-        if bytes.len() as u64 > bytes_max {
-            return Err(format!("{shown} is larger than {bytes_max} bytes"));
-        }
+        let bytes = files::read_bounded(file, bytes_max).map_err(failed)?;
 
         let text = pi_types::text::read(&bytes).map_err(|why| format!("{shown}: {why}"))?;
         let mode = metadata.permissions().mode() & 0o777;

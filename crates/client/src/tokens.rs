@@ -9,7 +9,6 @@ mod command;
 mod exec_credential;
 mod github;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +16,7 @@ use std::time::{Duration, Instant};
 use pi_auth::jwt::Audience;
 use pi_auth::oidc::{self, TOKEN_BYTES_MAX};
 use pi_auth::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
+use pi_runtime::files::read_bounded;
 use pi_types::ClusterName;
 use zeroize::Zeroizing;
 
@@ -184,13 +184,9 @@ fn read(file: &Path) -> Result<Token, NoToken> {
     }
     let failed = |why: String| NoToken::Invalid(format!("error reading the token in {shown}: {why}"));
 
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 2));
-    std::fs::File::open(file)
-        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+    let bytes = std::fs::File::open(file)
+        .and_then(|file| read_bounded(file, FILE_BYTES_MAX as u64))
         .map_err(|cause| failed(plain(&cause)))?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(failed(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
-    }
     parse(&pi_types::text::read(&bytes).map_err(|why| failed(why.to_string()))?, &shown)
 }
 

@@ -20,12 +20,13 @@ mod login;
 mod region;
 mod regions;
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use pi_client::settings::Unusable;
 use pi_client::{Error, reason};
+use pi_runtime::files::read_bounded;
 use pi_types::terminal::escaped_lines;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -105,11 +106,7 @@ fn run<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
 
 /// Reads standard input. `example` is the command to suggest after a timeout.
 async fn input(example: &str) -> Result<Zeroizing<Vec<u8>>, Fault> {
-    let read = tokio::task::spawn_blocking(|| {
-        // Allocated once: growing would leave copies of a secret behind in freed memory.
-        let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
-        std::io::stdin().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes).map(|_| bytes)
-    });
+    let read = tokio::task::spawn_blocking(|| read_bounded(std::io::stdin(), INPUT_BYTES_MAX));
 
     let Ok(read) = tokio::time::timeout(IO_TIMEOUT, read).await else {
         return Err(Fault::other(format!(
@@ -117,14 +114,9 @@ async fn input(example: &str) -> Result<Zeroizing<Vec<u8>>, Fault> {
         )));
     };
 
-    let bytes = read
-        .map_err(|error| error.to_string())
+    read.map_err(|error| error.to_string())
         .and_then(|read| read.map_err(|cause| pi_client::plain(&cause)))
-        .map_err(|cause| Fault::other(format!("error reading standard input: {cause}")))?;
-    if bytes.len() as u64 > INPUT_BYTES_MAX {
-        return Err(Fault::other(format!("standard input exceeds the limit of {INPUT_BYTES_MAX} bytes")));
-    }
-    Ok(bytes)
+        .map_err(|cause| Fault::other(format!("error reading standard input: {cause}")))
 }
 
 /// Encodes a response as one line of JSON.

@@ -21,6 +21,9 @@ use crate::process::User;
 /// Larger than any chain, bundle or key. Keeps a wrong path from exhausting memory.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// The first buffer of [`read_bounded`]. It holds any usual key, token or credential.
+const FIRST_BUFFER_BYTES: usize = 8 * 1024;
+
 /// Why the file at a path cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -91,10 +94,40 @@ impl Error {
     }
 }
 
+/// Reads a file or stream to its end, and fails if it has more than `bytes_max` bytes. Leaves no
+/// copy of the content in freed memory.
+pub fn read_bounded(source: impl io::Read, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut source = source.take(bytes_max.saturating_add(1));
+    let mut buffer = Zeroizing::new(vec![0; FIRST_BUFFER_BYTES]);
+    let mut filled = 0;
+
+    loop {
+        // A `Vec` that grows by itself does not wipe its old allocation.
+        if filled == buffer.len() {
+            let mut larger = Zeroizing::new(vec![0; 2 * filled]);
+            larger[..filled].copy_from_slice(&buffer);
+            buffer = larger;
+        }
+        match source.read(&mut buffer[filled..]) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+
+    if filled as u64 > bytes_max {
+        let cause = format!("the content exceeds the limit of {bytes_max} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, cause));
+    }
+    buffer.truncate(filled);
+    Ok(buffer)
+}
+
 /// Reads a file that every user may read, such as a certificate, and converts it to UTF-8.
 pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    open(path, FILE_BYTES_MAX)?.0.read_to_end(&mut bytes).map_err(Error::io(path, "read"))?;
+    let (file, _) = open(path, FILE_BYTES_MAX)?;
+    let bytes = read_bounded(file, FILE_BYTES_MAX).map_err(Error::io(path, "read"))?;
     Ok(decode(path, &bytes)?.to_vec())
 }
 
@@ -108,7 +141,7 @@ pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     if metadata.uid() != 0 {
         check_owner(path, &metadata)?;
     }
-    decode(path, &read_secret(file, metadata.len()).map_err(Error::io(path, "read"))?)
+    decode(path, &read_bounded(file, FILE_BYTES_MAX).map_err(Error::io(path, "read"))?)
 }
 
 /// Converts the content of a file with certificates or keys to UTF-8.
@@ -141,7 +174,7 @@ pub fn read_owned(path: &Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Err
         check_owner(path, &metadata)?;
         check_mode(path, &metadata)?;
     }
-    read_secret(file.take(bytes_max), bytes_max).map_err(Error::io(path, "read"))
+    read_bounded(file.take(bytes_max), bytes_max).map_err(Error::io(path, "read"))
 }
 
 /// Writes a new file that only its owner can ever read, and makes its content and name durable.
@@ -253,16 +286,21 @@ fn check_owner(path: &Path, metadata: &Metadata) -> Result<(), WrongOwner> {
     if owner == user { Ok(()) } else { Err(WrongOwner { path: path.to_owned(), owner, user }) }
 }
 
-fn read_secret(mut file: impl io::Read, size: u64) -> io::Result<Zeroizing<Vec<u8>>> {
-    // One spare byte, so that reading to the end never grows the buffer and leaves a copy.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(size as usize + 1));
-    file.read_to_end(&mut bytes)?;
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bounded_read_returns_everything_up_to_its_limit_and_refuses_more() {
+        for size in [1, FIRST_BUFFER_BYTES, 5 * FIRST_BUFFER_BYTES + 1] {
+            let content = Vec::from_iter((0..=250).cycle().take(size));
+            assert_eq!(*read_bounded(&content[..], size as u64).unwrap(), content);
+            assert!(read_bounded(&content[..], size as u64 - 1).is_err());
+        }
+
+        let endless = read_bounded(io::repeat(0), 10).unwrap_err();
+        assert_eq!(endless.to_string(), "the content exceeds the limit of 10 bytes");
+    }
 
     #[test]
     fn a_private_file_has_mode_0600_and_is_never_overwritten() {

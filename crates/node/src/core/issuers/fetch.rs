@@ -1,6 +1,5 @@
 //! Gets an issuer's keys once: from a file, from a configured URL, or through discovery.
 
-use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use pi_auth::Token;
 use pi_auth::oidc::{KeySet, keys_url};
 use pi_net::https::{Get, Url};
 use pi_runtime::config::{Problem, Problems};
+use pi_runtime::files::read_bounded;
 use zeroize::Zeroizing;
 
 use super::config::Issuer;
@@ -109,7 +109,7 @@ fn read_keys(file: &Path) -> Result<(KeySet, String)> {
 }
 
 fn read_ca(file: &Path) -> Result<Vec<u8>> {
-    let bytes = read(file, CA_BYTES_MAX)?;
+    let bytes = read(file, CA_BYTES_MAX)?.to_vec();
     // The comments of a bundle may be in any encoding.
     let pem = pi_types::text::read(&bytes).map_or(bytes, |text| text.as_bytes().to_vec());
     let has_certificate = String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----");
@@ -118,20 +118,17 @@ fn read_ca(file: &Path) -> Result<Vec<u8>> {
 }
 
 fn read_token(file: &Path) -> Result<Token> {
-    let bytes = Zeroizing::new(read(file, DOCUMENT_BYTES_MAX)?);
+    let bytes = read(file, DOCUMENT_BYTES_MAX)?;
     let unreadable = || format!("cannot read {}", file.display());
     let text = pi_types::text::read(&bytes).with_context(unreadable)?;
     Token::new(text.trim().to_owned()).with_context(unreadable)
 }
 
-fn read(file: &Path, bytes_max: usize) -> Result<Vec<u8>> {
+fn read(file: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>> {
     let unreadable = || format!("cannot read {}", file.display());
     // Opening a pipe would block until another process writes to it.
     ensure!(file.metadata().with_context(unreadable)?.is_file(), "{} is not a regular file", file.display());
 
-    let mut bytes = Vec::new();
     let opened = std::fs::File::open(file).with_context(unreadable)?;
-    opened.take(bytes_max as u64 + 1).read_to_end(&mut bytes).with_context(unreadable)?;
-    ensure!(bytes.len() <= bytes_max, "{} exceeds the limit of {bytes_max} bytes", file.display());
-    Ok(bytes)
+    read_bounded(opened, bytes_max as u64).with_context(unreadable)
 }
