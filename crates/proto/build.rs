@@ -14,6 +14,7 @@ const FILES: &[&str] = &[
     "pi/regions/v1/regions.proto",
     "pi/admin/v1/admin.proto",
     "pi/admin/v1/credentials.proto",
+    "pi/admin/v1/dry_runs.proto",
     "pi/admin/v1/keys.proto",
     "pi/admin/v1/members.proto",
     "pi/admin/v1/tenants.proto",

@@ -69,6 +69,7 @@ use std::time::Duration;
 
 use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::credentials_client::CredentialsClient;
+use pi_proto::admin::v1::dry_runs_client::DryRunsClient;
 use pi_proto::admin::v1::keys_client::KeysClient;
 use pi_proto::admin::v1::members_client::MembersClient;
 use pi_proto::admin::v1::tenants_client::TenantsClient;
@@ -365,4 +366,22 @@ calls! {
     /// Operators: enables the current version's log format.
     Mutation finalize_upgrade = "finalize upgrade", MembersClient.finalize_upgrade(
         admin::FinalizeUpgradeRequest) -> admin::FinalizeUpgradeResponse;
+    /// Answers as [`Self::delete`] would, and changes nothing.
+    Read dry_run_delete = "delete secret (dry run)", DryRunsClient.delete_secret(
+        secrets::DeleteRequest) -> secrets::DeleteResponse;
+    /// Answers as [`Self::delete_and_purge`] would, and changes nothing.
+    Read dry_run_delete_and_purge = "delete secret (dry run)", DryRunsClient.delete_and_purge(
+        secrets::DeleteRequest) -> secrets::DeleteResponse;
+    /// Answers as [`Self::delete_pod`] would, and changes nothing.
+    Read dry_run_delete_pod = "delete pod (dry run)", DryRunsClient.delete_pod(
+        pods::DeleteRequest) -> pods::DeleteResponse;
+    /// Answers as [`Self::delete_credential`] would, and changes nothing.
+    Read dry_run_delete_credential = "delete credential (dry run)", DryRunsClient.delete_credential(
+        admin::DeleteCredentialRequest) -> admin::DeleteCredentialResponse;
+    /// Answers as [`Self::set_quota`] would, and changes nothing.
+    Read dry_run_set_quota = "set quota (dry run)", DryRunsClient.set_quota(
+        admin::SetQuotaRequest) -> admin::SetQuotaResponse;
+    /// Answers as [`Self::set_history`] would, and changes nothing.
+    Read dry_run_set_history = "set history (dry run)", DryRunsClient.set_history(
+        admin::SetHistoryRequest) -> admin::SetHistoryResponse;
 }

@@ -7,6 +7,7 @@
 mod admit;
 mod call;
 pub(crate) mod clock;
+mod dry_run;
 mod identity;
 pub(crate) mod issuers;
 pub(crate) mod operator;
@@ -29,6 +30,7 @@ use pi_types::limits::CREDENTIALS_MAX;
 pub(crate) use self::admit::Named;
 pub(crate) use self::call::Call;
 use self::clock::Clock;
+pub(crate) use self::dry_run::DryRun;
 use self::identity::Identities;
 use self::issuers::Issuers;
 use self::operator::Operator;

@@ -1,6 +1,7 @@
 //! The client listener: accepts gateways' connections and routes their requests to the services.
 
 mod bound;
+mod dry_runs;
 mod relay;
 mod routing;
 
@@ -13,6 +14,7 @@ use pi_net::trace::Traces;
 use pi_net::{ClientAuth, Expected, Listener, Security};
 use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
+use pi_proto::admin::v1::dry_runs_server::DryRunsServer;
 use pi_proto::admin::v1::keys_server::KeysServer;
 use pi_proto::admin::v1::members_server::MembersServer;
 use pi_proto::admin::v1::tenants_server::TenantsServer;
@@ -32,6 +34,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use self::bound::Bound;
+use self::dry_runs::DryRunService;
 use self::relay::Dispatcher;
 use self::routing::RoutingService;
 use crate::config::Checked;
@@ -104,6 +107,14 @@ pub(crate) fn routes(
     add!(TenantsServer, unary::tenants, credentials);
     add!(KeysServer, unary::keys, keys);
     add!(ReadersServer, unary::readers, operations);
+
+    let dry_runs = &Arc::new(DryRunService {
+        secrets: secrets.clone(),
+        pods: pods.clone(),
+        credentials: credentials.clone(),
+        admin: operations.clone(),
+    });
+    add!(DryRunsServer, unary::dry_runs, dry_runs);
 
     // Routing, like health, has no limit: it must answer while the node is overloaded.
     let target = Arc::new(Dispatcher::new(relayed, bound.clone()));

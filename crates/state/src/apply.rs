@@ -94,6 +94,13 @@ pub struct Applied {
     pub cache: Cache,
 }
 
+/// The outcome that `command` would have as the next log entry. Its writes are discarded.
+pub fn dry_run(state: &dyn Read, command: &Command) -> Result<Outcome, Fatal> {
+    let mut txn = Txn::begin(state)?;
+    let last_change = txn.header.revision.saturating_sub(txn.header.revision_base);
+    Ok(txn.apply(last_change.saturating_add(1), command)?.outcome)
+}
+
 impl<'a> Txn<'a> {
     /// Begins a transaction on a state that must not change until its writes are committed.
     pub fn begin(base: &'a dyn Read) -> Result<Txn<'a>, Fatal> {

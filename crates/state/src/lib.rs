@@ -25,7 +25,7 @@ mod response;
 mod store;
 mod version;
 
-pub use apply::{Applied, Cache, Txn};
+pub use apply::{Applied, Cache, Txn, dry_run};
 pub use command::{
     CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR,
     LOSSLESS_ROLLBACKS, NewCredential, PAYLOAD_HISTORY, REQUEST_RESERVES, RESEALS_ADD_SUMMARIES,

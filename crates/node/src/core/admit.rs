@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::identity::Identified;
 use super::scope::{Namespaced, check_scope};
-use super::{Call, Core, Reply};
+use super::{Call, Core, DryRun, Reply};
 use crate::audit::{AuditContext, Notes};
 use crate::failure::RequestInfo;
 use crate::status::to_status;
@@ -55,6 +55,7 @@ impl Core {
         action: Action,
         named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<(Call, T), Status> {
+        let is_dry_run = request.extensions().get::<DryRun>().is_some();
         // The extensions hold the permit of `server::bound`.
         let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
         let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
@@ -125,7 +126,7 @@ impl Core {
             self.audit.refused(context, &failure, &status);
             status
         })?;
-        Ok((call, request.into_inner()))
+        Ok((Call { is_dry_run, ..call }, request.into_inner()))
     }
 
     /// Runs the checks against what this node has applied. On success the call takes `info`.
@@ -162,6 +163,7 @@ impl Core {
             request_id,
             identified,
             action,
+            is_dry_run: false,
             skip_audit: false,
             revision: None,
             notes: Notes::default(),
@@ -201,7 +203,7 @@ impl Core {
     /// Audits a handler's result and builds the reply. A payload waits for its audit record.
     pub(crate) async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
         let message = result.map_err(|failure| self.refuse(call, &failure))?;
-        if !call.skip_audit {
+        if !call.skip_audit && !call.is_dry_run {
             call.record(call.revision).await.map_err(|failure| self.refuse(call, &failure))?;
         }
         self.readers.note(call, || self.clock.now_ms());

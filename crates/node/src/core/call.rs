@@ -22,6 +22,8 @@ pub(crate) struct Call {
     /// When a watch ends: the caller's own deadline, which `limits.deadline_max_ms` does not cap.
     pub watch_until: Option<Instant>,
     pub identified: Identified,
+    /// Set if `Core::propose` must only try the command. A success is then not audited.
+    pub is_dry_run: bool,
     /// Set if a success needs no audit record: nothing changed, or the record is already written.
     pub skip_audit: bool,
     /// The region's revision, for the audit record of a success.
@@ -174,6 +176,7 @@ mod tests {
             request_id: "0190163d-8694-739b-aea5-966c26f8ad91".parse().unwrap(),
             identified: Identified { caller, credential: None, login: None, since: None },
             action: Action::AccessSecret,
+            is_dry_run: false,
             skip_audit: false,
             revision: None,
             notes: Notes::default(),

@@ -12,6 +12,7 @@ use crate::{Failure, Result};
 
 impl Core {
     /// Proposes a caller's command and waits until it is applied. A rejection becomes a failure.
+    /// A dry run gets the same answer, and proposes nothing.
     pub(crate) async fn propose(
         &self,
         call: &Call,
@@ -21,6 +22,10 @@ impl Core {
         let command = self.command(call, tenant, kind)?;
         self.check_copies(&command)?;
         self.check_room(&command)?;
+        if call.is_dry_run {
+            return self.dry_run(call, &command).await;
+        }
+
         let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
         let time_left = call.deadline.saturating_duration_since(Instant::now());
         let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
@@ -41,7 +46,8 @@ impl Core {
             tenant: tenant.cloned(),
             principal: call.identified.name().ok_or_else(|| call.denied())?.clone(),
             caller: call.identified.authority(),
-            request_id: call.request_id,
+            // A dry run is never the retry of an earlier change.
+            request_id: if call.is_dry_run { self.clock.new_request_id() } else { call.request_id },
             kind,
         })
     }

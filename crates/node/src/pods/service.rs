@@ -48,7 +48,8 @@ impl Pods for PodService {
 
 impl PodService {
     async fn create_pod(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
-        let (validate_only, bytes) = (request.validate_only, request.manifest.len());
+        call.is_dry_run = request.validate_only;
+        let bytes = request.manifest.len();
         let parse = move || requests::create_pod(&request);
         let (_turn, parsed) = if bytes > SMALL_MANIFEST_BYTES_MAX {
             (Some(self.core.wait_for_large_turn(call).await?), self.core.compute(call, parse).await?)
@@ -58,7 +59,6 @@ impl PodService {
         let (namespace, manifest) = parsed?;
         call.about_pod(&namespace, manifest.name());
         check_scope(&call.identified.caller, &namespace)?;
-        call.skip_audit = validate_only;
 
         let containers = manifest.containers().iter().filter(|container| !container.init).count();
         let new = NewPod {
@@ -72,10 +72,11 @@ impl PodService {
             manifest: manifest.json().to_owned(),
         };
 
-        let (pod, Usage { used, quota }) = match validate_only {
-            true => self.validate_pod(call, new).await?,
-            false => self.store_pod(call, new, manifest.json()).await?,
-        };
+        let (mut pod, Usage { used, quota }) = self.store_pod(call, new, manifest.json()).await?;
+        if call.is_dry_run {
+            pod.uid.clear();
+            pod.status = None;
+        }
 
         call.revision = Some(pod.revision);
         let pod = Some(Pod { manifest: manifest.json().to_owned(), ..pod });
@@ -100,31 +101,6 @@ impl PodService {
         }
 
         Ok((pod.into_wire(self.core.region()), Usage { used, quota }))
-    }
-
-    /// Runs the state machine's checks against the current state. The returned pod has no uid,
-    /// revision or times, and the usage does not count it.
-    async fn validate_pod(&self, call: &Call, new: NewPod) -> Result<(Pod, Usage)> {
-        let tenant = call.tenant()?;
-        let view = self.core.view(call).await?;
-        if query::pod(&*view, tenant, &new.namespace, &new.name)?.is_some() {
-            return Err(Failure::Rejected(Reject::PodExists));
-        }
-        let Usage { used, quota } = query::pod_usage(&*view, tenant)?;
-        if used >= quota {
-            return Err(Failure::Rejected(Reject::PodQuotaExceeded { used, quota }));
-        }
-        let pod = Pod {
-            name: new.name.into(),
-            namespace: new.namespace.into(),
-            region: self.core.region().to_string(),
-            labels: new.labels.into(),
-            pull_secrets: new.pull_secrets.into_iter().map(String::from).collect(),
-            node_selector: new.node_selector.into(),
-            containers: new.containers,
-            ..Pod::default()
-        };
-        Ok((pod, Usage { used, quota }))
     }
 
     async fn get_pod(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {

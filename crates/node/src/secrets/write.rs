@@ -16,7 +16,7 @@ use std::time::Instant;
 use pi_proto::secrets::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse,
 };
-use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
+use pi_state::{CommandKind, Outcome, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
 use pi_types::docker_config::{Age, Summary, drop_revealing};
 use pi_types::{Annotations, Payload, SeedId, Uid};
 use serde_json::json;
@@ -43,16 +43,11 @@ impl SecretService {
         call: &mut Call,
         request: CreateRequest,
     ) -> Result<CreateResponse> {
-        let validate_only = request.validate_only;
+        call.is_dry_run = request.validate_only;
         note_target(call, &request.namespace, &request.name);
         let mut create = Create::read(request)?;
         let dropped = self.drop_credentials(call, &mut create.annotations, create.payload.expose()).await?;
         create.warnings.extend(dropped);
-
-        if validate_only {
-            call.skip_audit = true;
-            return self.validate_create(call, create).await;
-        }
 
         let Create { target, labels, annotations, payload, mut warnings } = create;
         let tenant = call.tenant()?;
@@ -76,12 +71,17 @@ impl SecretService {
                     }
 
                     let registries = secret.summary.as_ref().map(Summary::registries).unwrap_or_default();
-                    let created = (!response.replayed).then_some(&secret);
-                    let time_ms = secret.create_time_ms;
+                    let created = (!response.replayed && !call.is_dry_run).then_some(&secret);
+                    let time_ms = if call.is_dry_run { i64::MAX } else { secret.create_time_ms };
                     warnings.extend(self.overlaps(call, &target, time_ms, registries, created).await);
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
-                    let secret = Some(secret.into_wire(self.core.region()));
+
+                    let mut secret = secret.into_wire(self.core.region());
+                    if call.is_dry_run {
+                        secret.uid.clear();
+                    }
+                    let secret = Some(secret);
                     return Ok(CreateResponse { secret, quota_used: used, quota_limit: quota, warnings });
                 }
                 Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
@@ -90,47 +90,14 @@ impl SecretService {
         }
     }
 
-    /// Runs the state machine's checks, in its order, against the current state. The returned
-    /// secret has no uid, revision or times, and `quota_used` does not count it.
-    async fn validate_create(&self, call: &Call, create: Create) -> Result<CreateResponse> {
-        let Create { target, labels, annotations, payload, mut warnings } = create;
-        let tenant = call.tenant()?;
-        let view = self.core.view(call).await?;
-        if query::get(&*view, tenant, &target.namespace, &target.name)?.is_some() {
-            return Err(Failure::Rejected(Reject::AlreadyExists));
-        }
-        let query::Usage { used, quota } = query::usage(&*view, tenant)?;
-        if used >= quota {
-            return Err(Failure::Rejected(Reject::QuotaExceeded { used, quota }));
-        }
-        warnings.extend(self.overlaps(call, &target, i64::MAX, payload.summary().registries(), None).await);
-
-        let meta = SecretMeta {
-            namespace: target.namespace,
-            name: target.name,
-            uid: Uid::from_bytes([0; 16]),
-            labels,
-            annotations,
-            revision: 0,
-            generation: FIRST_GENERATION,
-            create_time_ms: 0,
-            update_time_ms: 0,
-            payload_bytes: bytes_of(&payload),
-            summary: self.storable(payload.summary()),
-        };
-        let mut secret = meta.into_wire(self.core.region());
-        secret.uid.clear();
-        Ok(CreateResponse { secret: Some(secret), quota_used: used, quota_limit: quota, warnings })
-    }
-
     pub(crate) async fn update_secret(
         &self,
         call: &mut Call,
         request: UpdateRequest,
     ) -> Result<UpdateResponse> {
-        let validate_only = request.validate_only;
+        call.is_dry_run = request.validate_only;
         note_target(call, &request.namespace, &request.name);
-        self.run_update(call, Update::read(request)?, validate_only).await
+        self.run_update(call, Update::read(request)?).await
     }
 
     pub(crate) async fn purging_update(
@@ -139,29 +106,19 @@ impl SecretService {
         request: UpdateRequest,
     ) -> Result<UpdateResponse> {
         call.detail(json!({ "purge": true }));
-        let validate_only = request.validate_only;
+        call.is_dry_run = request.validate_only;
         note_target(call, &request.namespace, &request.name);
-        self.run_update(call, Update::read_purging(request)?, validate_only).await
+        self.run_update(call, Update::read_purging(request)?).await
     }
 
-    async fn run_update(
-        &self,
-        call: &mut Call,
-        mut update: Update,
-        validate_only: bool,
-    ) -> Result<UpdateResponse> {
-        if self.check_annotations(call, &mut update).await? && validate_only {
+    async fn run_update(&self, call: &mut Call, mut update: Update) -> Result<UpdateResponse> {
+        if self.check_annotations(call, &mut update).await? && call.is_dry_run {
             // Without this record a caller could guess passwords unaudited.
             call.record_comparison();
         }
 
         let overlaps = self.new_overlaps(call, &update).await;
         update.warnings.extend(overlaps);
-
-        if validate_only {
-            call.skip_audit = true;
-            return self.validate_update(call, update).await;
-        }
 
         // Each attempt seals for the secret's current generation. A concurrent update causes
         // another.
@@ -183,6 +140,10 @@ impl SecretService {
             let response = self.core.propose(call, Some(call.tenant()?), kind).await?;
             match response.outcome {
                 Outcome::Updated { secret, changed } => {
+                    if call.is_dry_run && update.payload.is_some() {
+                        // Without this record a caller could guess payloads unaudited.
+                        call.record_comparison();
+                    }
                     if response.replayed {
                         check_retry(update.labels.is_none_or(|labels| labels == secret.labels))?;
                         check_retry(
@@ -311,37 +272,6 @@ impl SecretService {
             Some((meta, _)) => (meta.uid, meta.generation.saturating_add(1)),
         };
         Ok((Some(self.seal(call, target, version, payload.expose(), payload.summary()).await?), None))
-    }
-
-    async fn validate_update(&self, call: &Call, update: Update) -> Result<UpdateResponse> {
-        let Update { target, payload, labels, annotations, expect_uid, expect_revision, warnings, .. } =
-            update;
-        let view = self.core.view(call).await?;
-        let stored = query::payload(&*view, call.tenant()?, &target.namespace, &target.name)?;
-        let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
-
-        // Apply the update to a copy, with the state machine's preconditions.
-        let mut meta = stored.0.clone();
-        let SecretMeta { uid, revision, .. } = meta;
-        if expect_uid.is_some_and(|expected| expected != uid)
-            || expect_revision.is_some_and(|expected| expected != revision)
-        {
-            return Err(Failure::Rejected(Reject::PreconditionFailed { uid, revision }));
-        }
-        meta.labels = labels.unwrap_or(meta.labels);
-        meta.annotations = annotations.unwrap_or(meta.annotations);
-        let mut changed = meta != stored.0;
-
-        if let Some(payload) = payload {
-            // Without this record a caller could guess payloads unaudited.
-            call.record_comparison();
-            if !self.is_stored(call, &stored, &payload).await? {
-                meta.payload_bytes = bytes_of(&payload);
-                meta.summary = self.storable(payload.summary());
-                changed = true;
-            }
-        }
-        Ok(UpdateResponse { secret: Some(meta.into_wire(self.core.region())), changed, warnings })
     }
 
     pub(crate) async fn delete_secret(

@@ -50,8 +50,20 @@ fn key() -> String {
     "acme:ci".parse::<DeclaredName>().unwrap().access_key().to_string()
 }
 
+/// Applies a credential, and checks that a dry run predicts the answer without changing the record.
 async fn apply(node: &Harness, request: Request<ApplyCredentialRequest>) -> Result<(), Status> {
-    TenantsClient::new(node.channel.clone()).apply_credential(request).await.map(drop)
+    let mut client = TenantsClient::new(node.channel.clone());
+    let mut dry_run =
+        Request::new(ApplyCredentialRequest { validate_only: true, ..request.get_ref().clone() });
+    *dry_run.metadata_mut() = request.metadata().clone();
+
+    let before = record(node).await;
+    let predicted = client.apply_credential(dry_run).await;
+    assert_eq!(record(node).await, before);
+
+    let answer = client.apply_credential(request).await;
+    assert_eq!(predicted.as_ref().err().map(Status::message), answer.as_ref().err().map(Status::message));
+    answer.map(drop)
 }
 
 async fn record(node: &Harness) -> Option<Credential> {

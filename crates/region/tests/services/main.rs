@@ -9,6 +9,7 @@ mod clock;
 mod credentials;
 mod declared;
 mod disk;
+mod dry_runs;
 mod group;
 mod harness;
 mod history;

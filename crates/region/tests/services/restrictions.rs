@@ -72,7 +72,7 @@ fn manifest(name: &str, namespace: &str) -> String {
 }
 
 /// Creates a secret and a pod of tenant acme.
-async fn fill(node: &Harness, namespace: &str, name: &str) {
+pub async fn fill(node: &Harness, namespace: &str, name: &str) {
     let secret = CreateRequest { namespace: namespace.into(), ..create_request(name) };
     node.secrets().create(tenant("acme", secret)).await.unwrap();
     let pod = pods::CreateRequest {
@@ -92,12 +92,18 @@ struct Method {
 impl Method {
     fn all() -> Vec<Self> {
         let set = FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET).unwrap();
+        let mut messages = std::collections::BTreeMap::new();
+        for file in &set.file {
+            messages.extend(
+                file.message_type.iter().map(|it| (format!(".{}.{}", file.package(), it.name()), it)),
+            );
+        }
+
         let mut all = Vec::new();
         for file in set.file.iter().filter(|file| file.package() != "pi.raft.v1") {
             for (service, method) in file.service.iter().flat_map(|it| it.method.iter().map(move |m| (it, m)))
             {
-                let is_input = |name: &str| method.input_type() == format!(".{}.{name}", file.package());
-                let input = file.message_type.iter().find(|it| is_input(it.name())).unwrap();
+                let input = messages[method.input_type()];
                 all.push(Self {
                     path: format!("/{}.{}/{}", file.package(), service.name(), method.name()),
                     fields: input.field.iter().map(|it| (it.name().to_owned(), it.number() as u32)).collect(),

@@ -4,9 +4,8 @@ use pi_proto::admin::v1::tenants_server::Tenants;
 use pi_proto::admin::v1::{
     ApplyCredentialRequest, ApplyCredentialResponse, ListTenantsRequest, ListTenantsResponse, Tenant,
 };
-use pi_proto::problem::{Kind, LogFormat};
+use pi_state::CommandKind;
 use pi_state::query::{self, TenantSummary};
-use pi_state::{CommandKind, DECLARED_CREDENTIALS};
 use pi_types::authorize::Action;
 use tonic::Request;
 
@@ -60,23 +59,14 @@ impl Credentials {
         call: &mut Call,
         request: ApplyCredentialRequest,
     ) -> Result<ApplyCredentialResponse> {
-        let ApplyCredentialRequest { replace, validate_only, .. } = request;
+        call.is_dry_run = request.validate_only;
+        let replace = request.replace;
         let new = requests::apply(request)?;
         self.check_new(call, "applied", &new)?;
 
-        if validate_only {
-            call.skip_audit = true;
-            self.core.view(call).await?;
-            let allowed = self.core.replica().log_format();
-            if allowed < DECLARED_CREDENTIALS {
-                return Err(Kind::UpgradeNotFinal(LogFormat { needed: DECLARED_CREDENTIALS, allowed }).into());
-            }
-            return Ok(ApplyCredentialResponse::default());
-        }
-
         let kind = CommandKind::ApplyCredential { credential: new.clone(), replace };
         let credential = self.change(call, "applied", kind, |record| is_record_of(&new, record)).await?;
-        Ok(ApplyCredentialResponse { credential: Some(credential) })
+        Ok(ApplyCredentialResponse { credential: (!call.is_dry_run).then_some(credential) })
     }
 }
 
