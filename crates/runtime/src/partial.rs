@@ -3,7 +3,7 @@
 
 use std::fs::{File, OpenOptions, Permissions, remove_file, rename};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 /// A temporary file that is removed on drop, unless [`Partial::persist`] has renamed it.
@@ -34,6 +34,21 @@ impl Partial {
         Ok(Self { file, temporary, path: path.to_owned() })
     }
 
+    /// Gives the new file the owner, the mode and, on Linux, the access control list of `original`.
+    pub fn copy_access(&self, original: &File) -> io::Result<()> {
+        let metadata = original.metadata()?;
+        fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()))?;
+
+        // With an ACL, the group's bits of a mode are only a mask. Without it they grant access, so
+        // the ACL comes first. It sets the mode too, and NFS may drop it on a later change of mode.
+        #[cfg(target_os = "linux")]
+        copy_acl(original, &self.file)?;
+        if self.file.metadata()?.mode() != metadata.mode() {
+            self.file.set_permissions(metadata.permissions())?;
+        }
+        Ok(())
+    }
+
     /// Replaces the destination, so that the new file survives a power cut.
     pub fn persist(self) -> io::Result<()> {
         (&self.file).flush()?;
@@ -48,4 +63,28 @@ impl Drop for Partial {
         // This fails harmlessly after the rename.
         let _ = remove_file(&self.temporary);
     }
+}
+
+/// Copies an access control list, or removes the one that `to` has inherited from its directory.
+#[cfg(target_os = "linux")]
+fn copy_acl(from: &File, to: &File) -> io::Result<()> {
+    use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
+    use rustix::io::Errno;
+
+    /// Linux's limit for an extended attribute.
+    const ACL_BYTES_MAX: usize = 64 * 1024;
+
+    let mut acl = vec![0_u8; ACL_BYTES_MAX];
+    for name in ["system.posix_acl_access", "system.nfs4_acl"] {
+        match fgetxattr(from, name, &mut acl[..]) {
+            Ok(length) => fsetxattr(to, name, &acl[..length], XattrFlags::empty())?,
+            Err(Errno::NODATA | Errno::NOTSUP) => {
+                if fgetxattr(to, name, &mut acl[..]).is_ok() {
+                    fremovexattr(to, name)?;
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
