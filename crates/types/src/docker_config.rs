@@ -8,7 +8,7 @@
 //! - [`Catalog`], [`Offer`] and [`Rank`] choose one credential for an image by Pi's rule.
 //! - [`Address`] defines which spellings name the same registry, and [`ImageName`] normalizes the
 //!   names of images.
-//! - [`Logins`] edits the entries of a payload.
+//! - [`Logins`] edits the entries of a payload, and [`OpaqueLogin`] compares them.
 //! - [`drop_revealing`] removes annotations that contain a credential.
 //! - [`Summary`] is the non-secret metadata of a payload.
 //!
@@ -18,6 +18,7 @@
 mod address;
 mod catalog;
 mod choice;
+mod compare;
 mod expiry;
 mod go_url;
 mod image;
@@ -33,6 +34,7 @@ mod write;
 pub use address::{Address, registry, same_registry};
 pub use catalog::Catalog;
 pub use choice::{Age, Offer, Rank};
+pub use compare::OpaqueLogin;
 pub use image::ImageName;
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};
 pub use leak::drop_revealing;
