@@ -237,13 +237,19 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
         .collect();
 
     let mut found = BTreeMap::new();
+    let mut left_out = Vec::new();
     for name in names {
         let (_, registry) = server(name.as_bytes())?;
         match region.find(&registry).await {
             Ok(credential) => _ = found.insert(name, credential.username),
             Err(fault @ Fault::Unavailable(_)) => return Err(fault),
-            Err(fault) => report(&format!("{name} is left out: {}", fault.text())),
+            Err(fault) => {
+                report(&format!("{name} is left out: {}", fault.text()));
+                left_out.push((name, fault.text().to_owned()));
+            }
         }
     }
+
+    explain::left_out(&left_out);
     Ok(found)
 }

@@ -38,6 +38,13 @@ pub(crate) async fn missing(reason: &str, regions: &Regions) {
     }
 }
 
+/// Names the registries that a list leaves out, each with its cause.
+pub(crate) fn left_out(causes: &[(String, String)]) {
+    if is_wanted() {
+        eprintln!("{}", json!({"leftOut": causes}));
+    }
+}
+
 pub(crate) fn is_setup_wanted() -> bool {
     std::env::var_os("PI_EXPLAIN").is_some_and(|value| value == "setup")
 }
