@@ -22,7 +22,7 @@ use problems::{REPORTED_MAX, within};
 pub struct Source {
     /// Configuration file (TOML).
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// Override a setting, such as `--set limits.drain_ms=500`. Can be repeated. Environment
     /// variables also override settings, such as PI_GATEWAY_LIMITS__DRAIN_MS=500.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
