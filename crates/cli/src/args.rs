@@ -115,9 +115,6 @@ pub(crate) struct GlobalArgs {
     /// Retry a change whose outcome is unknown, using the request id from the error message
     #[arg(long, global = true, value_name = "ID")]
     pub request_id: Option<pi_types::RequestId>,
-    /// The command line without secrets, for retry hints. `None` if it is not safe to show.
-    #[arg(skip)]
-    pub typed: Option<String>,
 }
 
 impl GlobalArgs {

@@ -16,7 +16,7 @@ use pi_types::terminal::shell_word;
 
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::typed;
+use crate::hint::Audience;
 
 pub use pi_client::ConfigFile;
 pub use pi_client::config::Config;
@@ -45,10 +45,10 @@ pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
     let settings = file.resolved(&path).settings(&options, &|name| cx.var(name).map(str::to_owned), side)?;
     if !settings.is_editable() && settings.has_login_command() {
         // The command is refused, with the advice to import this file into another.
-        typed::forget_config();
+        cx.typed.forget_config();
     }
     if let Ok(servers) = settings.endpoints() {
-        typed::remember_servers(servers);
+        cx.typed.set_servers(servers);
     }
     Ok(settings)
 }
@@ -85,7 +85,7 @@ pub(crate) fn load_current(cx: &Context) -> Result<(ConfigFile, PathBuf)> {
     let path = path(cx)?;
     match load(&path, cx) {
         Err(_) if path.is_file() && KeyFile::read(&path).is_ok_and(|file| file.connection.is_none()) => {
-            typed::forget_config();
+            cx.typed.forget_config();
             let shown = path.display().to_string();
             let (source, unset) = if cx.global.config.is_some() {
                 ("--config", "")
@@ -152,7 +152,7 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
     for (secret_key, (key, user)) in keys(&before.config).into_iter().filter(|(it, _)| !kept.contains_key(it))
     {
         let saved = save_key(path, key, secret_key).map_err(failed)?.display().to_string();
-        let restore = typed::with_connection("`pi config set-credentials`").replace('`', "");
+        let restore = cx.typed.complete("pi config set-credentials", Audience::User);
         cx.warn(&format!(
             "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file if \
              you do not need the key. The credential stays valid until it is disabled or deleted. To undo: \

@@ -14,7 +14,8 @@ use zeroize::Zeroizing;
 use crate::args::{DryRun, GlobalArgs};
 use crate::changes::Changes;
 use crate::failure::{Failure, Result};
-use crate::typed;
+use crate::fanout::labelled;
+use crate::hint::{Audience, CommandLine, Hint};
 
 /// Maximum size of a password or credential read from stdin or a file. It is far above the payload
 /// limit, but keeps a wrong file from exhausting memory.
@@ -27,6 +28,7 @@ pub(crate) struct Context {
     /// The `--dry-run` of the command line, in any position.
     pub dry_run: DryRun,
     pub changes: Arc<Changes>,
+    pub typed: Rc<CommandLine>,
     /// Whether the shell has started this process to complete a word.
     pub is_completing: bool,
     vars: BTreeMap<String, String>,
@@ -37,6 +39,7 @@ pub(crate) struct Context {
 
 struct Streams {
     stdin: Box<dyn Read>,
+    has_read_stdin: bool,
     out: Box<dyn Write>,
     err: Box<dyn Write>,
     /// Why standard output has failed. Nothing more is written to it.
@@ -49,6 +52,7 @@ impl Default for Streams {
     fn default() -> Self {
         Self {
             stdin: Box::new(io::empty()),
+            has_read_stdin: false,
             out: Box::new(io::sink()),
             err: Box::new(io::sink()),
             out_error: None,
@@ -128,10 +132,15 @@ impl Context {
 
     /// Reads stdin to the end. Fails if it has more than `bytes_max` bytes.
     pub(crate) fn read_stdin(&self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
+        self.streams.borrow_mut().has_read_stdin = true;
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, so your input is visible. Press Ctrl-D to finish");
         }
         read_bounded(&mut self.streams.borrow_mut().stdin, bytes_max, "standard input")
+    }
+
+    pub(crate) fn has_read_stdin(&self) -> bool {
+        self.streams.borrow().has_read_stdin
     }
 
     /// Writes data to standard output: unchanged for a program, and with control characters escaped
@@ -173,9 +182,23 @@ impl Context {
     }
 
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options
-    /// to any `pi` command that the line suggests.
+    /// to any `pi` command in backticks.
     pub(crate) fn note(&self, line: &str) {
-        self.show(&typed::with_connection(line));
+        self.note_for(Audience::User, line);
+    }
+
+    /// Like [`Context::note`], for a line that may pass a command on to an operator.
+    pub(crate) fn note_for(&self, audience: Audience, line: &str) {
+        self.show(&self.typed.complete_quoted(line, audience));
+    }
+
+    /// Writes `error: [LABEL: ]MESSAGE` and the failure's hint to standard error.
+    pub(crate) fn error(&self, label: Option<&str>, failure: &Failure) {
+        let mut message = self.typed.complete_quoted(&failure.to_string(), failure.audience());
+        if let Some(Hint { text, command }) = failure.hint() {
+            message += &format!("{text}:\n  {}", self.typed.complete(command, Audience::User));
+        }
+        self.show(&format!("error: {}", labelled(label, &message)));
     }
 
     /// Like [`Context::note`], but changes no command in the text.

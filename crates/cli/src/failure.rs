@@ -1,10 +1,10 @@
 //! The errors of `pi` and their exit codes. `pi_client::explain` composes the messages for errors
 //! from the service.
 
-use std::fmt;
-
 use pi_client::settings::Unusable;
 use pi_client::{explain, reason};
+
+use crate::hint::{Audience, Hint};
 
 pub(crate) const EXIT_OK: u8 = 0;
 /// The command failed and changed nothing.
@@ -26,6 +26,18 @@ pub(crate) const EXIT_DIFFERS: u8 = 7;
 pub(crate) const OLDER_REGION: &str = "the region runs an older release, which does not support this command \
      or one of its options. Nothing was changed there. To see the versions: `pi version`";
 
+/// The errors whose remedy is a command for an operator.
+const NEED_AN_OPERATOR: [&str; 8] = [
+    reason::HISTORY_OFF,
+    reason::ISSUER_UNAVAILABLE,
+    reason::POD_QUOTA_EXCEEDED,
+    reason::QUOTA_EXCEEDED,
+    reason::REQUEST_FROM_FUTURE,
+    reason::REQUEST_TOO_OLD,
+    reason::STORAGE_FULL,
+    reason::UNAUTHENTICATED,
+];
+
 /// The result of a command, or of a part of it.
 pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
@@ -38,12 +50,15 @@ pub(crate) enum Failure {
     /// A client-side error, such as an unreadable file. The text has the cause and the remedy.
     #[error("{0}")]
     Local(String),
+    /// A client-side error whose remedy is a command for an operator.
+    #[error("{0}")]
+    NeedsOperator(String),
     /// The service returned an error or did not respond.
-    #[error("{}", service_text(source, retry_hint.as_deref()))]
+    #[error("{}", service_text(source, retry_hint.as_ref()))]
     Service {
         source: Box<pi_client::Error>,
         /// Instructions for completing a change whose outcome is unknown.
-        retry_hint: Option<String>,
+        retry_hint: Option<Hint>,
     },
     /// A request that only validates a change got no answer.
     #[error("region {region}: {cause}. This was a dry run, so nothing was changed")]
@@ -68,15 +83,12 @@ pub(crate) enum Failure {
     Differs,
 }
 
-/// The client's explanation, unless that would call a region down whose gateway has wrong seeds.
-fn service_text(error: &pi_client::Error, retry_hint: Option<&str>) -> String {
-    match error {
-        pi_client::Error::Unavailable(unavailable) if unavailable.cause.contains("`seeds`") => {
-            format!("{}. Nothing was changed", unavailable.cause)
-        }
-        _ if error.reason() == Some(reason::UNKNOWN_METHOD) => OLDER_REGION.to_owned(),
-        _ => explain::text(error, retry_hint),
+/// The client's explanation. A hint takes the place of its advice for an unknown outcome.
+fn service_text(error: &pi_client::Error, hint: Option<&Hint>) -> String {
+    if error.reason() == Some(reason::UNKNOWN_METHOD) {
+        return OLDER_REGION.to_owned();
     }
+    explain::text(error, hint.map(|_| ""))
 }
 
 impl From<pi_client::KeyFileError> for Failure {
@@ -89,9 +101,6 @@ impl From<Unusable> for Failure {
     fn from(unusable: Unusable) -> Failure {
         match unusable {
             Unusable::Given(text) => Failure::Usage(text),
-            Unusable::Configured(text) if text.starts_with("invalid secret key:") => Failure::Local(format!(
-                "{text}. If the key is REDACTED, it was copied from config view, which needs --raw to show it"
-            )),
             Unusable::Configured(text) => Failure::Local(text),
         }
     }
@@ -106,13 +115,31 @@ impl Failure {
         Failure::Local(text.into())
     }
 
+    /// The failure without the document that it belongs to.
+    fn cause(&self) -> &Failure {
+        if let Failure::At { failure, .. } = self { failure.cause() } else { self }
+    }
+
+    /// The error of the service, if that is the cause.
+    pub(crate) fn service(&self) -> Option<&pi_client::Error> {
+        if let Failure::Service { source, .. } = self.cause() { Some(source) } else { None }
+    }
+
+    pub(crate) fn hint(&self) -> Option<&Hint> {
+        if let Failure::Service { retry_hint, .. } = self.cause() { retry_hint.as_ref() } else { None }
+    }
+
+    pub(crate) fn audience(&self) -> Audience {
+        match self.cause() {
+            Failure::NeedsOperator(_) => Audience::Operator,
+            _ if NEED_AN_OPERATOR.iter().any(|reason| self.is(reason)) => Audience::Operator,
+            _ => Audience::User,
+        }
+    }
+
     /// Whether the outcome is unknown, so that the change may have been applied.
     pub(crate) fn may_have_happened(&self) -> bool {
-        match self {
-            Failure::Service { source, .. } => matches!(**source, pi_client::Error::Unknown { .. }),
-            Failure::At { failure, .. } => failure.may_have_happened(),
-            _ => false,
-        }
+        matches!(self.service(), Some(pi_client::Error::Unknown { .. }))
     }
 
     /// Whether a retry may succeed: the region was unavailable, or the outcome is unknown.
@@ -123,11 +150,7 @@ impl Failure {
 
     /// Whether the service returned this [`pi_client::reason`].
     pub(crate) fn is(&self, reason: &str) -> bool {
-        match self {
-            Failure::Service { source, .. } => source.reason() == Some(reason),
-            Failure::At { failure, .. } => failure.is(reason),
-            _ => false,
-        }
+        self.service().is_some_and(|error| error.reason() == Some(reason))
     }
 
     /// Whether the region has no credential with the caller's keys.
@@ -183,14 +206,6 @@ impl Tally {
     /// 3 if only some failed.
     pub(crate) fn outcome(self) -> Result {
         if self.failed == 0 { Ok(()) } else { Err(Failure::Counted(self)) }
-    }
-}
-
-/// Formats `error: [REGION: ]MESSAGE`.
-pub(crate) fn error_line(region: Option<&str>, failure: &dyn fmt::Display) -> String {
-    match region {
-        Some(region) => format!("error: {region}: {failure}"),
-        None => format!("error: {failure}"),
     }
 }
 

@@ -11,7 +11,7 @@ use pi_client::settings::{Regions, Settings};
 use pi_types::RegionName;
 
 use crate::context::Context;
-use crate::failure::{Failure, Result, Tally, error_line};
+use crate::failure::{Failure, Result, Tally};
 use crate::session::{Region, Session};
 
 /// Delay before the "waiting for" note.
@@ -115,7 +115,7 @@ impl Tally {
             Err(failure) => {
                 self.failed += 1;
                 self.unknown += usize::from(failure.may_have_happened());
-                cx.note(&error_line(label, failure));
+                cx.error(label, failure);
             }
         }
         outcome.ok()

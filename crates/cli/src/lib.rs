@@ -7,7 +7,7 @@
 //! `manifest`.
 //!
 //! **Invariant:** standard output carries only data. Notes, warnings and errors go to standard
-//! error, and errors always through `failure::error_line`.
+//! error, and errors always through `Context::error`.
 //! **Invariant:** passwords, payloads and keys have types that are wiped on drop and have no
 //! `Debug`. No message quotes one.
 
@@ -23,6 +23,7 @@ mod credential;
 mod docker_login;
 mod failure;
 mod fanout;
+mod hint;
 mod jsonpath;
 pub mod manifest;
 mod object;
@@ -30,15 +31,16 @@ mod output;
 mod print;
 mod runner;
 mod session;
-mod typed;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use crate::context::Context;
+use crate::failure::{EXIT_OK, EXIT_USAGE, Failure};
+use crate::hint::CommandLine;
+
 #[doc(hidden)]
 pub use crate::commands::sync::sync_into;
-use crate::context::Context;
-use crate::failure::{EXIT_OK, EXIT_USAGE, Failure, error_line};
 
 /// Runs `pi` with the process's streams and environment.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -48,14 +50,15 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     complete::complete_if_requested();
 
     let args = args::rewrite_legacy_server(args.collect());
-    let typed = typed::remember(&args);
+    let words = Vec::from_iter(args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()));
     let mut cx = Context::process();
-    let has_controls = args.iter().any(|arg| arg.to_string_lossy().contains(pi_types::terminal::is_control));
+    cx.typed = CommandLine::new(&words).into();
+
+    let has_controls = words.iter().any(|word| word.contains(pi_types::terminal::is_control));
     let outcome = match args::parse(args.clone()) {
         Ok(cli) => {
             cx.global = cli.global;
             cx.dry_run = cli.dry_run;
-            cx.global.typed = typed;
             session::block_on(commands::run(cli.command, &cx))
         }
         Err(error) => match args::better_message(&error).or_else(|| args::meant_command(&error, &args)) {
@@ -75,7 +78,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
     let failures = Vec::from_iter([outcome, cx.check_output()].into_iter().filter_map(Result::err));
     for failure in failures.iter().filter(|failure| !failure.is_silent()) {
-        cx.note(&error_line(None, failure));
+        cx.error(None, failure);
     }
     ExitCode::from(failures.first().map_or(EXIT_OK, |failure| cx.changes.exit_code(failure)))
 }

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use pi_auth::jwt;
 use pi_net::Mismatch;
-use pi_proto::problem::Kind;
 use pi_proto::reason;
 use pi_proto::status::Details;
 use pi_types::RequestId;
 use tonic::Code;
 
 use crate::attempt::Operation;
-use crate::clock::kind;
+use crate::causes::is_unknown_credential;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -143,13 +141,6 @@ impl Error {
 
 pub(crate) fn in_region(region: &str) -> String {
     if region.is_empty() { String::new() } else { format!(" in region {region}") }
-}
-
-/// Whether the region has no credential with the caller's keys. All refused logins have one reason,
-/// so this compares the cause with that of the verifier's error.
-pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
-    refusal.reason.as_deref() == Some(reason::UNAUTHENTICATED)
-        && matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
 }
 
 /// Composes the text from the typed problem. Uses the server's text if there is none.

@@ -7,6 +7,7 @@ use pi_net::Mismatch;
 use pi_proto::reason;
 
 use crate::attempt::Operation;
+use crate::causes::has_wrong_seeds;
 use crate::error::in_region;
 use crate::origin::EXPLANATION;
 use crate::{Error, Unavailable};
@@ -49,6 +50,7 @@ fn unanswered(unavailable: &Unavailable) -> String {
     let elapsed = format!("{:.1} s", unavailable.elapsed.as_secs_f64());
     match (unreached, unavailable.reason.as_deref()) {
         _ if unavailable.lacks_token => cause.clone(),
+        _ if has_wrong_seeds(unavailable) => format!("{cause}. Nothing was changed"),
         _ if *mismatch == Some(Mismatch::ExpectsTls) => {
             format!(
                 "{cause}: remove --insecure-plaintext. Plaintext may also be turned on by \

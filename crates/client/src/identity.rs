@@ -142,6 +142,9 @@ impl Identity {
 
 /// Parses both keys of an API credential. The error quotes neither.
 pub fn parse_keys(access_key: &str, secret_key: &Hidden) -> Result<(AccessKeyId, SecretKey), Unusable> {
+    if secret_key.expose().trim() == "REDACTED" {
+        return Err(unusable("secret key", "it is REDACTED, because config view shows it only with --raw"));
+    }
     Ok((
         access_key.trim().parse().map_err(|invalid| unusable("access key", invalid))?,
         SecretKey::parse(secret_key.expose().trim()).map_err(|invalid| unusable("secret key", invalid))?,

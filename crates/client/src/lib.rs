@@ -44,6 +44,8 @@ mod backup;
 mod bearer;
 mod builder;
 mod call;
+#[doc(hidden)]
+pub mod causes;
 mod clock;
 pub mod config;
 mod config_file;

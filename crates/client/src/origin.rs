@@ -7,8 +7,9 @@ use pi_auth::oidc::Unverified;
 use pi_proto::problem::{Kind, TokenTime};
 use pi_proto::status::Details;
 
+use crate::causes::{is_unknown_credential, with_credential_name};
 use crate::clock::kind;
-use crate::error::{is_unknown_credential, message};
+use crate::error::message;
 
 /// The key in [`Details::metadata`] under which the client keeps its explanation.
 pub(crate) const EXPLANATION: &str = "pi-client/explanation";
@@ -72,7 +73,7 @@ impl Origin {
 
         let text = message(refusal);
         Some(match &self.name {
-            Some(name) => text.replace("/ACCESS_KEY", &format!("/{name}")),
+            Some(name) => with_credential_name(&text, name),
             None => text,
         })
     }
@@ -122,12 +123,5 @@ mod tests {
 
         assert!(explained(true).starts_with("the token expired. Get a new token"), "{}", explained(true));
         assert!(explained(false).contains("this machine's clock"));
-    }
-
-    /// Released regions send this text, and [`is_unknown_credential`] compares it.
-    #[test]
-    fn the_cause_for_an_unknown_credential_is_stable() {
-        let released = "invalid credential: check the access key and the secret key";
-        assert_eq!(jwt::Error::UnknownKey.to_string(), released);
     }
 }

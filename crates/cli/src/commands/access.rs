@@ -54,7 +54,7 @@ async fn note_other_regions(session: &Session) {
 
 /// Every change here is safe to repeat.
 fn completion(cx: &Context) -> Completion {
-    cx.global.typed.clone().map_or(Completion::Typed, Completion::Repeat)
+    cx.typed.command.clone().map_or(Completion::Typed, Completion::Repeat)
 }
 
 fn object(declared: &Declared) -> Object {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
+use pi_client::{causes, reason};
 use pi_types::docker_config::same_registry;
 
 use super::batch::{Batch, Usage};
@@ -288,6 +288,6 @@ async fn update(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done>
 fn new_warnings(id: &Id, warnings: Vec<String>) -> impl Iterator<Item = String> {
     warnings
         .into_iter()
-        .filter(|warning| !warning.starts_with("payload.auths["))
+        .filter(|warning| !causes::is_about_a_login(warning))
         .map(move |warning| format!("{}: {warning}", id.name))
 }

@@ -54,7 +54,7 @@ impl Batch {
         }
 
         let tenant = self.tenant(region).await;
-        Err(Failure::local(format!(
+        Err(Failure::NeedsOperator(format!(
             "quota reached: with {kind} \"{name}\", tenant {tenant} would have {needed} of {quota} {kind}s in \
              region {region}: {used} stored, and {count} from this command. Create fewer, or ask an operator \
              for a higher quota: `pi cluster set-quota {tenant} --{kind}s {needed} -r {region}`"

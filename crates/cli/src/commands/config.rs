@@ -21,8 +21,8 @@ use crate::args::{Format, formats};
 use crate::config::{Config, ConfigFile, load, load_current, store};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
+use crate::hint::Audience;
 use crate::output::{self, Table};
-use crate::typed;
 
 /// `pi config …`.
 #[derive(Debug, Subcommand)]
@@ -190,7 +190,7 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
     };
 
     store(&path, &loaded, cx)?;
-    cx.line(typed::with_connection(&message));
+    cx.line(message);
     Ok(())
 }
 
@@ -316,7 +316,8 @@ fn import(
         "the current one".to_owned()
     } else {
         let name = shell_word(names.first().unwrap_or(&"NAME"));
-        format!("to use it: `pi config use-context {name}`")
+        let command = format!("pi config use-context {name}");
+        format!("to use it: `{}`", cx.typed.complete(&command, Audience::User))
     };
 
     Ok(format!("Imported context {} ({used}).", names.join(", ")))

@@ -16,6 +16,7 @@ use super::input;
 use crate::args::{ChangeOutput, DataOutput, DryRun};
 use crate::context::Context;
 use crate::failure::Result;
+use crate::hint::Audience;
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
 use crate::print;
@@ -104,10 +105,11 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     }
 
     for (region, _) in found.iter().filter(|(_, history)| !history.enabled) {
-        cx.note(&format!(
+        let note = format!(
             "note: secret history is disabled in region {region}. An operator can enable it with `pi cluster \
              history on -r {region}`"
-        ));
+        );
+        cx.note_for(Audience::Operator, &note);
     }
     tally.outcome()
 }

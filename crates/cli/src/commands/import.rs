@@ -106,7 +106,7 @@ async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result 
     if new == 0 || needed <= u64::from(quota) {
         return Ok(());
     }
-    Err(Failure::local(format!(
+    Err(Failure::NeedsOperator(format!(
         "the import needs a quota of {needed} secrets ({used} stored, {new} new), but tenant {tenant} has \
          {quota} in region {region}. Ask an operator to raise it: \
          `pi cluster set-quota {tenant} --secrets {needed} -r {region}`"

@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use crate::args::{Format, GlobalArgs, formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::hint::Audience;
 use crate::object::{Kind, Resource};
 use crate::session::{Filter, Region, Session};
 use crate::{config, output};
@@ -131,7 +132,7 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     }
 
     for note in &configuration.notes {
-        cx.note(&format!("note: {note}"));
+        cx.note_for(Audience::Operator, &format!("note: {note}"));
     }
     cx.print(configuration.text);
     Ok(())

@@ -8,6 +8,7 @@ use super::requests::Change;
 use super::{Region, Session};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::hint::Hint;
 use crate::object::Id;
 
 /// How the user completes a change whose outcome is unknown.
@@ -123,7 +124,7 @@ impl Region<'_> {
 impl Session {
     /// Chooses the [`Completion`] for creating or updating an object.
     pub(crate) fn completion(&self, Id { kind, namespace, name }: &Id) -> Completion {
-        match (&self.source, &self.cx.global.typed) {
+        match (&self.source, &self.cx.typed.command) {
             (ObjectOrigin::CommandLine, _) => Completion::Typed,
             (ObjectOrigin::Applied, Some(typed)) => Completion::Repeat(typed.clone()),
             _ => Completion::Check(format!("pi {kind} get {name} -n {namespace}")),
@@ -131,29 +132,22 @@ impl Session {
     }
 
     /// The instructions to print after an unknown outcome.
-    fn retry_hint(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<String> {
-        let input = |command: &str| {
-            let reads_input = command.contains("-stdin") || command.split(' ').any(|word| word == "-");
-            if reads_input { "  # with the same standard input" } else { "" }
-        };
+    fn retry_hint(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<Hint> {
+        const RETRY: &str =
+            "To retry the request safely and see its outcome, run this command within 10 minutes";
+        let input = if self.cx.has_read_stdin() { "  # with the same standard input" } else { "" };
+        let with_id = |command: &str| format!("{command} -r {region} --request-id {id}");
 
-        let with_id = |command: &str| {
-            let command = format!("{command} -r {region} --request-id {id}{}", input(command));
-            format!(
-                "To retry the request safely and see its outcome, run this command within 10 \
-                 minutes:\n  {command}"
-            )
-        };
-
-        Some(match completion {
-            Completion::Typed => with_id(self.cx.global.typed.as_deref()?),
-            Completion::WithId(command) => with_id(&command),
+        let (text, command) = match completion {
+            Completion::Typed => (RETRY, with_id(self.cx.typed.command.as_ref()?) + input),
+            Completion::WithId(command) => (RETRY, with_id(&command)),
             Completion::Repeat(command) => {
-                format!("To complete the request, run:\n  {command} -r {region}{}", input(&command))
+                ("To complete the request, run", format!("{command} -r {region}{input}"))
             }
             Completion::Check(command) => {
-                format!("To check whether the change was applied, run:\n  {command} -r {region}")
+                ("To check whether the change was applied, run", format!("{command} -r {region}"))
             }
-        })
+        };
+        Some(Hint { text, command })
     }
 }

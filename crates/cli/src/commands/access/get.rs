@@ -13,7 +13,7 @@ use self::rows::{Row, Type};
 use crate::args::Format;
 use crate::commands::read::ReadOptions;
 use crate::context::Context;
-use crate::failure::{Failure, Result, error_line};
+use crate::failure::{Failure, Result};
 use crate::object::{self, Object};
 use crate::output::Table;
 use crate::session::{Region, Session};
@@ -73,7 +73,7 @@ impl Listing {
             if !read.ignore_not_found {
                 let missing =
                     format!("{} {name:?} not found in {}", self.of.as_str(), session.targets.join(", "));
-                cx.note(&error_line(None, &missing));
+                cx.error(None, &Failure::Local(missing));
                 tally.failed += 1;
                 tally.done = rows.len();
             }

@@ -9,6 +9,7 @@ use pi_types::RegionName;
 
 use super::wait::{RetryDeadline, cause_of};
 use crate::failure::Result;
+use crate::hint::Audience;
 use crate::runner::Done;
 use crate::session::{Completion, Region};
 
@@ -146,6 +147,8 @@ async fn reserve(region: Region<'_>, old: Option<u64>) -> Result<Done> {
     }
 
     let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
+    let command = format!("pi cluster {command} {id} --address ADDRESS -r {region}");
+    let command = region.cx().typed.complete(&command, Audience::User);
     let note = format!(
         "with a cluster file, add node {id} there instead: /usr/share/doc/pi-secrets/operating/scaling.md\n\
          Next steps without one:\n\
@@ -161,7 +164,7 @@ async fn reserve(region: Region<'_>, old: Option<u64>) -> Result<Done> {
          runuser -u pi-region -- pi-region init --config /etc/pi-region.toml\n   \
          systemctl enable --now pi-region\n\
          4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
-         pi cluster {command} {id} --address ADDRESS -r {region}\n\
+         {command}\n\
          5. Add the node's client address to `seeds` of every gateway, and reload the gateways."
     );
     Ok(Done { note: Some(note), ..Done::line(format!("node/{id} given out")) })

@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
-use pi_client::{Client, Error, reason};
+use pi_client::{Client, Error, causes, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use crate::args::Format;
 use crate::commands::version::release;
+use crate::context::Context;
 use crate::failure::{Failure, Result};
+use crate::hint::Audience;
 use crate::output::{Table, age, bytes, timestamp};
+use crate::print;
 use crate::session::{Region, Session};
-use crate::{print, typed};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
 pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: &Session) -> Result {
@@ -25,8 +27,7 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
     if let Some(format) = format {
         print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, &session.cx)?;
     } else {
-        let texts: Vec<_> =
-            regions.iter().map(|(name, region)| text(name, region, session.cx.now_ms())).collect();
+        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, &session.cx)).collect();
         session.cx.text(&texts.join("\n"));
         for note in regions.iter().filter_map(|(name, region)| upgrade_note(name, region)) {
             session.cx.note(&note);
@@ -46,10 +47,9 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
 /// Words the error for a region that is down for its operator: with the gateway's cause, which has
 /// the addresses that it tried.
 fn if_down(failure: Failure) -> Failure {
-    if let Failure::Service { source, .. } = &failure
-        && let Error::Unavailable(unavailable) = &**source
+    if let Some(Error::Unavailable(unavailable)) = failure.service()
         && failure.is(reason::REGION_UNAVAILABLE)
-        && !unavailable.cause.contains("`seeds`")
+        && !causes::has_wrong_seeds(unavailable)
     {
         return Failure::local(format!(
             "{}. Check the nodes with `systemctl status pi-region`. If they are running, `seeds` in the \
@@ -60,7 +60,8 @@ fn if_down(failure: Failure) -> Failure {
     failure
 }
 
-fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> String {
+fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> String {
+    let now_ms = cx.now_ms();
     let leader = if region.leader_id == 0 { "none" } else { &format!("node {}", region.leader_id) };
     let survives = match (region.voters_missing, region.failure_tolerance) {
         (0, 0) => "survives no failure".to_owned(),
@@ -97,7 +98,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
             "\n{}: {}{kind}\n  → {}\n",
             alarm.name,
             alarm.text,
-            typed::with_connection(&alarm.remedy)
+            cx.typed.complete_quoted(&alarm.remedy, Audience::User)
         );
     }
     text

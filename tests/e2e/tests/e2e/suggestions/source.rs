@@ -26,9 +26,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("…", ""),
 ];
 
-/// Files whose texts about commands are not messages.
-const SKIPPED: [&str; 3] = ["cli/src/typed.rs", "cli/src/commands/docs.rs", "cli/src/args/examples.rs"];
-
 /// The texts in backticks that contain one of our commands.
 pub fn quoted(text: &str) -> impl Iterator<Item = &str> {
     let quoted = text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
@@ -54,7 +51,7 @@ pub fn commands() -> BTreeMap<String, String> {
     for path in files(&crates) {
         let name = path.strip_prefix(&crates).unwrap().to_str().unwrap();
         let is_product = name.contains("/src/") && !name.contains("tests") && name.ends_with(".rs");
-        if !is_product || SKIPPED.contains(&name) {
+        if !is_product {
             continue;
         }
 

@@ -1,0 +1,270 @@
+//! Reuses the user's command line in the commands that `pi` suggests. A suggested command must use
+//! the same cluster and credential, and must not reveal a password, a key or a container's
+//! environment. A command for an operator keeps only the cluster.
+
+use std::cell::{OnceCell, RefCell};
+
+use pi_types::terminal::shell_word;
+
+/// An option that gets special treatment in a suggested command.
+struct KnownOption {
+    long: &'static str,
+    short: Option<char>,
+    takes_value: bool,
+}
+
+impl KnownOption {
+    const fn with_value(long: &'static str, short: Option<char>) -> Self {
+        Self { long, short, takes_value: true }
+    }
+
+    const fn flag(long: &'static str) -> Self {
+        Self { long, short: None, takes_value: false }
+    }
+
+    fn matches(&self, word: &Word<'_>) -> bool {
+        self.long == word.long || (word.short.is_some() && self.short == word.short)
+    }
+}
+
+/// Options that select the cluster and credential.
+const CONNECTION: [KnownOption; 8] = [
+    KnownOption::with_value("--config", None),
+    KnownOption::with_value("--context", None),
+    KnownOption::with_value("--server", Some('s')),
+    KnownOption::with_value("--user", Some('u')),
+    KnownOption::with_value("--access-key", Some('e')),
+    KnownOption::with_value("--cluster-name", None),
+    KnownOption::with_value("--certificate-authority", None),
+    KnownOption::flag("--insecure-plaintext"),
+];
+/// Options that are omitted with their values: secrets, and options that the retry hint adds
+/// itself.
+const OMITTED: [KnownOption; 6] = [
+    KnownOption::with_value("--docker-password", None),
+    KnownOption::with_value("--secret-key", Some('k')),
+    KnownOption::with_value("--token", None),
+    KnownOption::with_value("--region", Some('r')),
+    KnownOption::with_value("--request-id", None),
+    KnownOption::flag("--all-regions"),
+];
+/// Options with container arguments or variables, which may be secret. A command line that has one
+/// is never shown.
+const CONTAINER: [&str; 2] = ["--", "--env"];
+/// Short flags without a value, which can be combined with another option: `-As ADDRESS`.
+const SWITCHES: &str = "Awyh";
+
+/// The groups of commands that a message may pass on to an operator.
+const OPERATOR_GROUPS: [&str; 2] = ["cluster", "credential"];
+
+/// Who runs the `pi cluster` and `pi credential` commands that a message suggests.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Audience {
+    User,
+    /// An operator uses the same cluster, but another credential.
+    Operator,
+}
+
+/// Advice whose command gets a line of its own.
+#[derive(Debug)]
+pub(crate) struct Hint {
+    pub text: &'static str,
+    pub command: String,
+}
+
+/// The parts of this process's command line that suggested commands reuse.
+#[derive(Debug, Default)]
+pub(crate) struct CommandLine {
+    /// The command without secrets and connection options. `None` if it is not safe to show.
+    pub command: Option<String>,
+    /// The connection options, such as `--context staging`.
+    connection: String,
+    /// Only `--config`, for `pi config …`, which would write the other options to the file.
+    config: RefCell<String>,
+    /// `--server` with the cluster's address, once it is known.
+    server: OnceCell<String>,
+}
+
+impl CommandLine {
+    /// `words` are the arguments after the program's name.
+    pub(crate) fn new(words: &[String]) -> Self {
+        let parts = parts(words);
+        let shown = |matches: &dyn Fn(&&Part<'_>) -> bool| {
+            let words = parts.iter().filter(matches).flat_map(|part| &part.words);
+            words.map(|word| format!(" {}", shell_word(word))).collect::<String>()
+        };
+
+        let is_safe = parts.iter().all(|part| part.kind != OptionKind::Container);
+        Self {
+            command: is_safe.then(|| format!("pi{}", shown(&|part| part.kind == OptionKind::Other))),
+            connection: shown(&|part| part.kind == OptionKind::Connection),
+            config: shown(&|part| Word::parse(part.words[0]).long == "--config").into(),
+            server: OnceCell::new(),
+        }
+    }
+
+    /// Stores the addresses of the cluster that the command line has selected.
+    pub(crate) fn set_servers(&self, servers: &[String]) {
+        self.server.get_or_init(|| format!(" --server {}", shell_word(&servers.join(","))));
+    }
+
+    /// Omits `--config` from suggested `pi config` commands, because they cannot use that file.
+    pub(crate) fn forget_config(&self) {
+        self.config.take();
+    }
+
+    /// Adds the connection options to a command of `pi`. Returns any other command unchanged.
+    pub(crate) fn complete(&self, command: &str, audience: Audience) -> String {
+        let Some(rest) = command.strip_prefix("pi ") else { return command.to_owned() };
+        let group = rest.split(' ').next().unwrap_or_default();
+        let is_for_operator = audience == Audience::Operator && OPERATOR_GROUPS.contains(&group);
+
+        match (group, self.server.get()) {
+            _ if group.starts_with("--config") || self.connection.is_empty() => command.to_owned(),
+            ("config", _) => format!("pi{} {rest}", self.config.borrow()),
+            (_, Some(server)) if is_for_operator => format!("pi{server} {rest}"),
+            _ => format!("pi{} {rest}", self.connection),
+        }
+    }
+
+    /// Completes each command in backticks, and changes nothing else of the text.
+    pub(crate) fn complete_quoted(&self, text: &str, audience: Audience) -> String {
+        let mut pieces = Vec::from_iter(text.split('`').map(str::to_owned));
+        for quoted in pieces.iter_mut().skip(1).step_by(2) {
+            *quoted = self.complete(quoted, audience);
+        }
+        pieces.join("`")
+    }
+}
+
+/// How an option is treated in a suggested command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OptionKind {
+    Connection,
+    Omitted,
+    Container,
+    Other,
+}
+
+/// A word, or an option with its value.
+struct Part<'a> {
+    kind: OptionKind,
+    words: Vec<&'a str>,
+}
+
+/// Groups the words of a command line, so that an option stays with its value.
+fn parts(words: &[String]) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    let mut words = words.iter().map(String::as_str);
+    while let Some(text) = words.next() {
+        let word = Word::parse(text);
+        let (kind, takes_value) = word.classify();
+
+        let value = if takes_value && !word.has_value { words.next() } else { None };
+        parts.push(Part { kind, words: std::iter::once(text).chain(value).collect() });
+
+        // The remaining words are a container's command, not options of `pi`.
+        if text == "--" {
+            break;
+        }
+    }
+    parts
+}
+
+/// One word of a command line, read as an option.
+struct Word<'a> {
+    /// Empty unless the word is a long option.
+    long: &'a str,
+    short: Option<char>,
+    /// The value is part of the word, as in `--user=bob` or `-ubob`.
+    has_value: bool,
+}
+
+impl<'a> Word<'a> {
+    fn parse(text: &'a str) -> Self {
+        if text.starts_with("--") {
+            let long = text.split_once('=').map_or(text, |(long, _)| long);
+            return Self { long, short: None, has_value: long != text };
+        }
+
+        let letters = text.strip_prefix('-').unwrap_or_default();
+        let mut after_switches = letters.chars().skip_while(|letter| SWITCHES.contains(*letter));
+        let short = after_switches.next();
+        Self { long: "", short, has_value: after_switches.next().is_some() }
+    }
+
+    /// Returns how the option is treated, and whether it takes a value.
+    fn classify(&self) -> (OptionKind, bool) {
+        if let Some(option) = CONNECTION.iter().find(|option| option.matches(self)) {
+            (OptionKind::Connection, option.takes_value)
+        } else if let Some(option) = OMITTED.iter().find(|option| option.matches(self)) {
+            (OptionKind::Omitted, option.takes_value)
+        } else if CONTAINER.contains(&self.long) {
+            (OptionKind::Container, false)
+        } else {
+            (OptionKind::Other, false)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn typed(line: &[&str]) -> CommandLine {
+        CommandLine::new(&Vec::from_iter(line.iter().map(|it| (*it).to_owned())))
+    }
+
+    #[test]
+    fn a_command_is_shown_without_secrets_regions_and_request_id() {
+        let shown = |line: &[&str]| typed(line).command;
+        let create = ["secret", "create", "x", "--docker-username=robot$ci", "--docker-password"];
+        assert_eq!(
+            shown(&[&create[..], &["canary", "-r", "a,b"]].concat()).unwrap(),
+            "pi secret create x '--docker-username=robot$ci'"
+        );
+        for line in [
+            &["-k", "canary", "get", "secrets"][..],
+            &["-kcanary", "get", "secrets"],
+            &["--secret-key=canary", "get", "secrets"],
+            &["get", "secrets", "-Akcanary", "--all-regions=true"],
+            &["get", "secrets", "--request-id", "1", "-ra", "--region=b", "-Ak", "canary"],
+        ] {
+            assert_eq!(shown(line).unwrap(), "pi get secrets");
+        }
+        assert_eq!(shown(&["pod", "create", "x", "--", "sh", "-c", "canary"]), None);
+        assert_eq!(shown(&["pod", "create", "x", "--env", "PASSWORD=canary"]), None);
+    }
+
+    #[test]
+    fn a_command_for_an_operator_keeps_the_cluster_but_not_the_credential() {
+        let text = "Delete one, or ask an operator: `pi cluster set-quota a`. To list them: `pi secret list`";
+        let shown = |line: &[&str]| {
+            let typed = typed(line);
+            typed.set_servers(&["g:1".to_owned()]);
+            typed.complete_quoted(text, Audience::Operator)
+        };
+        assert_eq!(
+            shown(&["--config=alice.yaml"]),
+            "Delete one, or ask an operator: `pi --server g:1 cluster set-quota a`. To list them: `pi \
+             --config=alice.yaml secret list`"
+        );
+        assert_eq!(shown(&[]), text);
+    }
+
+    #[test]
+    fn suggested_commands_act_on_the_same_cluster() {
+        let line = ["--context", "a b", "delete", "pod", "x", "-sg:1", "--insecure-plaintext", "-n", "a"];
+        assert_eq!(typed(&line).connection, " --context 'a b' -sg:1 --insecure-plaintext");
+        // A password may look like an option.
+        assert_eq!(typed(&["secret", "create", "--docker-password", "-ucanary"]).connection, "");
+        assert_eq!(typed(&["pod", "create", "x", "--", "cat", "-s", "canary"]).connection, "");
+
+        let shown = |text| typed(&["--config=c", "-sg:1", "info"]).complete_quoted(text, Audience::User);
+        assert_eq!(shown("See `pi cluster keys`"), "See `pi --config=c -sg:1 cluster keys`");
+        assert_eq!(shown("`pi config use-context 'pi eu'`"), "`pi --config=c config use-context 'pi eu'`");
+        for text in ["`pi --config d info`", "the pi command", "context \"pi eu\"", "`a`pi eu"] {
+            assert_eq!(shown(text), text);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The causes that released servers report only in words. No other file of the client or of `pi`
+//! looks into a server's text, and servers must keep these words.
+
+use pi_proto::problem::Kind;
+use pi_proto::status::Details;
+
+use crate::Unavailable;
+use crate::clock::kind;
+
+/// All refused logins have one reason, and differ only in such a cause.
+const UNKNOWN_KEY: &str = "invalid credential: check the access key and the secret key";
+
+/// Whether the region has no credential with the caller's keys.
+pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
+    matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if cause == UNKNOWN_KEY)
+}
+
+/// Whether the gateway's seeds lead to servers that are no nodes of the region, which may be up.
+pub fn has_wrong_seeds(unavailable: &Unavailable) -> bool {
+    unavailable.cause.contains("`seeds`")
+}
+
+/// Whether a region's warning is about a login in the payload that the caller has sent.
+pub fn is_about_a_login(warning: &str) -> bool {
+    warning.starts_with("payload.auths[")
+}
+
+/// Fills in the placeholder of the audience that a region expects in an issuer's token.
+pub(crate) fn with_credential_name(text: &str, name: &str) -> String {
+    text.replace("/ACCESS_KEY", &format!("/{name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_cause_for_an_unknown_credential_is_stable() {
+        assert_eq!(pi_auth::jwt::Error::UnknownKey.to_string(), super::UNKNOWN_KEY);
+    }
+}
