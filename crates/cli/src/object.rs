@@ -111,8 +111,7 @@ pub(crate) struct Object {
 }
 
 /// Several objects as one `List`.
-pub(crate) fn list<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Value {
-    let items: Vec<&Value> = objects.into_iter().map(|object| &object.value).collect();
+pub(crate) fn list(items: &[Value]) -> Value {
     json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": ""}, "items": items})
 }
 

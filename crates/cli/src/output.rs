@@ -41,6 +41,11 @@ impl<T: Copy> Table<T> {
         self.render_part(&mut Vec::new(), false)
     }
 
+    /// Like [`Self::render`], but a table without rows has no header either.
+    pub(crate) fn render_rows(&self, no_headers: bool) -> String {
+        self.render_part(&mut Vec::new(), no_headers || self.items.is_empty())
+    }
+
     /// Renders one batch of a table that is printed incrementally. `widths` carries the column
     /// widths between calls. It is empty for the first batch, and only that batch has the header.
     pub(crate) fn render_part(&self, widths: &mut Vec<usize>, no_headers: bool) -> String {

@@ -7,13 +7,14 @@ use std::cell::RefCell;
 
 use pi_client::reason;
 use pi_client::secrets::Secret;
+use serde_json::Value;
 
 use crate::args::Format;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::object::{self, Object};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::session::{Region, Session, required};
 
 /// A series stops after this many consecutive refusals for a quota. The region remembers each
@@ -52,7 +53,7 @@ impl Done {
     }
 
     /// Prints the result. For JSON and YAML, returns the object instead.
-    pub(crate) fn print(self, label: Option<&str>, format: Option<Format>, cx: &Context) -> Option<Object> {
+    pub(crate) fn print(self, label: Option<&str>, format: Option<Format>, cx: &Context) -> Option<Value> {
         for warning in &self.warnings {
             cx.warn(&labelled(label, warning));
         }
@@ -67,7 +68,7 @@ impl Done {
         if let Some(note) = &self.note {
             cx.note(&format!("note: {}", labelled(label, note)));
         }
-        format.and(self.object)
+        format.and(self.object).map(|object| object.value)
     }
 }
 
@@ -82,7 +83,7 @@ pub(crate) fn print_unsent(
     for object in unsent {
         all.extend(Done::new(object?, verb).print(None, format, cx));
     }
-    print::objects(&all, format, cx)
+    Report::new(Envelope::ListIfSeveral, all).print(format, cx)
 }
 
 impl Session {
@@ -138,7 +139,7 @@ impl Session {
         });
         let objects = Vec::from_iter(self.cx.changes.protect(all).await.into_iter().flatten());
 
-        if let failed @ Err(_) = print::objects(&objects, format, &self.cx) {
+        if let failed @ Err(_) = Report::new(Envelope::ListIfSeveral, objects).print(format, &self.cx) {
             tally.borrow_mut().record(&self.cx, None, failed);
         }
         tally.take()

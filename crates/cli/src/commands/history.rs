@@ -19,7 +19,7 @@ use crate::failure::Result;
 use crate::hint::Audience;
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
 
@@ -86,23 +86,18 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     let rows = found
         .iter()
         .flat_map(|(region, history)| history.versions.iter().map(move |version| (region, version)));
-    if let Some(format) = args.output.format {
-        let items = Value::from_iter(rows.map(|(region, version)| value(region, version)));
-        print::value(json!({ "versions": items }), format, cx)?;
-    } else if !found.is_empty() {
-        let or_unknown = |text: String| if text.is_empty() { UNKNOWN.to_owned() } else { text };
-        let table = Table::new(rows)
-            .column_if(session.targets.regions.len() > 1, "REGION", |(region, _)| region)
-            .column("REVISION", |(_, version)| version.revision)
-            .column("GENERATION", |(_, version)| {
-                version.secret.as_ref().map_or(0, |secret| secret.generation)
-            })
-            .column("STATE", |(_, version)| state(version))
-            .column("TIME", |(_, version)| timestamp(version.time_ms))
-            .column("AUTHOR", |(_, version)| or_unknown(version.author.clone()))
-            .column("REGISTRIES", |(_, version)| or_unknown(registries(version).join(",")));
-        cx.print(table.render());
-    }
+    let or_unknown = |text: String| if text.is_empty() { UNKNOWN.to_owned() } else { text };
+    let table = Table::new(rows.clone())
+        .column_if(session.targets.regions.len() > 1, "REGION", |(region, _)| region)
+        .column("REVISION", |(_, version)| version.revision)
+        .column("GENERATION", |(_, version)| version.secret.as_ref().map_or(0, |secret| secret.generation))
+        .column("STATE", |(_, version)| state(version))
+        .column("TIME", |(_, version)| timestamp(version.time_ms))
+        .column("AUTHOR", |(_, version)| or_unknown(version.author.clone()))
+        .column("REGISTRIES", |(_, version)| or_unknown(registries(version).join(",")));
+    Report::new(Envelope::Key("versions"), rows.map(|(region, version)| value(region, version)))
+        .text(table.render_rows(false))
+        .print(args.output.format, cx)?;
 
     for (region, _) in found.iter().filter(|(_, history)| !history.enabled) {
         let note = format!(

@@ -12,7 +12,7 @@ use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{self, Table, age, or_none, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::runner::Done;
 use crate::session::{Completion, PAGE_SIZE, Region, Session, all_pages};
 
@@ -63,26 +63,18 @@ async fn list(format: Option<Format>, no_headers: bool, session: &Session) -> Re
     let (answers, tally) = session.read_each(async |region| machines(region).await).await;
     let rows = answers.iter().flat_map(|(region, all)| all.iter().map(|machine| (region.as_str(), machine)));
     let rows: Vec<Row<'_>> = rows.collect();
-    match format {
-        Some(Format::Name) => {
-            session.cx.lines(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))
-        }
-        Some(format @ (Format::Json | Format::Yaml)) => {
-            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, &session.cx)?;
-        }
-        _ if !rows.is_empty() => {
-            let is_ambiguous = rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS);
-            let table = table(rows, session.targets.named, format.is_some(), session.cx.now_ms());
-            session.cx.print(table.render_part(&mut Vec::new(), no_headers));
-            if is_ambiguous {
-                session.cx.note(
-                    "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 \
-                     reports the wrong version",
-                );
-            }
-        }
-        _ if tally.failed == 0 => session.cx.note("No machines found. No pi-kubelet has registered."),
-        _ => {}
+    let table = table(rows.clone(), session.targets.named, format.is_some(), session.cx.now_ms());
+    Report::new(Envelope::Key("machines"), rows.iter().map(value))
+        .names(rows.iter().map(|(_, machine)| format!("machine/{}", machine.name)))
+        .text(table.render_rows(no_headers))
+        .if_empty("No machines found. No pi-kubelet has registered.", tally)
+        .print(format, &session.cx)?;
+
+    if rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS) {
+        session.cx.note(
+            "note: a pi-kubelet shown as version 0.1.0 may be running 0.2.0, because 0.2.0 reports the \
+             wrong version",
+        );
     }
     tally.outcome()
 }

@@ -15,7 +15,8 @@ use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::jsonpath::Template;
-use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
+use crate::object::{Columns, Id, Kind, Object, Resource, pod, secret};
+use crate::print::{Envelope, Report};
 use crate::session::{Filter, Region, Session};
 use crate::{jsonpath, output, print};
 
@@ -245,19 +246,20 @@ impl Query {
 
         let (found, tally) = self.find().await?;
         let objects = found.iter().map(|resource| self.object(resource)).collect::<Result<Vec<_>>>()?;
-        match format {
-            Format::Name => cx.lines(found.iter().zip(&objects).map(|(resource, object)| {
-                labelled(targets.named.then(|| resource.region()), &object.reference)
-            })),
+        let values = objects.iter().map(|object| object.value.clone());
+        if format == Format::Kubernetes {
             // Separate documents, because Kubernetes does not validate the fields in a `List`.
-            Format::Kubernetes => {
-                let manifests = objects.into_iter().map(|object| output::sorted_yaml(object.value));
-                cx.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"));
-            }
-            _ if self.names.len() != 1 || targets.named => print::value(object::list(&objects), format, cx)?,
-            // A single name prints no `List`. A missing object has already been reported.
-            _ => objects.into_iter().try_for_each(|object| print::value(object.value, format, cx))?,
+            cx.print(values.map(output::sorted_yaml).collect::<Result<Vec<_>>>()?.join("---\n"));
+            return Ok(tally);
         }
+
+        let names = found
+            .iter()
+            .zip(&objects)
+            .map(|(resource, object)| labelled(targets.named.then(|| resource.region()), &object.reference));
+        let is_single = self.names.len() == 1 && !targets.named;
+        let envelope = if is_single { Envelope::ListIfSeveral } else { Envelope::List };
+        Report::new(envelope, values).names(names).print(Some(format), cx)?;
         Ok(tally)
     }
 

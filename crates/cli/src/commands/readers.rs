@@ -14,7 +14,7 @@ use crate::args::DataOutput;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{Table, age, or_none, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::session::{Region, Session};
 
 /// `pi secret readers`.
@@ -53,13 +53,9 @@ pub(super) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
     let (lists, tally) = session.read_each(list).await;
 
     let now_ms = cx.now_ms();
-    match args.output.format {
-        Some(format) => {
-            print::value(json!({ "regions": Value::from_iter(lists.iter().map(value)) }), format, cx)?
-        }
-        None if lists.iter().all(|(_, list)| list.readers.is_empty()) => {}
-        None => cx.print(table(&lists, session.targets.named, now_ms)),
-    }
+    Report::new(Envelope::Key("regions"), lists.iter().map(value))
+        .text(table(&lists, session.targets.named, now_ms))
+        .print(args.output.format, cx)?;
 
     for (region, list) in &lists {
         let region = session.region(region);
@@ -84,7 +80,7 @@ fn table(lists: &[Listed], names_regions: bool, now_ms: i64) -> String {
         .column("GENERATION", |row| row.reader.generation)
         .column("PAYLOAD", |row| payload_state(row.reader, row.list))
         .column("LAST READ", |row| format!("{} ago", age((now_ms - row.reader.time_ms).max(0))))
-        .render()
+        .render_rows(false)
 }
 
 fn value((region, list): &Listed) -> Value {

@@ -9,6 +9,7 @@ use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::Table;
+use crate::print::{Envelope, Report};
 use crate::session::{Session, region_names};
 use crate::{config, print};
 
@@ -29,21 +30,15 @@ pub(crate) enum RegionCommand {
 pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
     let cluster = Session::anonymous(config::settings(Side::Tenant, cx)?, cx)?.describe_cluster().await?;
     let names = region_names(&cluster)?;
-    match format {
-        Some(Format::Name) => cx.lines(names.iter().map(|name| format!("region/{name}"))),
-        Some(format @ (Format::Json | Format::Yaml)) => {
-            let items = cluster
-                .regions
-                .iter()
-                .map(|region| json!({"name": region.name, "available": region.available}));
-            print::value(json!({"regions": Value::from_iter(items)}), format, cx)?
-        }
-        _ => {
-            let table = Table::new(&cluster.regions).column("NAME", |region| &region.name);
-            cx.print(table.column("AVAILABLE", |region| region.available).render());
-        }
-    }
-    Ok(())
+    let values = cluster.regions.iter().map(|it| json!({"name": it.name, "available": it.available}));
+    let table = Table::new(&cluster.regions)
+        .column("NAME", |region| &region.name)
+        .column("AVAILABLE", |region| region.available);
+
+    Report::new(Envelope::Key("regions"), values)
+        .names(names.iter().map(|name| format!("region/{name}")))
+        .text(table.render())
+        .print(format, cx)
 }
 
 /// Prints region, tenant and quota.
@@ -54,13 +49,8 @@ pub(super) async fn info(format: Option<Format>, stale: bool, cx: &Context) -> R
         cx.note(print::STALE_NOTE);
     }
 
-    let mut values: Vec<Value> = infos.iter().map(|(_, info)| value(info)).collect();
-    match format {
-        None => cx.text(&infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n")),
-        Some(_) if values.is_empty() => {}
-        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
-        Some(format) => print::value(values.remove(0), format, cx)?,
-    }
+    let parts = infos.iter().map(|(_, info)| (value(info), text(info)));
+    Report::of_regions(&session.targets, parts).print(format, cx)?;
     tally.outcome()
 }
 

@@ -14,10 +14,10 @@ use crate::args::Format;
 use crate::commands::read::ReadOptions;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::object::{self, Object};
+use crate::jsonpath;
 use crate::output::Table;
+use crate::print::{Envelope, Report};
 use crate::session::{Region, Session};
-use crate::{jsonpath, print};
 
 /// The objects that a command line asks for.
 pub(crate) struct Listing {
@@ -79,21 +79,18 @@ impl Listing {
             }
         }
 
-        match read.output {
-            None | Some(Format::Wide) if rows.is_empty() => {
-                if tally.failed == 0 && self.names.is_empty() {
-                    cx.note("No resources found");
-                }
-            }
-            None | Some(Format::Wide) => {
-                cx.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))
-            }
-            Some(Format::Name) => {
-                rows.dedup_by(|(a, _), (b, _)| a.id == b.id);
-                cx.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)));
-            }
-            Some(format) => self.print_manifests(rows, format, cx)?,
-        }
+        let mut names =
+            Vec::from_iter(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)));
+        names.dedup();
+
+        let manifests = manifests(&rows, read.output, cx);
+        let report = match self.names.len() {
+            0 => Report::new(Envelope::List, manifests).if_empty("No resources found", tally),
+            1 => Report::new(Envelope::ListIfSeveral, manifests),
+            _ => Report::new(Envelope::List, manifests),
+        };
+        let table = self.table(&rows, &session).render_rows(read.table.no_headers);
+        report.names(names.into_iter()).text(table).print(read.output, cx)?;
         tally.outcome()
     }
 
@@ -118,28 +115,24 @@ impl Listing {
             .fold(Table::new(rows), |table, (at, title)| table.column(title, |(row, _)| &row.cells[at]));
         table.column_if(session.targets.named, "REGIONS", |(_, regions)| regions.join(","))
     }
+}
 
-    fn print_manifests(&self, rows: Vec<Merged>, format: Format, cx: &Context) -> Result {
-        let without_manifest = rows.iter().filter(|(row, _)| row.value.is_none()).count();
-        if without_manifest > 0 {
-            cx.note(&format!(
-                "note: {without_manifest} credential(s) are left out, because no manifest created them. To see \
-                 all: `pi credential list -o yaml`"
-            ));
-        }
-
-        let object = |(row, regions): Merged| {
-            let mut value = row.value?;
-            value["status"]["regions"] = regions.into();
-            Some(Object { reference: row.id, value })
-        };
-        let objects = Vec::from_iter(rows.into_iter().filter_map(object));
-        match (objects.as_slice(), self.names.len()) {
-            ([], 1) => Ok(()),
-            ([only], 1) => print::value(only.value.clone(), format, cx),
-            (all, _) => print::value(object::list(all), format, cx),
-        }
+/// The manifests of the rows, each with its regions.
+fn manifests(rows: &[Merged], format: Option<Format>, cx: &Context) -> Vec<Value> {
+    let without_manifest = rows.iter().filter(|(row, _)| row.value.is_none()).count();
+    if without_manifest > 0 && !matches!(format, None | Some(Format::Wide | Format::Name)) {
+        cx.note(&format!(
+            "note: {without_manifest} credential(s) are left out, because no manifest created them. To see \
+             all: `pi credential list -o yaml`"
+        ));
     }
+
+    let manifest = |(row, regions): &Merged| {
+        let mut value = row.value.clone()?;
+        value["status"]["regions"] = regions.clone().into();
+        Some(value)
+    };
+    rows.iter().filter_map(manifest).collect()
 }
 
 /// Refuses the options that only secrets and pods support.

@@ -1,6 +1,6 @@
 //! `pi credential list`: one row for each credential, or several if regions disagree about it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use pi_auth::Role;
@@ -15,7 +15,7 @@ use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{Table, age, or_none, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::session::Region;
 
 /// `pi credential list`.
@@ -46,26 +46,16 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
 
     let list = async |region: Region<'_>| stored(region, args.tenant.as_ref()).await;
     let (answers, tally) = session.read_each(list).await;
-    let mut rows = merged(answers);
-    match args.output {
-        Some(Format::Name) => {
-            rows.dedup_by(|a, b| a.credential.access_key_id == b.credential.access_key_id);
-            cx.lines(
-                rows.iter().map(|Row { credential, .. }| format!("credential/{}", credential.access_key_id)),
-            );
-        }
-        Some(format) => {
-            print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, cx)?
-        }
-        None if rows.is_empty() && tally.failed == 0 => cx.note("No credentials found."),
-        None if rows.is_empty() => {}
-        None => {
-            // A region that failed or was not queried may disagree.
-            let all =
-                (tally.failed == 0 && cx.global.region.is_empty() && !has_skipped).then_some(tally.done);
-            cx.print(table(&rows, all, cx.now_ms()).render_part(&mut Vec::new(), args.no_headers));
-        }
-    }
+    let rows = merged(answers);
+    let keys = BTreeSet::from_iter(rows.iter().map(|row| &row.credential.access_key_id));
+
+    // A region that failed or was not queried may disagree.
+    let all = (tally.failed == 0 && cx.global.region.is_empty() && !has_skipped).then_some(tally.done);
+    Report::new(Envelope::Key("credentials"), rows.iter().map(value))
+        .names(keys.iter().map(|key| format!("credential/{key}")))
+        .text(table(&rows, all, cx.now_ms()).render_rows(args.no_headers))
+        .if_empty("No credentials found.", tally)
+        .print(args.output, cx)?;
     tally.outcome()
 }
 

@@ -12,7 +12,7 @@ use crate::args::Format;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::output::{or_none, timestamp};
-use crate::print;
+use crate::print::Report;
 use crate::session::{Region, Session, required};
 
 /// A region's answer, with the credential that it must contain.
@@ -29,15 +29,8 @@ pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
 
     let (answers, tally) = session.read_each(ask).await;
 
-    let mut values: Vec<Value> = answers.iter().map(|(region, answer)| value(region, answer)).collect();
-    match format {
-        None => cx.print(
-            answers.iter().map(|(region, answer)| text(region, answer)).collect::<Vec<_>>().join("\n"),
-        ),
-        Some(_) if values.is_empty() => {}
-        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, cx)?,
-        Some(format) => print::value(values.remove(0), format, cx)?,
-    }
+    let parts = answers.iter().map(|(region, answer)| (value(region, answer), text(region, answer)));
+    Report::of_regions(&session.targets, parts).print(format, cx)?;
     tally.outcome()
 }
 

@@ -10,20 +10,12 @@ use super::wait::RetryDeadline;
 use crate::args::Format;
 use crate::failure::{Failure, Result, Tally};
 use crate::output::{Table, age, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::session::{Completion, Region, Session};
 
 /// Prints the seeds of each region, and the progress of a rotation.
 pub(super) async fn list(format: Option<Format>, session: &Session) -> Result {
     let (rotations, tally) = session.read_each(async |region| rotation(region).await).await;
-    if let Some(format) = format {
-        print::value(
-            json!({"regions": Value::from_iter(rotations.into_iter().map(value))}),
-            format,
-            &session.cx,
-        )?;
-        return tally.outcome();
-    }
 
     let seeds =
         rotations.iter().flat_map(|(region, rotation)| rotation.seeds.iter().map(move |seed| (region, seed)));
@@ -35,8 +27,11 @@ pub(super) async fn list(format: Option<Format>, session: &Session) -> Result {
         .column("AGE", |(_, seed)| age(session.cx.now_ms() - seed.create_time_ms))
         .column("PROVIDER", |(_, seed)| &seed.provider)
         .column("KEY", |(_, seed)| &seed.key_id);
-    session.cx.print(table.render());
-    for (region, rotation) in rotations {
+    Report::new(Envelope::Key("regions"), rotations.iter().cloned().map(value))
+        .text(table.render())
+        .print(format, &session.cx)?;
+
+    for (region, rotation) in rotations.into_iter().filter(|_| format.is_none()) {
         if rotation.payloads_waiting > 0 {
             session
                 .cx

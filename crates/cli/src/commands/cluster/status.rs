@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
 use crate::output::{Table, age, bytes, timestamp};
-use crate::print;
+use crate::print::{Envelope, Report};
 use crate::session::{Region, Session};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
@@ -24,11 +24,11 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
     };
 
     let (regions, tally) = session.read_each(inspect).await;
-    if let Some(format) = format {
-        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, &session.cx)?;
-    } else {
-        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, &session.cx)).collect();
-        session.cx.text(&texts.join("\n"));
+    let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, &session.cx)).collect();
+    Report::new(Envelope::Key("regions"), regions.iter().map(value))
+        .text(texts.join("\n"))
+        .print(format, &session.cx)?;
+    if format.is_none() {
         for note in regions.iter().filter_map(|(name, region)| upgrade_note(name, region)) {
             session.cx.note(&note);
         }
