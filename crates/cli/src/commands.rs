@@ -59,10 +59,10 @@ use crate::failure::Result;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create, show, update and delete secrets
-    #[command(visible_alias = "secrets", subcommand)]
+    #[command(alias = "secrets", subcommand)]
     Secret(SecretCommand),
     /// Create, show and delete pods
-    #[command(visible_alias = "pods", subcommand)]
+    #[command(alias = "pods", subcommand)]
     Pod(PodCommand),
     /// Create secrets and pods from manifests or command-line options
     Create(CreateArgs),
@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// Set or remove labels of secrets
     Label(LabelArgs),
     /// Show the regions of the cluster
-    #[command(visible_alias = "regions", subcommand)]
+    #[command(alias = "regions", subcommand)]
     Region(RegionCommand),
     /// Show your region, tenant and quota usage
     Info {
@@ -126,7 +126,7 @@ pub(crate) enum Command {
     ///
     /// These commands apply to all regions unless you pass -r. If you have run `pi config
     /// use-context --operator`, they use that context by default.
-    #[command(visible_alias = "credentials", subcommand)]
+    #[command(alias = "credentials", subcommand)]
     Credential(ApiCredentialCommand),
     /// Show your own API credential, or print a token for it
     #[command(subcommand)]
@@ -135,7 +135,7 @@ pub(crate) enum Command {
     ///
     /// If you have run `pi config use-context --operator`, these commands use that context by
     /// default.
-    #[command(visible_alias = "machines", subcommand)]
+    #[command(alias = "machines", subcommand)]
     Machine(MachineCommand),
     /// Manage regions: status, nodes, quotas, backups and keys
     ///

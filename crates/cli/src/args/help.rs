@@ -8,8 +8,11 @@ use clap::{Command, CommandFactory};
 
 use super::{Cli, examples};
 
+/// A title and the names of its commands.
+type Section = (&'static str, &'static [&'static str]);
+
 /// The sections of `pi --help`. Each top-level command is in exactly one.
-const GROUPS: [(&str, &[&str]); 4] = [
+const GROUPS: [Section; 4] = [
     (
         "Commands for users",
         &["secret", "pod", "get", "describe", "create", "apply", "delete", "label", "info", "region", "auth"],
@@ -18,6 +21,18 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Commands for operators of Pi", &["cluster", "machine", "credential", "diff"]),
     ("Commands for everyone", &["config", "completion", "options", "version"]),
 ];
+
+/// The sections of `pi cluster --help`.
+const CLUSTER_TASKS: [Section; 5] = [
+    ("Commands for setting up and checking regions", &["status", "form", "apply"]),
+    ("Commands for tenants", &["set-quota", "history"]),
+    ("Commands for backups and keys", &["backup", "keys", "rotate-key"]),
+    ("Commands for restarts and upgrades", &["drain", "undrain", "transfer-leader", "upgrade"]),
+    ("Commands for single nodes", &["add-node", "replace-node", "remove-node", "move-node"]),
+];
+
+/// Commands that serve only Helm's Jobs and kubectl's scripts. The reference still has them.
+const UNLISTED: [&str; 2] = ["cluster rollout", "create secret generic"];
 
 /// The last line of every page.
 const SEE_OPTIONS: &str = "Use `pi options` for the global options, such as -r REGION and -n NAMESPACE.";
@@ -40,19 +55,28 @@ pub(crate) fn global_options() -> String {
 
 /// The template of `pi --help`.
 fn overview(root: &Command) -> String {
-    let header = root.get_styles().get_header();
-    let literal = root.get_styles().get_literal();
+    format!(
+        "{{about}}\n\n{{usage-heading}} pi <COMMAND> [OPTIONS]\n\n{}\n\n\
+         Use `pi <COMMAND> --help` for a command's examples and options.\n{SEE_OPTIONS}",
+        list(root, &GROUPS)
+    )
+}
 
-    let mut page = "{about}\n\n{usage-heading} pi <COMMAND> [OPTIONS]\n".to_owned();
-    for (title, names) in GROUPS {
-        page += &format!("\n{header}{title}:{header:#}\n");
-        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+/// Lists the subcommands of `parent` in sections.
+fn list(parent: &Command, sections: &[Section]) -> String {
+    let header = parent.get_styles().get_header();
+    let literal = parent.get_styles().get_literal();
+    let width = sections.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
+
+    let mut text = String::new();
+    for (title, names) in sections {
+        text += &format!("\n{header}{title}:{header:#}\n");
+        for command in names.iter().filter_map(|name| parent.find_subcommand(name)) {
             let about = command.get_about().cloned().unwrap_or_default();
-            page += &format!("  {literal}{:<10}{literal:#}  {about}\n", command.get_name());
+            text += &format!("  {literal}{:<width$}{literal:#}  {about}\n", command.get_name());
         }
     }
-
-    format!("{page}\nUse `pi <COMMAND> --help` for a command's examples and options.\n{SEE_OPTIONS}")
+    text.trim().to_owned()
 }
 
 /// Sets the layout of a command's page and of its subcommands' pages.
@@ -62,15 +86,18 @@ fn with_page(command: Command, parent: &str) -> Command {
     // clap would wrap the examples in any other place than the template.
     let header = command.get_styles().get_header();
     let examples = examples::commands(&path).join("\n").replace('\n', "\n  ");
+    let body = if path == "cluster" { &list(&command, &CLUSTER_TASKS) } else { "{all-args}" };
     let template = format!(
         "{{before-help}}{header}Examples:{header:#}\n  {examples}\n\n\
-         {{usage-heading}} {{usage}}\n\n{{all-args}}\n\n{SEE_OPTIONS}"
+         {{usage-heading}} {{usage}}\n\n{body}\n\n{SEE_OPTIONS}"
     );
 
     // A long description or a list of values makes clap spread each option over three lines. So the
     // description goes before the page, and the text of each option lists its values.
     let description = command.get_long_about().or(command.get_about()).cloned().unwrap_or_default();
+    let is_hidden = command.is_hide_set() || UNLISTED.contains(&path.as_str());
     command
+        .hide(is_hidden)
         .before_help(description)
         .long_about(None)
         .help_template(template)
@@ -106,13 +133,18 @@ mod tests {
 
     #[test]
     fn the_overview_lists_each_command_once_and_fits_a_screen() {
-        let root = Cli::command();
-        let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
-        let mut defined: Vec<&str> = visible.map(Command::get_name).collect();
-        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-        defined.sort_unstable();
-        listed.sort_unstable();
-        assert_eq!(listed, defined);
+        let root = command();
+        for (parent, sections) in
+            [(&root, &GROUPS[..]), (root.find_subcommand("cluster").unwrap(), &CLUSTER_TASKS)]
+        {
+            let visible = parent.get_subcommands().filter(|command| !command.is_hide_set());
+            let mut defined: Vec<&str> = visible.map(Command::get_name).collect();
+            let mut listed: Vec<&str> =
+                sections.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+            defined.sort_unstable();
+            listed.sort_unstable();
+            assert_eq!(listed, defined);
+        }
 
         let page = page("");
         assert!(page.lines().count() <= 35, "{page}");

@@ -48,7 +48,7 @@ pub(crate) enum ApiCredentialCommand {
     ///
     /// Operators see all credentials. Users with the role "admin" or "manage" see those of their
     /// own tenant. A credential appears in several rows if its settings differ between regions.
-    #[command(visible_alias = "ls")]
+    #[command(alias = "ls")]
     List(ApiCredentialListArgs),
     /// Disable API credentials immediately
     Disable(RevokeArgs),
@@ -65,7 +65,7 @@ pub(crate) enum ApiCredentialCommand {
         role: Roles,
     },
     /// Delete API credentials
-    #[command(visible_alias = "rm")]
+    #[command(alias = "rm")]
     Delete(RevokeArgs),
     /// Print the credential file of an API credential that logs in with OIDC
     ///

@@ -50,10 +50,10 @@ pub(crate) struct CreateArgs {
 #[expect(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum CreateKind {
     /// Create a secret, using the same syntax as `kubectl create secret`
-    #[command(visible_alias = "secrets", subcommand)]
+    #[command(alias = "secrets", subcommand)]
     Secret(CreateSecretKind),
     /// Create a pod with one container
-    #[command(visible_alias = "pods")]
+    #[command(alias = "pods")]
     Pod(Box<PodCreateArgs>),
 }
 

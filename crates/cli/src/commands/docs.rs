@@ -28,7 +28,7 @@ fn section(command: &Command, parent: &str, page: &mut String) {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     page.push_str(&format!("\n## `pi {path}`\n\n{}", wrapped(&about)));
 
-    let aliases: Vec<&str> = command.get_visible_aliases().collect();
+    let aliases: Vec<&str> = command.get_all_aliases().collect();
     if !aliases.is_empty() {
         page.push_str(&format!("\nAlias: `{}`\n", aliases.join("`, `")));
     }

@@ -20,7 +20,7 @@ use crate::session::{Completion, PAGE_SIZE, Region, Session, all_pages};
 #[derive(Debug, Subcommand)]
 pub(crate) enum MachineCommand {
     /// List machines with their status and number of pods
-    #[command(visible_alias = "ls")]
+    #[command(alias = "ls")]
     List {
         /// Output format: json, yaml, name or wide
         #[arg(short = 'o', long, value_name = "FORMAT",
@@ -35,7 +35,7 @@ pub(crate) enum MachineCommand {
     /// Before you delete a machine, run `pi credential disable` for its pi-kubelet. Otherwise a
     /// running pi-kubelet registers the machine again. If the machine sent a heartbeat recently,
     /// you must add --force.
-    #[command(visible_alias = "rm")]
+    #[command(alias = "rm")]
     Delete {
         /// Names of machines
         #[arg(value_name = "NAME", required = true)]

@@ -32,7 +32,7 @@ pub(crate) enum PodCommand {
     /// Show pods
     Get(PodGetArgs),
     /// List pods
-    #[command(visible_alias = "ls")]
+    #[command(alias = "ls")]
     List(PodGetArgs),
     /// Show pods in detail: containers, conditions, events
     Describe {
@@ -43,7 +43,7 @@ pub(crate) enum PodCommand {
         select: SelectArgs,
     },
     /// Delete pods immediately
-    #[command(visible_alias = "rm", mut_arg("purge", |secrets_only| secrets_only.hide(true)))]
+    #[command(alias = "rm", mut_arg("purge", |secrets_only| secrets_only.hide(true)))]
     Delete {
         /// Names of pods
         #[arg(value_name = "NAME")]

@@ -17,7 +17,7 @@ use crate::{config, print};
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {
     /// List the regions and whether they are available
-    #[command(visible_alias = "get")]
+    #[command(alias = "get")]
     List {
         /// Output format: json, yaml, name or wide
         #[arg(short = 'o', long, value_name = "FORMAT",

@@ -32,7 +32,7 @@ pub(crate) enum SecretCommand {
     /// Show secrets; add --reveal to print a secret's payload
     Get(SecretGetArgs),
     /// List secrets
-    #[command(visible_alias = "ls")]
+    #[command(alias = "ls")]
     List(SecretGetArgs),
     /// Show secrets in detail
     Describe {
@@ -50,7 +50,7 @@ pub(crate) enum SecretCommand {
     /// replaced. With --labels, all labels are replaced. To keep the existing ones, add --merge.
     Update(SecretUpdateArgs),
     /// Delete secrets
-    #[command(visible_alias = "rm")]
+    #[command(alias = "rm")]
     Delete {
         /// Names of secrets
         #[arg(value_name = "NAME")]
