@@ -27,6 +27,7 @@ const ONLY_PARSED: &[&str] = &[
     "pi cluster move-node",
     "pi cluster remove-node",
     "pi cluster replace-node",
+    "pi cluster rotate-key",
     "pi cluster transfer-leader",
     "pi cluster undrain",
     "pi cluster upgrade",
@@ -44,12 +45,15 @@ const ONLY_PARSED: &[&str] = &[
     "pi integrate",
     "pi secret get --reveal -o",
     "pi sync",
+    // This needs a restored region, or a key that could not be saved.
+    "pi credential delete",
     // These need a login command.
     "pi auth whoami",
     "pi config import --allow-exec",
     // These need a registry.
     "pi create secret --verify",
     "pi secret describe",
+    "pi secret update --docker-password-stdin --docker-server",
     "pi secret verify",
     // These messages quote a form of `pi get`, and suggest no command.
     "pi get -o",
