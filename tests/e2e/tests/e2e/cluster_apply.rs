@@ -224,7 +224,10 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
         "node/4 would replace node/2 (dry run)\n"
     );
     let gives_up = || async {
-        let error = run(&cluster, "apply", &["--wait=1s"], 1).await.err;
+        // Only the run that reserves the node's id changes something, so the exit codes differ.
+        let apply = ["cluster", "apply", "-f", &cluster.file(), "--wait=1s"];
+        let CommandOutput { code, err: error, .. } = cluster.operator().run(&apply).await.unwrap();
+        assert!([1, 3, 5].contains(&code), "{code}: {error}");
         (error.contains("no progress") && error.contains("node 4 does not answer")).then_some(())
     };
     eventually("the command names the missing node", gives_up).await.unwrap();
