@@ -32,7 +32,7 @@ const RUNTIME: &str = "containerd";
 pub enum Purpose {
     /// Compile the programs.
     Build,
-    /// Run the demonstration or the quick tests.
+    /// Run the demonstration, the README's example or the quick tests.
     Demo,
     /// Run all tests.
     Test,
@@ -52,7 +52,7 @@ const NEEDS: &[Need] = &[
     Need { purpose: Build, what: "ccache", package: "ccache", present: || step::on_path("ccache") },
     Need { purpose: Build, what: "libclang", package: "libclang-dev", present: libclang },
     Need { purpose: Demo, what: "docker-registry", package: REGISTRY, present: || step::on_path(REGISTRY) },
-    Need { purpose: Test, what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
+    Need { purpose: Demo, what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
     Need { purpose: Test, what: "podman", package: "podman", present: || step::on_path("podman") },
     Need {
         purpose: Test,

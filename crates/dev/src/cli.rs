@@ -85,6 +85,9 @@ enum Task {
     Registry {
         #[command(flatten)]
         dir: Dir,
+        /// Replace the password of the running registry, and print the new one.
+        #[arg(long)]
+        new_password: bool,
         /// Run the registry in the foreground (used internally by `pi-dev registry`).
         #[arg(long, hide = true)]
         foreground: bool,
@@ -197,8 +200,11 @@ async fn run(task: Task) -> Result<()> {
             demo::run(&cluster).await?;
             print_usage(&cluster)?;
         }
-        Task::Registry { dir, foreground: false } => sample::start(&Cluster::open(&dir.path()?)?)?,
-        Task::Registry { dir, foreground: true } => sample::serve(&Cluster::open(&dir.path()?)?).await?,
+        Task::Registry { dir, new_password: true, .. } => {
+            sample::new_password(&Cluster::open(&dir.path()?)?)?
+        }
+        Task::Registry { dir, foreground: false, .. } => sample::start(&Cluster::open(&dir.path()?)?)?,
+        Task::Registry { dir, foreground: true, .. } => sample::serve(&Cluster::open(&dir.path()?)?).await?,
     }
     Ok(())
 }

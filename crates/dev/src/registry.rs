@@ -144,6 +144,11 @@ impl Registry {
         &self.address
     }
 
+    /// The directory of the registry's files. It is deleted with the registry.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// The PEM file of the registry's CA.
     pub fn ca(&self) -> PathBuf {
         self.pki.join(CA_CERTIFICATE_FILE)
@@ -175,14 +180,7 @@ impl Registry {
     fn change_users(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<()> {
         let mut users = self.users.lock();
         change(&mut users);
-        let text: String = users.iter().map(|(user, hash)| format!("{user}:{hash}\n")).collect();
-        let next = self.dir.join("htpasswd.next");
-        let mut file = File::create(&next)?;
-        file.write_all(text.as_bytes())?;
-        // The registry reloads the file when its mtime changes. The kernel's timestamps are too
-        // coarse for two changes in a row.
-        file.set_modified(SystemTime::now())?;
-        Ok(fs::rename(next, self.dir.join("htpasswd"))?)
+        write_users(&self.dir, &users)
     }
 
     /// Pushes an image with a random file of `layer_bytes` bytes. Returns the manifest's digest.
@@ -373,6 +371,23 @@ impl Drop for Registry {
             _ = fs::remove_dir_all(&self.dir);
         }
     }
+}
+
+/// Makes this the only login of the registry in `dir`, which another process may own.
+pub(crate) fn replace_logins(dir: &Path, user: &str, password: &str) -> Result<()> {
+    let hash = bcrypt::non_truncating_hash(password, BCRYPT_COST)?;
+    write_users(dir, &BTreeMap::from([(user.to_owned(), hash)]))
+}
+
+fn write_users(dir: &Path, users: &BTreeMap<String, String>) -> Result<()> {
+    let text: String = users.iter().map(|(user, hash)| format!("{user}:{hash}\n")).collect();
+    let next = dir.join("htpasswd.next");
+    let mut file = File::create(&next)?;
+    file.write_all(text.as_bytes())?;
+    // The registry reloads the file when its mtime changes. The kernel's timestamps are too
+    // coarse for two changes in a row.
+    file.set_modified(SystemTime::now())?;
+    Ok(fs::rename(next, dir.join("htpasswd"))?)
 }
 
 fn spawn(dir: &Path) -> Result<Process> {

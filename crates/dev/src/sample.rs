@@ -1,4 +1,4 @@
-//! `pi-dev registry`: a background registry with one private image, for the tutorial.
+//! `pi-dev registry`: a background registry with one private image, for README and tutorial.
 //!
 //! The command starts a second `pi-dev`, which owns the registry and exits once the cluster has
 //! stopped. So `pi-dev down` needs no record of it.
@@ -13,13 +13,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::cluster::Cluster;
 use crate::process::Process;
-use crate::registry::Registry;
+use crate::registry::{self, Registry};
 
 const USER: &str = "bob";
 const PASSWORD: &str = "not-a-real-password";
 const REPOSITORY: &str = "team/app";
 const TAG: &str = "v1";
 const LAYER_BYTES: usize = 100_000;
+
+/// A link in the cluster's directory to the files of the registry that was started last.
+const LINK: &str = "registry";
 
 /// The interval between two checks whether the cluster still runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -63,11 +66,34 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
 pub(crate) async fn serve(cluster: &Cluster) -> Result<()> {
     let registry = Registry::start_for(cluster, &[(USER, PASSWORD)]).await?;
     registry.push(REPOSITORY, TAG, LAYER_BYTES).await?;
+
+    let link = cluster.spec().dir.join(LINK);
+    if link.is_symlink() {
+        std::fs::remove_file(&link)?;
+    }
+    std::os::unix::fs::symlink(registry.dir(), &link)
+        .with_context(|| format!("cannot create the link {}", link.display()))?;
     println!("{}", registry.reference(REPOSITORY, TAG));
 
     while is_running(&cluster.spec().dir) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
+}
+
+/// Replaces the password of the running registry, and prints the new one.
+pub(crate) fn new_password(cluster: &Cluster) -> Result<()> {
+    let dir = &cluster.spec().dir;
+    let link = dir.join(LINK);
+    ensure!(
+        link.is_symlink() && link.exists() && is_running(dir),
+        "no registry is running. To start one: `pi-dev registry --dir {}`",
+        dir.display()
+    );
+
+    let password = uuid::Uuid::new_v4().to_string();
+    registry::replace_logins(&link, USER, &password)?;
+    println!("{password}");
     Ok(())
 }
 

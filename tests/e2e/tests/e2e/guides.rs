@@ -39,7 +39,18 @@ async fn the_commands_of_the_readme_work() {
     std::os::unix::fs::symlink(bin_dir().unwrap(), home.path().join("target/quick")).unwrap();
     shell.must_run(&format!("target/quick/pi-dev up --detach --port {}", cluster.base_port()));
 
+    let too_early = shell.run("target/quick/pi-dev registry --new-password");
+    assert!(
+        too_early.failures == [1] && too_early.output.contains("no registry is running"),
+        "{}",
+        too_early.output
+    );
+
+    shell.must_run("export XDG_RUNTIME_DIR=$HOME");
     follow("README.md", &mut shell);
+
+    assert!(home.path().join(".pi-dev/app/manifest.json").exists(), "the last pull has stored the image");
+    assert!(!home.path().join(".config").exists(), "the reader's own configuration stays as it is");
 }
 
 #[tokio::test]
