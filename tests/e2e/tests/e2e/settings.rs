@@ -3,6 +3,7 @@
 //! A setting's description and type come from its struct field, its default from `--dump-config`,
 //! and its range from the error for an invalid value. `UPDATE_GOLDENFILES=1` rewrites the page.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +19,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Written by a test, `UPDATE_GOLDENFILES=1 cargo test -p pi-e2e settings`, from the code. Do not edit. -->
 
+In a [cluster file](cluster-file.md), these keys go into `settings` and `gateway_settings`.
 Each server reads one TOML file, `--config FILE`. Commented examples are in `deploy/config`.
 Environment variables (`PI_GATEWAY_LIMITS__DRAIN_MS=500`) override the file, and
 `--set limits.drain_ms=500` overrides both. `--dump-config` prints the effective configuration.
@@ -194,13 +196,11 @@ impl Program {
         })
     }
 
-    fn section(&self, page: &mut String, config: &Path, defaults: &Table, at: usize) {
+    fn table(&self, config: &Path, defaults: &Table, at: usize) -> String {
         let (section, file, name) = self.sections[at];
         let minimal: Table = self.minimal.parse().unwrap();
         let is_list = defaults.get(section).is_some_and(Value::is_array);
-        page.push_str(
-            "\n| setting | type | default | allowed values | description |\n|---|---|---|---|---|\n",
-        );
+        let mut table = String::from("\n| setting | values | default | description |\n|---|---|---|---|\n");
         let sections: Vec<_> = self.sections.iter().map(|(section, ..)| *section).collect();
         for Field { name, kind, meaning, has_default } in fields(file, name) {
             if section.is_empty() && sections.contains(&name.as_str()) {
@@ -223,13 +223,14 @@ impl Program {
                 Some(value) if of(&minimal, section, &name).is_none() => format!("`{value}`"),
                 Some(_) | None => "–".to_owned(),
             };
-            let allowed_values = allowed_values.unwrap_or_else(|| "–".to_owned());
-            let row = format!("| `{name}` | {kind} | {default} | {allowed_values} | {meaning} |\n");
-            page.push_str(&row);
+            let values = allowed_values.as_deref().unwrap_or(kind);
+            writeln!(table, "| `{name}` | {values} | {default} | {meaning} |").unwrap();
         }
+        table
     }
 
-    fn write(&self, page: &mut String) {
+    /// `written` has the page's tables, each with the first program that has it.
+    fn write(&self, page: &mut String, written: &mut BTreeMap<String, &'static str>) {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("minimal.toml");
         std::fs::write(&config, self.minimal).unwrap();
@@ -245,7 +246,13 @@ impl Program {
                 };
                 write!(page, "\n### `{heading}` of `{}`\n\n{}\n", self.name, field.meaning).unwrap();
             }
-            self.section(page, &config, &defaults, at);
+
+            let table = self.table(&config, &defaults, at);
+            match written.get(&table) {
+                Some(first) => writeln!(page, "\nSee [`{first}`](#{section}-of-{first}).").unwrap(),
+                None => page.push_str(&table),
+            }
+            written.entry(table).or_insert(self.name);
         }
     }
 }
@@ -253,7 +260,8 @@ impl Program {
 #[test]
 fn the_settings_reference_matches_the_programs() {
     let mut page = INTRODUCTION.to_owned();
-    PROGRAMS.iter().for_each(|program| program.write(&mut page));
+    let mut written = BTreeMap::new();
+    PROGRAMS.iter().for_each(|program| program.write(&mut page, &mut written));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(root().join(PAGE), &page).unwrap();
     }
