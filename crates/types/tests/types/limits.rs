@@ -89,13 +89,9 @@ fn the_page_lists_every_limit_with_its_value() {
     let mut on_page = BTreeMap::new();
     for row in PAGE.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        if cells.len() == 3 {
-            // Rows with three cells describe configuration settings.
-            continue;
-        }
         let value = cells[1].replace(',', "").parse::<i128>().unwrap_or_else(|_| panic!("a number: {row}"));
         on_page.insert(cells[0].trim_matches('`'), value);
-        assert!(cells.len() == 5 && cells.iter().all(|cell| !cell.is_empty()), "five cells: {row}");
+        assert!(cells.len() == 3 && cells.iter().all(|cell| !cell.is_empty()), "three cells: {row}");
     }
     assert_eq!(on_page, values());
 }

@@ -1,4 +1,4 @@
-//! The failure scenarios of `docs/operating/bad-days.md`: full, failing and corrupted disks, and a
+//! The failure scenarios of `docs/reference/alarms.md`: full, failing and corrupted disks, and a
 //! slow follower.
 
 use std::time::{Duration, Instant};

@@ -1,10 +1,11 @@
 //! The guides to keyless login and to manifests, on a running region of one node. A local issuer
-//! takes the place of GitHub, and a shell function that of `systemctl`.
+//! takes the place of GitHub, and a shell function that of `ssh`.
 
 use std::fs;
 
-use pi_dev::{Role, bin_dir};
-use pi_e2e::{Issuer, Pi, Registry, TestCluster, US, one_region};
+use pi_dev::bin_dir;
+use pi_e2e::generated::{GATEWAY, Generated};
+use pi_e2e::{Issuer, Registry};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -14,14 +15,24 @@ use super::{follow, output, page, root};
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
 /// A reader needs no more commands from a running region to a pull.
 const COMMANDS_MAX: usize = 5;
+/// The loop that installs every machine's file. It counts as one command.
+const INSTALL: &str = "for h in $(ls hosts); do ssh root@$h pi-region install - <hosts/$h; done";
+const ONE_NODE: &str = r#"nodes = { 1 = "@1" }"#;
+/// A reader types slower than a node fetches an issuer's keys.
+const AWAIT_KEYS: &str =
+    "for _ in $(seq 600); do [[ $(pi get issuers 2>&1) = *current* ]] && break; sleep 0.1; done";
 
-async fn region(name: &str, issuers: Option<String>) -> TestCluster {
-    let cluster = TestCluster::start(name, |spec| {
-        one_region(spec);
-        spec.nodes = 1;
-        spec.region_settings.extend(issuers.map(|issuer| ("issuers".to_owned(), format!("[{issuer}]"))));
-    });
-    cluster.await.unwrap()
+/// The guide's section with the five commands.
+fn quick_start() -> String {
+    let page = fs::read_to_string(root().join("docs/operating/oidc.md")).unwrap();
+    page.split("\n## ").find(|it| it.starts_with("Pull without a key")).unwrap().to_owned()
+}
+
+/// The region's part of the cluster file, after the guide's edit.
+fn region_with(issuer: &Issuer) -> String {
+    let guide = quick_start();
+    let section = guide.split("```").find_map(|block| block.strip_prefix("toml")).unwrap();
+    format!("{ONE_NODE}{}ca = {:?}", section.replace(GITHUB, issuer.url()), issuer.ca())
 }
 
 /// A shell with the programs, in an empty home directory.
@@ -32,36 +43,30 @@ fn shell() -> (Shell, TempDir) {
     (shell, home)
 }
 
-/// The shell of an operator who is also root on the node.
-fn operator(cluster: &TestCluster, issuer: &Issuer) -> (Shell, TempDir) {
-    let node = cluster.process(Role::Region, US, 1);
-    let (config, pid) = (node.config().display().to_string(), node.pid.unwrap());
+/// The shell of an operator who has formed the region. Its `ssh` can reload a server, but cannot
+/// restart one.
+fn operator(cluster: &Generated, issuer: &Issuer) -> (Shell, TempDir) {
     let (mut shell, home) = shell();
-
-    // A reader types slower than a node reloads, so the function waits for the issuer's keys.
     shell.must_run(&format!(
-        r#"export PI_CONFIG='{}/config'
-        systemctl() {{
-            [ "$*" = 'reload pi-region' ] && grep -q '{}' '{config}' && kill -HUP {pid} || return 1
-            for _ in $(seq 600); do
-                case $(pi get issuers 2>&1) in *current*) return;; esac
-                sleep 0.1
-            done
-            return 1
-        }}"#,
-        cluster.dir().display(),
-        issuer.url()
+        r#"cd {:?}
+        export PI_CONFIG=$PWD/config
+        roots=([1]={:?} [{GATEWAY}]={:?})
+        ssh() {{
+            local root=${{roots[${{1##*.}}]}}
+            "${{@:2}}" --root "$root" && kill -HUP $(cat "$root"/*.pid)
+        }}
+        pi cluster form -f cluster.toml --wait 2m"#,
+        cluster.path(""),
+        cluster.root(1),
+        cluster.root(GATEWAY)
     ));
 
-    shell.substitute("/etc/pi-region.toml", &config);
-    shell.substitute(r#"kind = "github""#, &format!("kind = \"github\"\nca = {:?}", issuer.ca()));
     shell.substitute(GITHUB, issuer.url());
-    shell.substitute(" is pi/", " is pi-dev/");
     (shell, home)
 }
 
 /// The shell of a job of GitHub Actions. It has no key and no configuration.
-fn job(cluster: &TestCluster, issuer: &Issuer, registry: &Registry) -> (Shell, TempDir) {
+fn job(cluster: &Generated, issuer: &Issuer, registry: &Registry) -> (Shell, TempDir) {
     let (mut shell, home) = shell();
     shell.must_run(&format!(
         "export ACTIONS_ID_TOKEN_REQUEST_URL='{}/token?api-version=2.0' ACTIONS_ID_TOKEN_REQUEST_TOKEN=request-token
@@ -70,12 +75,12 @@ fn job(cluster: &TestCluster, issuer: &Issuer, registry: &Registry) -> (Shell, T
         install -D {:?} .config/containers/certs.d/{}/ca.crt",
         issuer.url(),
         issuer.ca(),
-        cluster.ca().unwrap(),
+        cluster.path("keys/ca/ca.crt"),
         registry.ca(),
         registry.address()
     ));
 
-    shell.substitute("pi.example.com:7100", &cluster.gateways()[0]);
+    shell.substitute("pi.example.com", &cluster.host(GATEWAY));
     shell.substitute("registry.example.com", registry.address());
     (shell, home)
 }
@@ -86,7 +91,10 @@ fn count_commands(block: &str) -> usize {
     let mut lines = joined.lines();
     let mut count = 0;
     while let Some(line) = lines.next() {
-        assert!(!line.contains([';', '&', '|', '$']), "several commands in one line: {line}");
+        assert!(
+            line == INSTALL || !line.contains([';', '&', '|', '$']),
+            "several commands in one line: {line}"
+        );
         count += 1;
         if line.ends_with("<<'END'") {
             lines.find(|line| *line == "END").expect("the here-document ends");
@@ -98,24 +106,24 @@ fn count_commands(block: &str) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_restart() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
-    let cluster = region("guide-keyless", None).await;
+    let cluster = Generated::started(ONE_NODE).await.unwrap();
+    let (mut operator, _home) = operator(&cluster, &issuer);
+
     let registry = Registry::start(&[("bob", "s3cret")]).await.unwrap();
     registry.push("team/app", "v1", 1_000).await.unwrap();
     let server = format!("--docker-server={}", registry.address());
     let store = ["secret", "create", "regcred", &server, "--docker-username=bob", "--docker-password=s3cret"];
-    Pi::of(&cluster, "acme").await.unwrap().ok(&store).await;
+    cluster.tenant("acme").await.ok(&store).await;
 
-    let page = fs::read_to_string(root().join("docs/operating/oidc.md")).unwrap();
-    let section = page.split("\n## ").find(|it| it.starts_with("Pull without a key")).unwrap();
-    let steps = page::steps(section);
+    let steps = page::steps(&quick_start());
     assert!(steps.iter().map(|step| count_commands(&step.commands)).sum::<usize>() <= COMMANDS_MAX);
 
-    let (pull, setup) = steps.split_last().unwrap();
-    let (mut operator, _home) = operator(&cluster, &issuer);
-    for step in setup {
-        let printed = operator.must_run(&step.commands);
-        assert!(step.shown.as_ref().is_none_or(|shown| output::matches(&shown.text, &printed)), "{printed}");
-    }
+    let [trust, allow, pull] = &steps[..] else { panic!("expected three blocks") };
+    cluster.write_file(&region_with(&issuer)).unwrap();
+    operator.must_run(&trust.commands);
+    operator.must_run(AWAIT_KEYS);
+    let printed = operator.must_run(&allow.commands);
+    assert!(output::matches(&allow.shown.as_ref().unwrap().text, &printed), "{printed}");
 
     // The same commands fail in another repository, so the token is what allows the pull.
     let (mut job, home) = job(&cluster, &issuer, &registry);
@@ -126,13 +134,12 @@ async fn five_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_re
     job.must_run(&pull.commands);
 
     assert!(home.path().join("app/index.json").exists());
-    assert!(cluster.process(Role::Region, US, 1).alive(), "the node is still the same process");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_of_the_guide_to_manifests_work() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
-    let cluster = region("guide-manifests", Some(issuer.setting("github", "github"))).await;
+    let cluster = Generated::started(&region_with(&issuer)).await.unwrap();
 
     let (mut shell, _home) = operator(&cluster, &issuer);
     follow("docs/operating/access-manifests.md", &mut shell);

@@ -49,7 +49,7 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                 follow(&page, reader);
                 // The reference has the single commands, whose CA a later guide uses.
                 reader.must_run("mkdir single && cd single");
-                follow("docs/reference/servers.md", reader);
+                follow("docs/reference/members.md", reader);
                 reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
             "rotating.md" => {
