@@ -377,14 +377,25 @@ fn links_in_documents_lead_somewhere() {
     for (path, text) in documents() {
         let dir = Path::new(&path).parent().expect("a document lies in a directory").to_path_buf();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let file = link.split('#').next().unwrap_or_default();
-            let local = !file.is_empty() && !file.contains("://") && !file.starts_with("mailto:");
-            if local && !root().join(&dir).join(file).exists() {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { root().join(&path) } else { root().join(&dir).join(file) };
+            let is_local = !file.contains("://") && !file.starts_with("mailto:");
+            let exists = if anchor.is_empty() { target.exists() } else { has_heading(&target, anchor) };
+            if is_local && !exists {
                 wrong.push(format!("{path}: {link}"));
             }
         }
     }
     report("links", wrong);
+}
+
+/// Whether a page has a heading to which GitHub gives this anchor.
+fn has_heading(page: &Path, anchor: &str) -> bool {
+    let text = std::fs::read_to_string(page).unwrap_or_default().to_lowercase();
+    let mut headings =
+        text.lines().filter(|line| line.starts_with('#')).filter_map(|line| line.split_once(' '));
+    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
+    headings.any(|(_, title)| title.replace(' ', "-").replace(is_dropped, "") == anchor)
 }
 
 /// The decision records have an index of their own.
