@@ -1,8 +1,8 @@
 //! Bounds what the gateway holds for clients that do not read.
 //!
-//! A connection's *backlog* is the data that waits for its client, and its stalled streams.
-//! Data costs memory, and fills the receive window of a node's connection, which all tenants
-//! share. A stream keeps its permit, also after the node has ended it.
+//! A connection's *backlog* is the data that waits for its client. It costs memory, and fills the
+//! receive window of a node's connection, which all tenants share. A stalled stream also keeps its
+//! permit, even after the node has ended it, so it counts as a minimum number of bytes.
 //!
 //! When all backlogs together are too large, the largest connection of the largest address is
 //! closed. Ending single streams would not free their send buffers, and could cut a message in two.
@@ -37,6 +37,14 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Nothing polls a response whose client does not read, so a timer has to find it.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// What a method answers with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnswerKind {
+    Unary,
+    /// Needs one of its region's permits for streams. An unknown method counts as a stream.
+    Stream,
+}
+
 /// One connection of a client, with its backlog.
 pub(crate) struct Client {
     pub(crate) source: SourceAddress,
@@ -65,25 +73,21 @@ impl Client {
     }
 
     /// Counts what a node has sent on this stream until the body takes it.
-    pub(crate) fn track_stream(&self, frames: NodeFrames) -> Arc<Mutex<NodeStream>> {
-        let stream = Arc::new(Mutex::new(NodeStream { frames, waits_from: Some(Instant::now()) }));
+    pub(crate) fn track_stream(&self, frames: NodeFrames, kind: AnswerKind) -> Arc<Mutex<NodeStream>> {
+        let stream = Arc::new(Mutex::new(NodeStream { frames, kind, waits_from: Some(Instant::now()) }));
         self.streams.lock().push(Arc::downgrade(&stream));
         stream
     }
 
     /// Measures the backlog, and forgets the streams that have ended.
-    fn backlog(&self) -> Backlog {
-        let mut backlog = Backlog { bytes: self.unsent_bytes.load(Relaxed), streams: 0 };
+    fn backlog_bytes(&self, stalled_bytes_min: usize) -> usize {
+        let mut bytes = self.unsent_bytes.load(Relaxed);
         self.streams.lock().retain(|stream| {
             let Some(stream) = stream.upgrade() else { return false };
-            let mut stream = stream.lock();
-            if let Some(waits_from) = stream.waits_from {
-                backlog.bytes += stream.frames.unread_bytes();
-                backlog.streams += usize::from(waits_from.elapsed() >= STALLED_AFTER);
-            }
+            bytes += stream.lock().backlog_bytes(stalled_bytes_min);
             true
         });
-        backlog
+        bytes
     }
 }
 
@@ -117,6 +121,7 @@ impl Drop for Unsent {
 /// The frames of a node's answer that is passed on piece by piece.
 pub(crate) struct NodeStream {
     frames: NodeFrames,
+    kind: AnswerKind,
     /// When the stream began to wait for its client. `None` while it waits for the node.
     waits_from: Option<Instant>,
 }
@@ -128,12 +133,12 @@ impl NodeStream {
         self.waits_from = frame.is_ready().then(Instant::now);
         frame
     }
-}
 
-struct Backlog {
-    bytes: usize,
-    /// The number of stalled streams.
-    streams: usize,
+    fn backlog_bytes(&mut self, stalled_bytes_min: usize) -> usize {
+        let Some(waits_from) = self.waits_from else { return 0 };
+        let is_stalled = self.kind == AnswerKind::Stream && waits_from.elapsed() >= STALLED_AFTER;
+        self.frames.unread_bytes().max(if is_stalled { stalled_bytes_min } else { 0 })
+    }
 }
 
 /// All open connections of clients.
@@ -148,27 +153,28 @@ impl Clients {
         client
     }
 
-    /// Keeps the backlogs within [`BYTES_MAX`] and `streams_max` until shutdown.
+    /// Keeps the backlogs within [`BYTES_MAX`] until shutdown. `streams_max` is a region's limit.
     pub(crate) async fn limit_backlogs(
         self: Arc<Self>,
         streams_max: usize,
         shutdown: Shutdown,
     ) -> anyhow::Result<()> {
+        // Stalled streams then exceed the limit as soon as they hold over half of the permits.
+        let stalled_bytes_min = BYTES_MAX / (streams_max.div_ceil(2) + 1) + 1;
+
         let mut throttle = LogThrottle::default();
         while shutdown.sleep(CHECK_EVERY).await {
             let clients = self.open();
-            let backlogs: Vec<_> = clients.iter().map(|client| (client.source, client.backlog())).collect();
+            let backlogs: Vec<_> = clients
+                .iter()
+                .map(|client| (client.source, client.backlog_bytes(stalled_bytes_min)))
+                .collect();
 
-            let mut closed = excess(backlogs.iter().map(|(source, it)| (*source, it.bytes)), BYTES_MAX);
-            if closed.is_empty() {
-                closed = excess(backlogs.iter().map(|(source, it)| (*source, it.streams)), streams_max);
-            }
-
-            for at in closed {
+            for at in excess(backlogs.iter().copied(), BYTES_MAX) {
                 clients[at].closing.trigger();
                 if let Some(others) = throttle.allow() {
-                    let (source, Backlog { bytes, streams }) = &backlogs[at];
-                    tracing::warn!(%source, bytes, streams, others, "closed a connection: too many unread responses");
+                    let (source, bytes) = backlogs[at];
+                    tracing::warn!(%source, bytes, others, "closed a connection: too many unread responses");
                 }
             }
         }
@@ -230,9 +236,9 @@ mod tests {
         let body = Body::complete(Some(Frame::data("four".into())), Frame::trailers(Default::default()));
 
         let data = Box::pin(Arc::clone(&client).track_body(body)).frame().await;
-        assert_eq!(client.backlog().bytes, 4 + RESPONSE_OVERHEAD_BYTES);
+        assert_eq!(client.backlog_bytes(0), 4 + RESPONSE_OVERHEAD_BYTES);
 
         drop(data);
-        assert_eq!(client.backlog().bytes, 0);
+        assert_eq!(client.backlog_bytes(0), 0);
     }
 }

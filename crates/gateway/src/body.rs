@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
+use http_body_util::BodyExt as _;
 use tonic::Status;
 
 use crate::headers::{APPLICATION_GRPC, take_markers};
@@ -25,6 +26,16 @@ impl Body {
     /// The caller must have applied [`take_markers`] to a node's `trailers`.
     pub(crate) fn complete(data: Option<Frame<Bytes>>, trailers: Frame<Bytes>) -> Self {
         Self { ready: [data, Some(trailers)], ..Self::default() }
+    }
+
+    /// Keeps `permit` until the last frame has been taken from `rest`.
+    pub(crate) fn holding(self, permit: impl Send + 'static) -> Self {
+        let rest = self.rest.map_frame(move |frame| {
+            let _held = &permit;
+            frame
+        });
+        // This drops the permit immediately if `rest` is empty.
+        Self { ready: self.ready, rest: tonic::body::Body::new(rest) }
     }
 }
 

@@ -131,9 +131,9 @@ impl Server {
 
         let mut supervisor = Supervisor::new(shutdown.clone());
         supervisor.spawn("regions", regions::follow_all(regions, draining.clone()));
-        let stalled_max = config.limits.streams_per_region_max.div_ceil(2);
+        let streams_max = config.limits.streams_per_region_max;
         supervisor
-            .spawn("backlogs", Arc::clone(&gateway.clients).limit_backlogs(stalled_max, draining.clone()));
+            .spawn("backlogs", Arc::clone(&gateway.clients).limit_backlogs(streams_max, draining.clone()));
         supervisor.spawn("server", server::serve(listener, users, gateway));
         supervisor.spawn("monitoring", monitor::serve(monitor_listener, page, draining.clone()));
         for security in certificates.all() {

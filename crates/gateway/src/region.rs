@@ -99,6 +99,8 @@ pub(crate) struct Region {
     pub(crate) caller_full: Refusal,
     /// A permit for each open stream.
     pub(crate) streams: Arc<Semaphore>,
+    /// The answer when `streams` has no permit left.
+    pub(crate) streams_full: Refusal,
     /// The metrics of the region's requests. The first request creates them.
     pub(crate) counts: OnceLock<Arc<Requests>>,
 }
@@ -133,6 +135,7 @@ impl Region {
             region_full: full("requests", limits.requests_per_region_max),
             caller_full: full("requests with the same auth token", limits.requests_per_token),
             streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),
+            streams_full: full("streams", limits.streams_per_region_max),
             counts: OnceLock::new(),
         };
         region.route_to_seeds();

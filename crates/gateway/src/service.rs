@@ -29,7 +29,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
-use crate::backlog::{Client, Clients};
+use crate::backlog::{AnswerKind, Client, Clients};
 use crate::body::{Body, grpc_response, status_response, status_trailers};
 use crate::config::Config;
 use crate::forward::{Call, forward};
@@ -133,12 +133,7 @@ impl Gateway {
         let place = streams.take(source).ok_or_else(|| refusal::too_many_streams(source, streams.max()))?;
         self.health.update().await;
         let Ok(response) = self.local.clone().oneshot(*request).await;
-        let hold = move |frame| {
-            let _held_while_the_stream_lasts = &place;
-            frame
-        };
-        Ok(response
-            .map(|body| Body { rest: tonic::body::Body::new(body.map_frame(hold)), ..Body::default() }))
+        Ok(response.map(|rest| Body { rest, ..Body::default() }.holding(place)))
     }
 
     async fn forward(&self, request: Request, client: &Client) -> Answer {
@@ -277,7 +272,15 @@ async fn admit_and_forward(call: &Call<'_>, spare_max: usize, retry_for: Duratio
         return region.region_full.response();
     };
 
-    let answer = forward(call, retry_for).await;
+    let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&region.streams));
+    let Ok(stream) = stream.map(Semaphore::try_acquire_owned).transpose() else {
+        return region.streams_full.response();
+    };
+
+    let mut answer = forward(call, retry_for).await;
+    if let Some(permit) = stream {
+        answer = answer.map(|body| body.holding(permit));
+    }
     drop(sent);
     admitted.end(code_of(&answer)).await;
     answer

@@ -10,7 +10,7 @@ use pi_proto::status::reason_of;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::answer::{Delivery, pass_on};
+use super::answer::pass_on;
 use super::call::Call;
 use crate::body::Body;
 use crate::frames::SendError;
@@ -95,11 +95,7 @@ async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Atte
     };
 
     // The node has begun to send a message, which goes to the client.
-    let buffering = match pass_on(call, node, head, message, frames) {
-        Delivery::Ready(answer) => return Ok(Attempt::Answered(answer)),
-        Delivery::Buffering(buffering) => buffering,
-    };
-    Ok(Attempt::Answered(buffering.await))
+    Ok(Attempt::Answered(Response::from_parts(head, pass_on(call, node, message, frames))))
 }
 
 /// The trailers of an answer without a message.

@@ -8,7 +8,7 @@ use pi_runtime::shutdown::Shutdown;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::backlog::Client;
+use crate::backlog::{AnswerKind, Client};
 use crate::body::{Body, status_response};
 use crate::headers::REQUEST_ID;
 use crate::refusal;
@@ -34,6 +34,10 @@ impl Call<'_> {
     /// Whether `/proto` marks the method as changing nothing.
     pub(crate) fn only_reads(&self) -> bool {
         pi_proto::methods::only_reads(self.path.path())
+    }
+
+    pub(crate) fn answer_kind(&self) -> AnswerKind {
+        if pi_proto::methods::may_stream(self.path.path()) { AnswerKind::Stream } else { AnswerKind::Unary }
     }
 
     /// The answer when a node may have executed the request. A read never has an unknown outcome.

@@ -18,9 +18,12 @@ use pi_proto::reason;
 use pi_proto::regions::v1::ListRegionsRequest;
 use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
-use pi_proto::secrets::v1::{CreateRequest, CreateResponse, GetRequest, Secret, WatchRequest, WatchResponse};
+use pi_proto::secrets::v1::{
+    CreateRequest, CreateResponse, GetRequest, ListRequest, ListResponse, Secret, WatchRequest, WatchResponse,
+};
 use pi_proto::status::{decode, status};
 use pi_runtime::shutdown::Shutdown;
+use pi_types::limits::LIST_PAGE_BYTES_MAX;
 use prost::Message as _;
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
@@ -265,19 +268,36 @@ async fn a_unary_response_with_late_trailers_is_not_shed() {
 }
 
 #[tokio::test]
-async fn at_the_limit_streams_are_shed_and_unfinished_writes_are_unknown() {
+async fn at_the_limit_a_stream_is_refused_before_it_is_sent() {
     let [node] = nodes().await;
     let (mut raw, _taken) = at_stream_limit(&node).await;
-    let pause = Part::Wait(Duration::from_millis(100));
-    node.script([vec![watch_event(1), pause, watch_event(2), Part::Hang]]);
+    node.script([vec![watch_event(1), Part::Hang]]);
+
     let error = raw.watch(watch()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
-    // The gateway cannot distinguish a unary response without trailers from an idle stream.
-    node.script([vec![created(), Part::Hang]]);
+    assert_eq!(node.seen().len(), 1);
+}
+
+#[tokio::test]
+async fn the_longest_page_of_a_list_passes_at_the_limit_of_streams() {
+    let [node] = nodes().await;
+    let (mut raw, _taken) = at_stream_limit(&node).await;
+    let secret = Secret { name: "n".repeat(LIST_PAGE_BYTES_MAX), ..Secret::default() };
+    let page = ListResponse { secrets: vec![secret], ..ListResponse::default() };
+    node.script([vec![Part::Data(frame::encode(&page)), ended()]]);
+
+    let listed = raw.list(ListRequest { region: "eu".to_owned(), ..ListRequest::default() }).await.unwrap();
+    assert!(listed.into_inner() == page, "the response is complete");
+}
+
+#[tokio::test]
+async fn a_write_whose_answer_never_ends_has_an_unknown_outcome() {
+    let all: [Node; 1] = nodes().await;
+    let mut raw = gateway(&all, &[("limits.deadline_default_ms", "1000")]).await;
+    all[0].script([vec![created(), Part::Hang]]);
+
     let error = raw.create(create()).await.unwrap_err();
-    assert_eq!(kind(&error), is(Code::Unavailable, reason::OUTCOME_UNKNOWN));
-    let id = node.seen().last().unwrap()["pi-request-id"].to_str().unwrap().to_owned();
-    assert!(error.message().contains(&id), "{error}");
+    assert_eq!(decode(&error).reason.as_deref(), Some(reason::OUTCOME_UNKNOWN));
 }
 
 fn timeout_of(request: &HeaderMap) -> Duration {

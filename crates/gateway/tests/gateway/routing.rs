@@ -543,8 +543,7 @@ async fn the_node_gets_a_shorter_deadline_than_the_client_set() {
 async fn too_many_streams_are_shed() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.streams_per_region_max", "1")]).await;
-    // The second message shows that this is a stream. Unary responses are never shed.
-    node.script(std::iter::repeat_n(Act::Stream(vec![1, 2]), 4_000));
+    node.script(std::iter::repeat_n(Act::Stream(vec![1]), 3));
     let request = || WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut raw = gateway.raw().await;
     let first = raw.watch(request()).await.unwrap();
