@@ -20,6 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
+use crate::share;
+
 /// The target interval between a caller's requests: 2,000 per second, the default rate limit of a
 /// credential. To keep that rate, a window needs one request for each such interval of the latency.
 const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
@@ -70,7 +72,7 @@ impl Callers {
 
     /// Waits until a request may be sent. `None` means that it is refused.
     ///
-    /// `spare` is the number of further requests that the region's limit allows.
+    /// `spare` is the number of further requests that the limits allow.
     pub(crate) async fn admit(
         &self,
         caller: impl Hash,
@@ -99,13 +101,6 @@ impl Callers {
         Some(admitted)
     }
 
-    /// Like [`Self::admit`] for a caller that has no window, such as a connection. Never waits.
-    pub(crate) fn count(&self, caller: impl Hash, spare: usize) -> Option<Admitted<'_>> {
-        let key = self.hasher.hash_one(caller);
-        self.enter(key, spare)?;
-        Some(Admitted { callers: self, key, permit: None })
-    }
-
     /// Counts a request and returns its caller's permits, unless the caller has too many requests.
     fn enter(&self, key: u64, spare: usize) -> Option<Arc<Semaphore>> {
         let mut open = self.open.lock();
@@ -116,9 +111,9 @@ impl Callers {
             latency_min: Duration::MAX,
         });
 
-        // A caller may have as many requests as the region has spare, so a flood leaves half of the
-        // region's limit to the others. The initial window is always allowed.
-        if self.window_min > 0 && caller.requests >= self.window_min.max(spare) {
+        // A request that fits into the initial window is not queued.
+        let may_queue = self.window_min > 0 && caller.requests >= self.window_min;
+        if may_queue && !share::allows(caller.requests, spare) {
             return None;
         }
 
@@ -230,7 +225,7 @@ mod tests {
         let sent = fill(&callers, "flood");
         let mut queued = Vec::new();
         loop {
-            let mut next = request(&callers, "flood", 100 - sent.len() - queued.len());
+            let mut next = request(&callers, "flood", 100 - sent.len() - queued.len() - 1);
             if let Poll::Ready(admitted) = poll!(&mut next) {
                 assert!(admitted.is_none());
                 break;

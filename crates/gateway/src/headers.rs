@@ -9,16 +9,16 @@ pub(crate) const AUTHORIZATION: HeaderName = HeaderName::from_static(metadata::A
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(metadata::REQUEST_ID);
 pub(crate) const APPLICATION_GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Headers beyond this size make a request a large one.
-const SMALL_BYTES_MAX: usize = 16 * 1024;
+/// Headers or a body beyond this size make a request a large one.
+pub(crate) const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// The limit for the other headers beside a long token.
 const BESIDE_TOKEN_BYTES_MAX: usize = 4 * 1024;
 
-/// The size of the headers that a request takes to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The size of a request, which decides the limits that it counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Size {
     Small,
-    /// They contain a long token, such as an OIDC issuer's with many groups.
+    /// It has a long body or a long token, such as an OIDC issuer's with many groups.
     Large,
 }
 

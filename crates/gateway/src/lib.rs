@@ -10,7 +10,8 @@
 //!
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
-//! - Regions share no connection, queue, limit or task, so a failed one does not slow the others.
+//! - Each region has its own connections, queues, tasks and limits, so a failed one does not slow
+//!   the others. Only the totals of requests, large requests and unread answers are shared.
 //!
 //! Out of scope: caches, authorization, and balancing reads over followers.
 
@@ -38,6 +39,7 @@ mod secure;
 mod seeds;
 mod server;
 mod service;
+mod share;
 mod source;
 mod view;
 

@@ -3,6 +3,7 @@
 //! **Invariant:** each region has its own connections, limits and tasks, so none can slow another.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -21,10 +22,12 @@ use tokio::time::Instant;
 use crate::body::Refusal;
 use crate::callers::Callers;
 use crate::config::{self, Config};
+use crate::headers::Size;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::refusal;
 use crate::secure::Certificates;
+use crate::share::Shares;
 
 /// A member that has not answered for this long is reported to the others, because it may be a
 /// leader that no client can reach.
@@ -93,6 +96,8 @@ pub(crate) struct Region {
     /// A permit for each request that waits for its first message.
     pub(crate) requests: Semaphore,
     pub(crate) callers: Callers,
+    /// The requests that each client connection has at the nodes.
+    pub(crate) sent: Shares<(Option<SocketAddr>, Size)>,
     /// The answer when `requests` has no permit left.
     pub(crate) region_full: Refusal,
     /// The answer when `callers` refuses a request.
@@ -132,6 +137,7 @@ impl Region {
             turn: AtomicUsize::new(0),
             requests: Semaphore::new(limits.requests_per_region_max),
             callers: Callers::new(limits.requests_per_token),
+            sent: Shares::unless_zero(limits.requests_per_token),
             region_full: full("requests", limits.requests_per_region_max),
             caller_full: full("requests with the same auth token", limits.requests_per_token),
             streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),

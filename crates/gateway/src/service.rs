@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
@@ -20,7 +21,6 @@ use pi_proto::frame;
 use pi_proto::metadata::REQUEST_ID;
 use pi_proto::methods::unknown_method;
 use pi_proto::regions::v1 as regions;
-use pi_runtime::permits::{Permit, Permits};
 use pi_runtime::shutdown::Shutdown;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -33,9 +33,10 @@ use crate::backlog::{AnswerKind, Client, Clients};
 use crate::body::{Body, grpc_response, status_response, status_trailers};
 use crate::config::Config;
 use crate::forward::{Call, forward};
-use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT};
+use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT, SMALL_BYTES_MAX, Size};
 use crate::region::Region;
 use crate::regions::Regions;
+use crate::share::Share;
 use crate::source::{SourceAddress, Sources};
 use crate::{local, refusal};
 
@@ -67,20 +68,11 @@ pub(crate) struct Gateway {
     pub(crate) draining: Shutdown,
 }
 
-/// What a large request holds.
-struct LargePermits<'a> {
-    until_answered: SemaphorePermit<'a>,
-    _until_complete: Permit<SourceAddress>,
-}
-
-/// Keeps a client that never finishes its requests from taking all of a limit.
-fn admit_incomplete(
-    permits: &Permits<SourceAddress>,
-    what: &str,
-    source: SourceAddress,
-) -> Result<Permit<SourceAddress>, Status> {
-    let too_many = || refusal::gateway_overloaded(&format!("incomplete {what} from {source}"), permits.max());
-    permits.take(source).ok_or_else(too_many)
+/// A request's complete body.
+struct Received<'a> {
+    body: Bytes,
+    size: Size,
+    _large_permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Gateway {
@@ -137,9 +129,10 @@ impl Gateway {
     }
 
     async fn forward(&self, request: Request, client: &Client) -> Answer {
-        let Config { limits, nodes, .. } = &*self.config;
+        let limits = &self.config.limits;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
+
         let (http::request::Parts { uri, headers, .. }, body) = request.into_parts();
         let timeout = headers.get(GRPC_TIMEOUT).map(parse_timeout).transpose()?;
         let timeout = timeout.map(|timeout| timeout - (timeout / 10).min(DEADLINE_LEAD));
@@ -147,10 +140,12 @@ impl Gateway {
         let wait = timeout.unwrap_or(Duration::from_millis(limits.deadline_default_ms));
         let now = Instant::now();
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
+
         let headers = headers::for_node(headers);
         let size = headers::size(&headers).map_err(|rule| refusal::invalid("metadata", &rule))?;
-        let body = timeout_at(deadline, self.read_body(body, size, client.source)).await;
-        let (body, large_permit) = body.map_err(|_| refusal::not_arrived())??;
+        let received = timeout_at(deadline, self.receive(body, size, client.source)).await;
+        let Received { body, size, _large_permit } = received.map_err(|_| refusal::not_arrived())??;
+
         let region = self.region(&body)?;
         let mut call = Call {
             client,
@@ -162,15 +157,13 @@ impl Gateway {
             client_deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
             shutdown: &self.draining,
         };
+
         let name = call.region.name();
         let begin = |traces: &Traces| traces.begin(call.path.path(), name, REQUEST_ID, &mut call.headers);
         let traced = self.traces.as_ref().map(begin);
         let running = region.counts.get_or_init(|| self.counts.with_value(name)).begin(name);
-        // A queued request keeps its permit, so a flood must leave large ones to others too.
-        let large_spare =
-            large_permit.as_ref().map_or(usize::MAX, |_| self.large_requests.available_permits());
-        let retry_for = Duration::from_millis(nodes.unavailable_after_ms);
-        let answer = admit_and_forward(&call, large_spare, retry_for).await;
+        let answer = self.admit_and_forward(&call, size).await;
+
         let code = code_of(&answer);
         running.end(code);
         if let Some(traced) = traced {
@@ -179,46 +172,115 @@ impl Gateway {
         Ok(answer)
     }
 
-    fn admit_large(&self, source: SourceAddress) -> Result<LargePermits<'_>, Status> {
-        let too_many =
-            |_| refusal::gateway_overloaded("large requests", self.config.limits.large_requests_max);
-        Ok(LargePermits {
-            until_answered: self.large_requests.try_acquire().map_err(too_many)?,
-            _until_complete: admit_incomplete(&self.sources.incomplete_large, "large requests", source)?,
-        })
+    /// Forwards a request within the limits of its region, its token and its connection.
+    async fn admit_and_forward(&self, call: &Call<'_>, size: Size) -> Response<Body> {
+        let region = call.region;
+        let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
+        let spare = || region.requests.available_permits().min(self.spare(size));
+
+        let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+        let caller = (token, call.only_reads());
+        let Some(admitted) = region.callers.admit(caller, spare(), call.deadline).await else {
+            // Without a leader, a queue is a symptom and not the cause.
+            if region.is_leaderless() {
+                return status_response(&refusal::no_leader(region.name()));
+            }
+            return region.caller_full.response();
+        };
+
+        // A flood with a new token for each request passes the windows, and would fill the region.
+        let Ok(share) = region.sent.take((call.client.remote, size), spare()) else {
+            return match size {
+                Size::Small => region.region_full.response(),
+                Size::Large => status_response(&self.too_many_large()),
+            };
+        };
+
+        let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&region.streams));
+        let Ok(stream) = stream.map(Semaphore::try_acquire_owned).transpose() else {
+            return region.streams_full.response();
+        };
+
+        let mut answer = forward(call, Duration::from_millis(self.config.nodes.unavailable_after_ms)).await;
+        if let Some(permit) = stream {
+            answer = answer.map(|body| body.holding(permit));
+        }
+        drop(share);
+        admitted.end(code_of(&answer)).await;
+        answer
     }
 
-    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, and so
-    /// do large headers.
-    async fn read_body(
+    /// How many further requests of this size the limits for all regions allow.
+    fn spare(&self, size: Size) -> usize {
+        let of_any_size = self.requests.available_permits();
+        match size {
+            Size::Small => of_any_size,
+            Size::Large => of_any_size.min(self.large_requests.available_permits()),
+        }
+    }
+
+    fn too_many_large(&self) -> Status {
+        refusal::gateway_overloaded("large requests", self.config.limits.large_requests_max)
+    }
+
+    /// Keeps a client that never finishes its requests from taking all of a limit.
+    fn admit_incomplete(
+        &self,
+        source: SourceAddress,
+        size: Size,
+    ) -> Result<Share<'_, (SourceAddress, Size)>, Status> {
+        let what = if size == Size::Large { "large requests" } else { "requests" };
+        let too_many = |held| refusal::gateway_overloaded(&format!("incomplete {what} from {source}"), held);
+        self.sources.incomplete.take((source, size), self.spare(size)).map_err(too_many)
+    }
+
+    /// Reads the body of a request whose headers have `size`. A body of one frame is not copied.
+    async fn receive(
         &self,
         mut body: Incoming,
-        headers: headers::Size,
+        mut size: Size,
         source: SourceAddress,
-    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Status> {
-        let _until_complete = admit_incomplete(&self.sources.incomplete, "requests", source)?;
-        let mut large = (headers == headers::Size::Large).then(|| self.admit_large(source)).transpose()?;
+    ) -> Result<Received<'_>, Status> {
+        let admit_large = || self.large_requests.try_acquire().map_err(|_| self.too_many_large());
+        let mut large_permit = (size == Size::Large).then(admit_large).transpose()?;
+        let mut share = None;
 
         let (mut first, mut all) = (Bytes::new(), BytesMut::new());
-        while let Some(frame) = body.frame().await {
-            let frame =
-                frame.map_err(|error| Status::cancelled(format!("the request was interrupted: {error}")))?;
+        loop {
+            // Most requests arrive whole, and never count as incomplete.
+            let frame = if let Some(arrived) = body.frame().now_or_never() {
+                arrived
+            } else {
+                if share.is_none() {
+                    share = Some(self.admit_incomplete(source, size)?);
+                }
+                body.frame().await
+            };
+
+            let interrupted = |error| Status::cancelled(format!("the request was interrupted: {error}"));
+            let Some(frame) = frame.transpose().map_err(interrupted)? else { break };
             // Clients end a request that fitted into one frame with an empty one.
             let Some(data) = frame.into_data().ok().filter(|data| !data.is_empty()) else { continue };
-            if first.len() + all.len() + data.len() > frame::PREFIX_BYTES + CLIENT_MESSAGE_BYTES_MAX {
+
+            let length = first.len() + all.len() + data.len();
+            if length > frame::PREFIX_BYTES + CLIENT_MESSAGE_BYTES_MAX {
                 return Err(refusal::too_large(CLIENT_MESSAGE_BYTES_MAX));
             }
-            if first.is_empty() && all.is_empty() {
+            if length > SMALL_BYTES_MAX && size == Size::Small {
+                large_permit = Some(admit_large()?);
+                (size, share) = (Size::Large, None);
+            }
+
+            if length == data.len() {
                 first = data;
-                continue;
+            } else {
+                all.extend_from_slice(&std::mem::take(&mut first));
+                all.extend_from_slice(&data);
             }
-            if large.is_none() {
-                large = Some(self.admit_large(source)?);
-            }
-            all.extend_from_slice(&std::mem::take(&mut first));
-            all.extend_from_slice(&data);
         }
-        Ok((if all.is_empty() { first } else { all.freeze() }, large.map(|large| large.until_answered)))
+
+        let body = if all.is_empty() { first } else { all.freeze() };
+        Ok(Received { body, size, _large_permit: large_permit })
     }
 
     /// The region that a request's field 1 names.
@@ -249,41 +311,6 @@ impl Gateway {
         }));
         grpc_response(Body::complete(Some(data), Frame::trailers(status_trailers(&Status::ok("")))))
     }
-}
-
-/// Forwards a request within the limits of its region, its token and its connection. The token
-/// cannot queue more than `spare_max` requests.
-async fn admit_and_forward(call: &Call<'_>, spare_max: usize, retry_for: Duration) -> Response<Body> {
-    let region = call.region;
-    let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
-
-    let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
-    let spare = spare_max.min(region.requests.available_permits());
-    let Some(admitted) = region.callers.admit((token, call.only_reads()), spare, call.deadline).await else {
-        // Without a leader, a queue is a symptom and not the cause.
-        if region.is_leaderless() {
-            return status_response(&refusal::no_leader(region.name()));
-        }
-        return region.caller_full.response();
-    };
-
-    // A flood with a new token for each request passes the windows, and would fill the region.
-    let Some(sent) = region.callers.count(call.client.remote, region.requests.available_permits()) else {
-        return region.region_full.response();
-    };
-
-    let stream = (call.answer_kind() == AnswerKind::Stream).then(|| Arc::clone(&region.streams));
-    let Ok(stream) = stream.map(Semaphore::try_acquire_owned).transpose() else {
-        return region.streams_full.response();
-    };
-
-    let mut answer = forward(call, retry_for).await;
-    if let Some(permit) = stream {
-        answer = answer.map(|body| body.holding(permit));
-    }
-    drop(sent);
-    admitted.end(code_of(&answer)).await;
-    answer
 }
 
 fn is_grpc(request: &Request) -> bool {

@@ -17,6 +17,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
 use crate::config::Limits;
+use crate::headers::Size;
+use crate::share::Shares;
 
 /// Maximum number of addresses per rate limiter (about 3 MiB). Further ones share a few buckets.
 const KEPT_MAX: usize = 65_536;
@@ -79,8 +81,7 @@ pub(crate) struct Sources {
     public: RateLimit<SourceAddress>,
     pub(crate) local_streams: Permits<SourceAddress>,
     /// Requests whose message has not arrived whole.
-    pub(crate) incomplete: Permits<SourceAddress>,
-    pub(crate) incomplete_large: Permits<SourceAddress>,
+    pub(crate) incomplete: Shares<(SourceAddress, Size)>,
     explaining: Permits<()>,
     explanations: RateLimit<()>,
     pub(crate) refusals: Refusals,
@@ -103,18 +104,14 @@ impl Sources {
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
-        // Behind a proxy, one address stands for all clients and needs the whole of each limit.
-        let is_behind_proxy = limits.connections_per_address_max == 0;
-        let half_of = |limit: usize| Permits::new(if is_behind_proxy { 0 } else { limit.div_ceil(2) });
-
         Self {
             all_connections: Permits::new(limits.connections_max),
             connections: Permits::new(limits.connections_per_address_max),
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
             local_streams: Permits::new(LOCAL_STREAMS_MAX),
-            incomplete: half_of(limits.requests_max),
-            incomplete_large: half_of(limits.large_requests_max),
+            // Behind a proxy, one address stands for all clients and needs the whole of each limit.
+            incomplete: Shares::unless_zero(limits.connections_per_address_max),
             explaining: Permits::new(EXPLAINED_MAX as usize),
             explanations: RateLimit::new(EXPLAINED_MAX, EXPLAINED_MAX, 1),
             refusals,

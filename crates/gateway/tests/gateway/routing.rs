@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::fake::{Act, Fake, dead_address};
+use crate::following::until;
 use crate::support;
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Error};
@@ -420,15 +421,14 @@ async fn too_many_requests_to_one_region_are_shed_and_the_other_is_served() {
     gateway.until_available("eu").await;
     gateway.until_available("us").await;
     eu.script(std::iter::repeat_n(Act::Hang, 4));
-    let raw = gateway.raw().await;
     for _ in 0..4 {
-        let mut raw = raw.clone();
+        let mut raw = gateway.raw().await;
         tokio::spawn(async move { raw.create(create("eu", "a")).await });
     }
     while eu.seen().len() < 4 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let mut raw = raw.clone();
+    let mut raw = gateway.raw().await;
     let error = raw.create(create("eu", "a")).await.unwrap_err();
     assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
     raw.create(create("us", "a")).await.unwrap();
@@ -495,6 +495,32 @@ async fn a_flood_with_one_token_waits_at_the_gateway_and_other_tokens_are_served
 async fn a_flood_with_new_tokens_leaves_room_for_other_connections() {
     let flood = Flood::start(|number| number.to_string(), 6).await;
     flood.gateway.raw().await.create(create("eu", "quiet")).await.unwrap();
+}
+
+#[tokio::test]
+async fn floods_with_new_tokens_over_many_connections_leave_a_part_of_each_limit() {
+    for (setting, bytes) in [("limits.requests_per_region_max", 0), ("limits.large_requests_max", 20_000)] {
+        let node = Fake::start(1, "eu").await;
+        let gateway = Gateway::with(&[&node], &[(setting, "18"), LONG_DEADLINE]).await;
+        let request =
+            |token: &str| with_token(CreateRequest { payload: vec![0; bytes], ..create("eu", "a") }, token);
+        node.script(std::iter::repeat_n(Act::Hang, 16));
+
+        // Each of eight connections gets two of its three requests.
+        let connections = futures::future::join_all((0..8).map(|_| gateway.raw())).await;
+        let mut pending = JoinSet::new();
+        for (number, mut raw) in connections.iter().cloned().cycle().take(16).enumerate() {
+            let request = request(&number.to_string());
+            pending.spawn(async move { raw.create(request).await });
+            until("the request arrives", async || node.seen().len() > number).await;
+        }
+        for mut raw in connections {
+            let error = raw.create(request("new")).await.unwrap_err();
+            assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
+        }
+
+        gateway.raw().await.create(request("quiet")).await.unwrap();
+    }
 }
 
 #[tokio::test]

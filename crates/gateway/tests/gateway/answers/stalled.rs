@@ -9,6 +9,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
+use crate::following::until;
+use crate::routing::LONG_DEADLINE;
 
 const WATCH: &str = "/pi.secrets.v1.Secrets/Watch";
 const HANG_GUARD: Duration = Duration::from_secs(60);
@@ -23,8 +25,12 @@ struct SlowClient {
 
 impl SlowClient {
     async fn connect(gateway: SocketAddr) -> Self {
+        Self::connect_from("127.0.0.2", gateway).await
+    }
+
+    async fn connect_from(address: &str, gateway: SocketAddr) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+        socket.bind(format!("{address}:0").parse().unwrap()).unwrap();
         let socket = socket.connect(gateway).await.unwrap();
         socket.set_nodelay(true).unwrap();
 
@@ -125,21 +131,42 @@ async fn incomplete_requests_of_one_address_take_half_of_a_limit() {
     for (setting, bytes) in [("limits.requests_max", 0), ("limits.large_requests_max", 40_000)] {
         let [node] = nodes().await;
         let (address, mut other) = gateway_and_address(&[node], &[(setting, "4")]).await;
-        let slow = SlowClient::connect(address).await;
 
         let (mut answers, mut requests) = (FuturesUnordered::new(), Vec::new());
-        for _ in 0..4 {
-            let (answer, mut request) = slow.begin().await.unwrap();
-            request.send_data(vec![0; bytes].into(), false).unwrap();
-            answers.push(answer);
-            requests.push(request);
-        }
+        for (source, refused) in [("127.0.0.2", 2), ("127.0.0.3", 3)] {
+            let slow = SlowClient::connect_from(source, address).await;
+            for _ in 0..4 {
+                let (answer, mut request) = slow.begin().await.unwrap();
+                request.send_data(vec![0; bytes].into(), false).unwrap();
+                answers.push(answer);
+                requests.push(request);
+            }
 
-        for _ in 0..2 {
-            let refusal = Status::from_header_map(answers.next().await.unwrap().unwrap().headers()).unwrap();
-            assert_eq!(kind(&refusal), is(Code::Unavailable, reason::OVERLOADED), "{setting}");
-            assert!(refusal.message().contains("from address 127.0.0.2"), "{refusal}");
+            for _ in 0..refused {
+                let answer = timeout(HANG_GUARD, answers.next()).await.unwrap().unwrap().unwrap();
+                let refusal = Status::from_header_map(answer.headers()).unwrap();
+                assert_eq!(kind(&refusal), is(Code::Unavailable, reason::OVERLOADED), "{setting}");
+                assert!(refusal.message().contains(&format!("from address {source}")), "{refusal}");
+            }
         }
         other.create(CreateRequest { payload: vec![0; bytes], ..create() }).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_small_request_in_several_frames_is_not_a_large_one() {
+    let all: [Node; 1] = nodes().await;
+    let settings = [("limits.large_requests_max", "1"), LONG_DEADLINE];
+    let (address, mut other) = gateway_and_address(&all, &settings).await;
+    all[0].script([vec![Part::Hang]]);
+    tokio::spawn(async move { other.create(CreateRequest { payload: vec![0; 20_000], ..create() }).await });
+    until("the large request arrives", async || all[0].seen().len() == 1).await;
+
+    let (answer, mut request) = SlowClient::connect(address).await.begin().await.unwrap();
+    let mut body = frame::encode(&watch());
+    request.send_data(body.split_to(frame::PREFIX_BYTES), false).unwrap();
+    request.send_data(body, true).unwrap();
+
+    let refusal = Status::from_header_map(answer.await.unwrap().headers());
+    assert!(refusal.is_none(), "{refusal:?}");
 }
