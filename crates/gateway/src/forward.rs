@@ -53,7 +53,9 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
             continue;
         };
 
-        match attempt(call, &node).await {
+        let outcome = attempt(call, &node).await;
+        call.progress.end_attempt();
+        match outcome {
             Ok(Attempt::Answered(answer)) => return answer,
             Ok(Attempt::Late) => {
                 return call.lost(Code::DeadlineExceeded, "timed out waiting for a response");
@@ -97,7 +99,7 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
             }
         }
 
-        if give_up_at() <= Instant::now() {
+        if call.progress.is_cancelled() || give_up_at() <= Instant::now() {
             return failures.answer(call);
         }
         avoid.push(node.address.clone());

@@ -20,6 +20,7 @@
 mod backlog;
 mod body;
 mod callers;
+mod cancel;
 pub mod config;
 mod follow;
 mod forward;

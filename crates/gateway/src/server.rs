@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::body::status_response;
+use crate::cancel::Cancellable;
 use crate::config::Limits;
 use crate::portion::Portion;
 use crate::refusal;
@@ -168,11 +169,11 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
             request.headers_mut().insert(CLIENT_ADDRESS, address.clone());
         }
         let (gateway, client, request) = (Arc::clone(&gateway), Arc::clone(&client), Box::new(request));
-        async move {
-            let answer =
-                gateway.answer(request, &client).await.unwrap_or_else(|status| status_response(&status));
+        Cancellable::new(|progress| async move {
+            let answer = gateway.answer(request, &client, &progress).await;
+            let answer = answer.unwrap_or_else(|status| status_response(&status));
             Ok::<_, Infallible>(answer.map(|body| client.track_body(body)))
-        }
+        })
     });
 
     let portion = Portion::default();

@@ -31,6 +31,7 @@ use tower::ServiceExt;
 
 use crate::backlog::{AnswerKind, Client, Clients};
 use crate::body::{Body, grpc_response, status_response, status_trailers};
+use crate::cancel::Progress;
 use crate::config::Config;
 use crate::forward::{Call, forward};
 use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT, SMALL_BYTES_MAX, Size};
@@ -76,7 +77,7 @@ struct Received<'a> {
 }
 
 impl Gateway {
-    pub(crate) async fn answer(&self, request: Request, client: &Client) -> Answer {
+    pub(crate) async fn answer(&self, request: Request, client: &Client, progress: &Progress) -> Answer {
         let source = client.source;
         if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
             self.limit_public(source)?;
@@ -87,7 +88,7 @@ impl Gateway {
         if !has_credential {
             self.limit_public(source)?;
         }
-        let answer = self.forward(request, client).await;
+        let answer = self.forward(request, client, progress).await;
         // No node has checked the credential of a request that the gateway refuses as invalid.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
@@ -128,7 +129,7 @@ impl Gateway {
         Ok(response.map(|rest| Body { rest, ..Body::default() }.holding(place)))
     }
 
-    async fn forward(&self, request: Request, client: &Client) -> Answer {
+    async fn forward(&self, request: Request, client: &Client, progress: &Progress) -> Answer {
         let limits = &self.config.limits;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
@@ -149,6 +150,7 @@ impl Gateway {
         let region = self.region(&body)?;
         let mut call = Call {
             client,
+            progress,
             region: &region,
             path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
             headers,
@@ -164,7 +166,7 @@ impl Gateway {
         let running = region.counts.get_or_init(|| self.counts.with_value(name)).begin(name);
         let answer = self.admit_and_forward(&call, size).await;
 
-        let code = code_of(&answer);
+        let code = if progress.is_cancelled() { Code::Cancelled } else { code_of(&answer) };
         running.end(code);
         if let Some(traced) = traced {
             traced.end(code);

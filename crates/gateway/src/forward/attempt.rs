@@ -1,6 +1,5 @@
 //! One attempt: sends a request to one node and classifies the beginning of its answer.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -38,12 +37,11 @@ pub(super) enum Attempt {
 /// Stops waiting for `node` when another node leads or the region is unreachable.
 pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     // A request that is abandoned while it waits for a connection has changed nothing.
-    let is_sent = AtomicBool::new(false);
     let abandon = |cause| {
-        if is_sent.load(Ordering::Relaxed) { SendError::Broken(cause) } else { SendError::NotSent(cause) }
+        if call.progress.is_at_node() { SendError::Broken(cause) } else { SendError::NotSent(cause) }
     };
 
-    let mut answering = std::pin::pin!(send(call, node, &is_sent));
+    let mut answering = std::pin::pin!(send(call, node));
     loop {
         match timeout_at(call.deadline.min(Instant::now() + CHECK_INTERVAL), &mut answering).await {
             Ok(result) => return result,
@@ -67,7 +65,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Sen
     }
 }
 
-async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Attempt, SendError> {
+async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     let mut headers = call.headers.clone();
     if let Some(deadline) = call.client_deadline
         && let Ok(remaining) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
@@ -75,7 +73,7 @@ async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Atte
         headers.insert(GRPC_TIMEOUT, remaining);
     }
 
-    let on_connected = || is_sent.store(true, Ordering::Relaxed);
+    let on_connected = || call.progress.mark_sent();
     let (mut head, mut frames) = node.send(&call.path, headers, &call.body, on_connected).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(SendError::Broken(format!("{}: HTTP status {}", node.address, head.status)));

@@ -10,12 +10,14 @@ use tonic::{Code, Status};
 
 use crate::backlog::{AnswerKind, Client};
 use crate::body::{Body, status_response};
+use crate::cancel::Progress;
 use crate::headers::REQUEST_ID;
 use crate::refusal;
 use crate::region::Region;
 
 pub(crate) struct Call<'a> {
     pub(crate) client: &'a Client,
+    pub(crate) progress: &'a Progress,
     pub(crate) region: &'a Region,
     pub(crate) path: PathAndQuery,
     /// For the node, without `grpc-timeout`.

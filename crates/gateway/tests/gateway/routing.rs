@@ -492,6 +492,24 @@ async fn a_flood_with_one_token_waits_at_the_gateway_and_other_tokens_are_served
 }
 
 #[tokio::test]
+async fn cancelled_requests_fill_their_window_while_a_node_has_them_and_are_not_retried() {
+    let Flood { node, mut raw, mut pending, .. } = Flood::start(|_| "flood".to_owned(), 2).await;
+    pending.shutdown().await;
+    // The gateway reads the cancellations before this request.
+    raw.create(with_token(create("eu", "quiet"), "quiet")).await.unwrap();
+
+    let mut early = with_token(create("eu", "early"), "flood");
+    early.set_timeout(Duration::from_secs(1));
+    raw.create(early).await.expect_err("the window is full");
+
+    node.cut();
+    raw.create(with_token(create("eu", "late"), "flood")).await.unwrap();
+    let mut names: Vec<_> = node.seen().into_iter().map(|seen| seen.name).collect();
+    names.retain(|name| name != "late");
+    assert_eq!(names, ["flood", "flood", "quiet"]);
+}
+
+#[tokio::test]
 async fn a_flood_with_new_tokens_leaves_room_for_other_connections() {
     let flood = Flood::start(|number| number.to_string(), 6).await;
     flood.gateway.raw().await.create(create("eu", "quiet")).await.unwrap();
@@ -526,7 +544,8 @@ async fn floods_with_new_tokens_over_many_connections_leave_a_part_of_each_limit
 #[tokio::test]
 async fn large_requests_have_a_separate_limit() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::with(&[&node], &[("limits.large_requests_max", "1")]).await;
+    let gateway =
+        Gateway::with(&[&node], &[("limits.large_requests_max", "1"), LONG_DEADLINE, LONG_RETRIES]).await;
     node.script([Act::Hang]);
     let large = || CreateRequest { payload: vec![0; 64 * 1024], ..create("eu", "large") };
     let mut raw = gateway.raw().await;
@@ -541,15 +560,10 @@ async fn large_requests_have_a_separate_limit() {
     long_token.metadata_mut().insert("authorization", "x".repeat(32 * 1024).parse().unwrap());
     assert_refused(&raw.create(long_token).await.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
     raw.create(create("eu", "small")).await.unwrap();
-    held.abort();
-    drop(held.await);
-    // The cancellation travels to the gateway as a reset.
-    let freed = async {
-        while raw.create(large()).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(HANG_GUARD, freed).await.expect("the permit is released");
+
+    node.cut();
+    held.await.unwrap().unwrap();
+    raw.create(large()).await.expect("the permit is released");
 }
 
 #[tokio::test]
