@@ -35,18 +35,20 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
     let mut schedule = Schedule::new(&region.config.nodes);
     loop {
         let overdue_at = view.next_overdue();
+        schedule.woken |= region.has_waiters();
+        let refresh_at = schedule.next_refresh(region.route().leader.is_available());
         tokio::select! {
             biased;
             () = shutdown.requested() => return Ok(()),
             Some((node, answer)) = polls.next() => view.record(&region, node, answer),
-            () = tokio::time::sleep_until(schedule.next_refresh(region.leader.is_available())) => {
+            () = tokio::time::sleep_until(refresh_at) => {
                 schedule.refreshed();
                 polls.extend(view.start_polls(&region).into_iter().map(|node| poll_node(&region, node)));
             }
             () = tokio::time::sleep_until(overdue_at.unwrap_or_else(Instant::now)), if overdue_at.is_some() => {
                 view.mark_overdue(&region);
             }
-            () = region.leader.refresh.notified() => schedule.woken = true,
+            () = region.refresh.notified() => schedule.woken = true,
         }
     }
 }
@@ -106,9 +108,9 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
     let expiring = region.certificates.expiry().filter(|expiry| expiry.is_near(now_ms()));
     let request = GetMembersRequest {
         region: region.name().to_owned(),
-        out_of_reach: region.out_of_reach(),
+        out_of_reach: region.route().out_of_reach(),
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
-        round_trip_ms: region.round_trips.lock().iter().map(|(id, time)| (*id, millis(*time))).collect(),
+        round_trip_ms: region.route().round_trips.iter().map(|(id, time)| (*id, millis(*time))).collect(),
         certificate_end_ms: expiring.map_or(0, |expiry| expiry.end_ms),
         gateway_id: region.gateway_id.get(),
         loaded: Some(region.certificates.loaded()),

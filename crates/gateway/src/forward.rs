@@ -17,15 +17,14 @@ use http::Response;
 use pi_runtime::backoff::Backoff;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
-use self::attempt::{Attempt, CHECK_INTERVAL, attempt};
+use self::attempt::{Attempt, attempt};
 pub(crate) use self::call::Call;
 use crate::body::{Body, status_response};
 use crate::frames::SendError;
 use crate::refusal;
-use crate::region::Region;
 
 /// Returns a node's answer, or an error after looking for a leader for `retry_for`.
 pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Body> {
@@ -39,7 +38,7 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
     let mut pause = false;
     let mut delays = None;
 
-    while region.reachable() {
+    while region.route().state.is_reachable() {
         // Back off when no node is left to try, or when the last answer calls for a pause.
         let picked = if std::mem::take(&mut pause) { None } else { region.pick(&avoid) };
         let Some(node) = picked else {
@@ -48,7 +47,10 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
             if retry_at >= give_up_at() {
                 return failures.answer(call);
             }
-            wait(region, retry_at).await;
+
+            let known = region.route().leader.id();
+            // Boxed, because it is rare and would enlarge every request's future.
+            _ = Box::pin(timeout_at(retry_at, region.until_left(known))).await;
             avoid.clear();
             continue;
         };
@@ -78,17 +80,14 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
 
                 // If this node seems to lead, the others would only send us back to it.
                 pause = leader == Some(node.id);
-                match leader {
-                    Some(leader) => region.leader.take_hint(node.id, leader),
-                    None => region.leader.doubt(node.id),
-                }
+                region.note_failure(node.id, leader);
             }
             Err(SendError::NotSent(cause)) => {
-                region.leader.doubt(node.id);
+                region.note_failure(node.id, None);
                 failures.not_sent = cause;
             }
             Err(SendError::Broken(cause)) => {
-                region.leader.doubt(node.id);
+                region.note_failure(node.id, None);
                 tracing::debug!(
                     region = region.name(),
                     node = node.address,
@@ -105,17 +104,6 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
         avoid.push(node.address.clone());
     }
     failures.answer(call)
-}
-
-/// Sleeps, but returns early if another node becomes leader or the region becomes unreachable.
-async fn wait(region: &Region, until: Instant) {
-    let known = region.leader.id();
-    while region.reachable() && Instant::now() < until {
-        let check_at = until.min(Instant::now() + CHECK_INTERVAL);
-        if tokio::time::timeout_at(check_at, region.leader.other_than(known)).await.is_ok() {
-            return;
-        }
-    }
 }
 
 /// The last failed attempt of each kind.
@@ -139,7 +127,9 @@ impl Failures {
         }
         let region = call.region;
         status_response(&match self.not_proposed {
-            _ if !region.reachable() => call.unavailable(&region.unreachable_cause()),
+            _ if !region.route().state.is_reachable() => {
+                call.unavailable(&region.route().unreachable_cause())
+            }
             Some(_) if self.is_redirect => refusal::no_leader(region.name()),
             Some(answer) => return *answer,
             None if Instant::now() >= call.deadline => call.timed_out(&self.not_sent),

@@ -5,8 +5,8 @@
 //! payload, and leaves authentication to the nodes.
 //!
 //! A request passes `server.rs` (sockets), `portion.rs` (turns of connections), `service.rs`
-//! (admission), `callers.rs` (floods), `forward/` (retries), `region.rs` (choice of node) and
-//! `node.rs` (connections). `backlog.rs` bounds the answers that clients do not read.
+//! (admission), `callers.rs` and `share.rs` (floods), `forward/` (retries), `route.rs` (choice of
+//! node) and `node.rs` (connections). `backlog.rs` bounds the answers that clients do not read.
 //!
 //! **Invariants:**
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
@@ -27,7 +27,6 @@ mod forward;
 mod frames;
 mod groups;
 mod headers;
-mod leader;
 mod local;
 mod metrics;
 mod node;
@@ -36,6 +35,7 @@ mod refusal;
 mod region;
 mod regions;
 mod relay;
+mod route;
 mod secure;
 mod seeds;
 mod server;

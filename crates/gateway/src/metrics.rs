@@ -15,8 +15,9 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::config::ReadyNeeds;
-use crate::region::{IGNORED, Region, UNREACHABLE};
+use crate::region::Region;
 use crate::regions::Regions;
+use crate::route::{IGNORED, State, UNREACHABLE};
 use crate::secure::Certificates;
 use crate::source::Sources;
 
@@ -78,10 +79,10 @@ impl Monitored for Page {
             |region| region.seeds.lock().outdated.len(),
         );
         gauge("region_reachable", "1 if at least one node of the region is reachable", |region| {
-            region.reachable().into()
+            region.route().state.is_reachable().into()
         });
         gauge("region_available", "1 if the region's leader is known and reachable", |region| {
-            region.leader.is_available().into()
+            region.route().leader.is_available().into()
         });
         gauge(
             "region_requests_open",
@@ -89,14 +90,14 @@ impl Monitored for Page {
             |region| region.config.limits.requests_per_region_max - region.requests.available_permits(),
         );
         let help = "Number of the region's nodes that have not responded for 3 seconds";
-        gauge("region_nodes_out_of_reach", help, |region| region.out_of_reach().len());
+        gauge("region_nodes_out_of_reach", help, |region| region.route().out_of_reach().len());
         gauge("region_streams_open", "Number of open long-lived streams to the region", |region| {
             region.config.limits.streams_per_region_max - region.streams.available_permits()
         });
 
         let changes = Family::<Labels<1>, Counter>::default();
         for region in regions.values() {
-            changes.get_or_create(&labels(region)).inc_by(region.leader.history.changes());
+            changes.get_or_create(&labels(region)).inc_by(region.leaders.changes());
         }
         let help = "Number of leader changes seen by the gateway";
         now.register("region_leader_changes", help, changes);
@@ -122,7 +123,10 @@ impl Monitored for Page {
         let expired = self.certificates.all().any(Security::has_expired);
         let files_work = !self.files_fail();
         let regions = self.regions.load();
-        let any_answers = regions.values().any(|region| region.was_found() && region.reachable());
+        let any_answers = regions
+            .values()
+            .map(|region| region.route())
+            .any(|route| route.was_found && route.state.is_reachable());
         let own = [
             Check::new(
                 "running",
@@ -146,15 +150,16 @@ impl Monitored for Page {
             // A failed region does not make this gateway unready: it has failed for every gateway,
             // and the other regions are still served.
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
+            let route = region.route();
             let found = match region.config.nodes.ready_needs {
                 // A reload reaches all gateways together, so it must not make them unready.
-                ReadyNeeds::EveryRegion if !region.was_found() && region.is_initial() => {
+                ReadyNeeds::EveryRegion if !route.was_found && region.is_initial() => {
                     CheckResult::Unready(NOT_FOUND)
                 }
-                _ if !region.was_found() => CheckResult::Warning(NOT_FOUND),
-                _ if region.ignores_nodes() => CheckResult::Warning(IGNORED),
-                _ if !region.reachable() => CheckResult::Warning(UNREACHABLE),
-                _ if !region.leader.is_available() => CheckResult::Warning("the region has no leader"),
+                _ if !route.was_found => CheckResult::Warning(NOT_FOUND),
+                _ if route.state == State::Ignored => CheckResult::Warning(IGNORED),
+                _ if !route.state.is_reachable() => CheckResult::Warning(UNREACHABLE),
+                _ if !route.leader.is_available() => CheckResult::Warning("the region has no leader"),
                 _ if has_outdated_seeds => {
                     CheckResult::Warning("the configured seed addresses are outdated; see the gateway's log")
                 }

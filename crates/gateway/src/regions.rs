@@ -46,7 +46,7 @@ impl Regions {
             let name = new.name.as_str();
             if let Some(region) = served.get(name) {
                 region.seeds.lock().replace(&new.seeds);
-                region.leader.refresh.notify_one();
+                region.refresh.notify_one();
             } else if let Err(error) = self.add(new) {
                 tracing::error!(region = name, error = format!("{error:#}"), "cannot add the region");
             } else {

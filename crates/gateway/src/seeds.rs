@@ -1,9 +1,10 @@
-//! Finds configured seeds that lead to no member of their region.
+//! A region's configured seeds, and the check for those that lead to no member.
 //!
 //! A running gateway follows the members, but after a restart it knows only its seeds. Outdated
 //! ones are therefore logged, counted in a metric, and reported to the region, which raises an
 //! alarm.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +21,43 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// member is down.
 const FAILED_CHECKS: u32 = 3;
 
+/// The addresses at which the gateway looks for a region when it knows no member that answers.
+#[derive(Clone)]
+pub(crate) struct Seeds {
+    pub(crate) configured: Vec<String>,
+    /// The configured seeds at which no member answers.
+    pub(crate) outdated: Vec<String>,
+    /// A reload that `view.rs` has not seen yet.
+    pub(crate) reload: Option<Reload>,
+}
+
+/// What a reload of the configuration did to a region's seeds. Of several, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reload {
+    SameSeeds,
+    OtherSeeds,
+}
+
+impl Seeds {
+    /// Takes the seeds of a reloaded configuration.
+    pub(crate) fn replace(&mut self, seeds: &[String]) {
+        let is_same = BTreeSet::from_iter(seeds) == BTreeSet::from_iter(&self.configured);
+        let reload = if is_same { Reload::SameSeeds } else { Reload::OtherSeeds };
+
+        self.reload = self.reload.max(Some(reload));
+        self.configured = seeds.to_vec();
+        self.outdated.retain(|seed| seeds.contains(seed));
+    }
+}
+
 /// Checks the seeds of `region` until shutdown.
 pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
     let mut suspects = Vec::new();
     let mut checks = 0_u32;
     while shutdown.sleep(CHECK_EVERY).await {
         // While a member is down, a seed that does not answer may be another name of that member.
-        if !region.leader.is_available() || !region.out_of_reach().is_empty() {
+        let route = region.route();
+        if !route.leader.is_available() || !route.out_of_reach().is_empty() {
             checks = 0;
             continue;
         }
@@ -43,7 +74,7 @@ pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Re
 fn set_outdated(region: &Region, outdated: &[String]) {
     let before = std::mem::replace(&mut region.seeds.lock().outdated, outdated.to_vec());
     if !outdated.is_empty() && before != outdated {
-        let members: Vec<_> = region.nodes.load().iter().map(|node| node.address.clone()).collect();
+        let members: Vec<_> = region.route().nodes.iter().map(|node| node.address.clone()).collect();
         let advice = "run `pi-region generate` and `pi-region install` with the current cluster file. \
              Without one, set `seeds` to the members' addresses and reload the gateway";
         tracing::warn!(
@@ -58,7 +89,7 @@ fn set_outdated(region: &Region, outdated: &[String]) {
 /// The seeds at which no member answers. Comparing addresses is not enough, because a seed may be a
 /// DNS name or a load balancer.
 async fn without_member(region: &Region) -> Vec<String> {
-    let members = region.nodes.load_full();
+    let members = region.route().nodes.clone();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
     let others = region.other_seeds(&members);

@@ -304,7 +304,7 @@ impl Gateway {
         let served = self.regions.load();
         let regions = served.iter().map(|(name, region)| regions::Region {
             name: name.clone(),
-            available: region.leader.is_available(),
+            available: region.route().leader.is_available(),
         });
         let data = Frame::data(frame::encode(&regions::ListRegionsResponse {
             regions: regions.collect(),

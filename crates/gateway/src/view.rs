@@ -14,7 +14,9 @@ use tokio::time::Instant;
 
 use crate::groups::{Groups, is_pristine};
 use crate::node::Node;
-use crate::region::{Region, Reload};
+use crate::region::Region;
+use crate::route::{IGNORED, Leader, Route, State};
+use crate::seeds::Reload;
 
 /// The longest wait for a poll's answer over an open connection. The node counts as silent much
 /// earlier, but its late answer still counts.
@@ -42,7 +44,7 @@ pub(crate) struct View {
     reload: Option<Reload>,
     /// When the last node of the followed group stopped answering.
     silent_since: Option<Instant>,
-    /// The leader that was logged last, or 0. Hints change the region's own value between polls.
+    /// The leader that was logged last, or 0. Redirects change the route's leader between polls.
     logged_leader: u64,
 }
 
@@ -72,6 +74,10 @@ impl Report {
             round_trips: [None; 2],
             outdated_since: None,
         }
+    }
+
+    fn answered(&self) -> Option<(&Arc<Node>, &GetMembersResponse)> {
+        Some((&self.node, self.answer.as_ref()?))
     }
 
     fn usual_round_trip(&self) -> Option<Duration> {
@@ -108,12 +114,12 @@ impl View {
             region.route_to_seeds();
         }
 
-        let mut nodes = region.nodes.load().to_vec();
+        let mut nodes = region.route().nodes.clone();
         if is_lost || self.reload.is_some() {
             // Without a leader, the members may have been replaced by nodes with other ids at the
             // same addresses.
             let mut known = nodes.clone();
-            known.retain(|node| node.id == 0 || region.leader.is_available());
+            known.retain(|node| node.id == 0 || region.route().leader.is_available());
             nodes.extend(region.other_seeds(&known));
         }
         self.reports.retain(|key, _| nodes.iter().any(|node| key_of(node) == *key));
@@ -168,9 +174,8 @@ impl View {
     /// Updates `region` from the latest answers of all nodes.
     fn conclude(&mut self, region: &Region) {
         let is_lost = self.is_lost(region);
-        let answers =
-            self.reports.values().filter_map(|report| Some((&report.node, report.answer.as_ref()?)));
-        let by_address = answers.clone().map(|(node, answer)| (node.address.as_str(), answer));
+        let answers = self.reports.values().filter_map(Report::answered);
+        let by_address = answers.map(|(node, answer)| (node.address.as_str(), answer));
         self.groups.observe(region.name(), by_address, is_lost);
         match self.reload.and_then(|reload| self.group_at_seeds(region, reload)) {
             Some(AtSeeds::Followed) => self.reload = None,
@@ -178,42 +183,67 @@ impl View {
             None => {}
         }
 
+        region.update(|route| {
+            let before = route.state;
+            self.update_links(route);
+            self.update_members(region, route);
+            log_state(region.name(), before, route.state);
+
+            let leader = route.leader.id();
+            region.leaders.observe(leader);
+            if std::mem::replace(&mut self.logged_leader, leader) != leader {
+                tracing::info!(region = region.name(), leader, "leader changed");
+            }
+            self.leave_deposed(leader);
+        });
+    }
+
+    /// Records which members are silent, and the round trips to the others.
+    fn update_links(&self, route: &mut Route) {
         // A member's address may lead to a node of another group, which must get no request.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
         let members = self.reports.values().filter(|report| report.node.id != 0 && !report.is_new);
         let silent = members.clone().filter(|report| !report.answer.as_ref().is_some_and(counts));
-        region.set_silent(silent.map(|report| report.node.id));
+        route.set_silent(silent.map(|report| report.node.id));
 
         let answering = members.filter(|report| report.answer.is_some());
-        *region.round_trips.lock() =
+        route.round_trips =
             answering.filter_map(|report| Some((report.node.id, report.usual_round_trip()?))).collect();
+    }
 
+    /// Records the members, their leader and the region's state.
+    fn update_members(&mut self, region: &Region, route: &mut Route) {
+        let answers = self.reports.values().filter_map(Report::answered);
         let followed = answers.clone().filter(|(_, answer)| self.groups.follows(answer));
-        let summary = Summary::of(followed.map(|(node, answer)| (node.id, answer)));
-        if let Some(summary) = &summary {
+        if let Some(summary) = Summary::of(followed.map(|(node, answer)| (node.id, answer))) {
             self.silent_since = None;
-            region.set_reachable(true);
-            region.set_members(&summary.members.nodes);
-        } else if is_lost {
-            // Nodes without a group get requests, so that an operator can form the region again.
-            let ignores_nodes = answers.clone().any(|(_, answer)| !is_pristine(answer));
-            if !ignores_nodes {
-                answers.clone().for_each(|(node, _)| region.include(node));
-            }
-            region.set_ignores_nodes(ignores_nodes);
-            region.set_reachable(!ignores_nodes && answers.count() > 0);
-        } else if !self.reports.values().any(|report| report.is_new) {
+            route.was_found = true;
+            region.set_members(&mut route.nodes, &summary.members.nodes);
+
+            // Requests should not wait for a leader that only the other nodes name.
+            (route.state, route.leader) = if summary.confirmed {
+                (State::Open, Leader::Confirmed(summary.leader))
+            } else {
+                (State::Leaderless, Leader::Unknown)
+            };
+            return;
+        }
+
+        if !self.reports.values().any(|report| report.is_new) {
             self.silent_since.get_or_insert_with(Instant::now);
         }
-
-        // Requests should not wait for a leader that only the other nodes name.
-        region.set_leaderless(summary.as_ref().is_some_and(|summary| !summary.confirmed));
-        let leader = summary.filter(|summary| summary.confirmed).map_or(0, |summary| summary.leader);
-        region.leader.confirm(leader);
-        if std::mem::replace(&mut self.logged_leader, leader) != leader {
-            tracing::info!(region = region.name(), leader, "leader changed");
-        }
-        self.leave_deposed(leader);
+        route.leader = Leader::Unknown;
+        route.state = if !self.is_lost(region) {
+            State::Open
+        } else if answers.clone().next().is_none() {
+            State::Unreachable
+        } else if answers.clone().any(|(_, answer)| !is_pristine(answer)) {
+            State::Ignored
+        } else {
+            // Nodes without a group get requests, so that an operator can form the region again.
+            answers.for_each(|(node, _)| route.include(node));
+            State::Open
+        };
     }
 
     /// The group that a restart would find. `None` while the answers do not show it.
@@ -226,7 +256,7 @@ impl View {
 
         let answers = seeds.clone().filter_map(|report| report.answer.as_ref());
         if answers.clone().any(|answer| self.groups.follows(answer) && !is_pristine(answer)) {
-            return region.leader.is_available().then_some(AtSeeds::Followed);
+            return region.route().leader.is_available().then_some(AtSeeds::Followed);
         }
 
         // Another group may have old data. Neither a routine reload nor one failed poll of a member
@@ -251,6 +281,17 @@ impl View {
                 report.node.deposed.notify_waiters();
             }
         }
+    }
+}
+
+fn log_state(region: &str, before: State, after: State) {
+    match (before.is_reachable(), after.is_reachable()) {
+        (false, true) => tracing::info!(region, "region is reachable again"),
+        (true, false) => tracing::warn!(region, "region is unreachable"),
+        _ => {}
+    }
+    if after == State::Ignored && before != after {
+        tracing::warn!(region, "{IGNORED}. If the ignored nodes are in fact up to date, restart the gateway");
     }
 }
 

@@ -16,8 +16,10 @@ use crate::frames::SendError;
 use crate::headers::{GRPC_TIMEOUT, NotProposed, take_markers};
 use crate::node::Node;
 
-/// How often a waiting request checks for a new leader or an unreachable region.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// A request that takes this long begins to watch its region's route.
+const SLOW_AFTER: Duration = Duration::from_millis(50);
+/// How long a node may still answer after another one leads. After a hand-over it usually does.
+const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
 /// Forming a region changes its group and leader while the request runs, and a retry would be
 /// refused.
 const BOOTSTRAP: &str = "/pi.admin.v1.Admin/Bootstrap";
@@ -36,32 +38,42 @@ pub(super) enum Attempt {
 
 /// Stops waiting for `node` when another node leads or the region is unreachable.
 pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
-    // A request that is abandoned while it waits for a connection has changed nothing.
-    let abandon = |cause| {
-        if call.progress.is_at_node() { SendError::Broken(cause) } else { SendError::NotSent(cause) }
-    };
-
     let mut answering = std::pin::pin!(send(call, node));
+    if let Ok(result) = timeout_at(call.deadline.min(Instant::now() + SLOW_AFTER), &mut answering).await {
+        return result;
+    }
+
+    // Boxed, because it is rare and would enlarge every request's future.
+    let abandoning = Box::pin(timeout_at(call.deadline, until_abandoned(call, node)));
+    tokio::select! {
+        biased;
+        result = answering => result,
+        abandoned = abandoning => match abandoned {
+            Ok(cause) if call.progress.is_at_node() => Err(SendError::Broken(cause)),
+            // A request that still waits for a connection has changed nothing.
+            Ok(cause) => Err(SendError::NotSent(cause)),
+            Err(_) => Ok(Attempt::Late),
+        },
+    }
+}
+
+/// Resolves with the cause when the request should leave `node`, which may hang.
+async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
+    if call.path == BOOTSTRAP {
+        return std::future::pending().await;
+    }
+
     loop {
-        match timeout_at(call.deadline.min(Instant::now() + CHECK_INTERVAL), &mut answering).await {
-            Ok(result) => return result,
-            Err(_) if Instant::now() >= call.deadline => return Ok(Attempt::Late),
-            Err(_) => {}
-        }
+        call.region.until_left(node.id).await;
+        tokio::time::sleep(LAST_ANSWER_WAIT).await;
 
-        if call.path == BOOTSTRAP {
-            continue;
+        let route = call.region.route();
+        if !route.state.is_reachable() {
+            return route.unreachable_cause();
         }
-
-        // A node that hangs would otherwise use up the whole deadline. A redirect is not enough
-        // evidence: without a majority, the nodes keep naming their last leader.
-        if call.region.leader.is_other_than(node.id) {
-            return Err(abandon(format!("node {} lost leadership before it responded", node.address)));
+        if route.has_left(node.id) {
+            return format!("node {} lost leadership before it responded", node.address);
         }
-        if !call.region.reachable() {
-            return Err(abandon(call.region.unreachable_cause()));
-        }
-        call.region.leader.refresh.notify_one();
     }
 }
 

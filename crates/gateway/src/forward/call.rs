@@ -14,6 +14,7 @@ use crate::cancel::Progress;
 use crate::headers::REQUEST_ID;
 use crate::refusal;
 use crate::region::Region;
+use crate::route::State;
 
 pub(crate) struct Call<'a> {
     pub(crate) client: &'a Client,
@@ -52,19 +53,17 @@ impl Call<'_> {
                 self.timed_out("the gateway sent the request to a node and got no response")
             }
             // A node that answers its polls is not down.
-            (true, _) if region.reachable() && !region.is_leaderless() => refusal::broken_off(cause, true),
+            (true, _) if region.route().state == State::Open => refusal::broken_off(cause, true),
             (true, _) => self.unavailable(cause),
         })
     }
 
     /// No node served the request, and it cannot have reached the log.
     pub(super) fn unavailable(&self, cause: &str) -> Status {
-        let kind = if self.region.ignores_nodes() {
-            Kind::GroupIgnored(())
-        } else if self.region.is_leaderless() {
-            Kind::LeaderUnreachable(())
-        } else {
-            Kind::RegionUnreachable(cause.to_owned())
+        let kind = match self.region.route().state {
+            State::Ignored => Kind::GroupIgnored(()),
+            State::Leaderless => Kind::LeaderUnreachable(()),
+            State::Open | State::Unreachable => Kind::RegionUnreachable(cause.to_owned()),
         };
         refusal::in_region(self.region.name(), kind)
     }

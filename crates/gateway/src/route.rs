@@ -1,0 +1,156 @@
+//! What the gateway knows about a region's nodes at one moment, and the choice of the next node.
+//!
+//! `view.rs` derives it from polls, and `region.rs` publishes it. Between polls, the answers to
+//! requests correct its leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::Node;
+
+/// A member that has not answered for this long is reported to the others, because it may be a
+/// leader that no client can reach.
+const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
+/// Describes a region that is not [reachable](State::is_reachable).
+pub(crate) const UNREACHABLE: &str = "none of the region's nodes is reachable";
+/// The advice for a server that is no node of the region. `pi` recognizes it by "`seeds`".
+pub(crate) const CHECK_SEEDS: &str = "In the gateway's configuration, `seeds` must list the client addresses of this \
+     region's own nodes, and [tls] their CA. Correct it and reload the gateway";
+/// Describes a region whose nodes the gateway [ignores](State::Ignored).
+pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from before the region was \
+     restored or recovered. The gateway ignores these nodes";
+
+#[derive(Clone, Default)]
+pub(crate) struct Route {
+    /// The members, or the seeds until members are known.
+    pub(crate) nodes: Vec<Arc<Node>>,
+    pub(crate) leader: Leader,
+    pub(crate) state: State,
+    /// Whether a node has answered since the gateway started.
+    pub(crate) was_found: bool,
+    /// The members that do not answer, and since when.
+    silent: BTreeMap<u64, Instant>,
+    /// The usual round trip to each member that answers.
+    pub(crate) round_trips: BTreeMap<u64, Duration>,
+    /// The addresses at which a server runs that is no node of this region, with the evidence.
+    pub(crate) strangers: BTreeMap<String, String>,
+}
+
+/// What the polls show about the region as a whole.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum State {
+    /// No fault is known.
+    #[default]
+    Open,
+    /// The nodes answer, but none of them leads.
+    Leaderless,
+    /// No node has answered for `silent_after_ms`.
+    Unreachable,
+    /// Only nodes of another group answer.
+    Ignored,
+}
+
+impl State {
+    /// Requests to a region that is not reachable are refused immediately.
+    pub(crate) fn is_reachable(self) -> bool {
+        matches!(self, Self::Open | Self::Leaderless)
+    }
+}
+
+/// The node that leads, by its id.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Leader {
+    #[default]
+    Unknown,
+    /// A redirect named it while no leader was available. It may be dead.
+    Named(u64),
+    /// A redirect named it while a leader was available.
+    Successor(u64),
+    /// Its last answer to a poll reported that it leads.
+    Confirmed(u64),
+}
+
+impl Leader {
+    /// 0 while the leader is unknown.
+    pub(crate) fn id(self) -> u64 {
+        match self {
+            Self::Unknown => 0,
+            Self::Named(id) | Self::Successor(id) | Self::Confirmed(id) => id,
+        }
+    }
+
+    pub(crate) fn is_available(self) -> bool {
+        matches!(self, Self::Successor(_) | Self::Confirmed(_))
+    }
+
+    /// The leader after `node` has failed a request, or has refused it and `named` a leader.
+    pub(crate) fn after_failure(self, node: u64, named: Option<u64>) -> Self {
+        match named {
+            None if node == self.id() => Self::Unknown,
+            None => self,
+            // An old leader may not know of the new one.
+            Some(id) if id == node && self != Self::Unknown => self,
+            Some(id) if self.is_available() => Self::Successor(id),
+            Some(id) => Self::Named(id),
+        }
+    }
+}
+
+impl Route {
+    /// Whether a node other than `node` leads, or the region is unreachable.
+    pub(crate) fn has_left(&self, node: u64) -> bool {
+        !self.state.is_reachable() || (self.leader.is_available() && self.leader.id() != node)
+    }
+
+    /// The leader, or else the node whose `turn` it is. Never one whose address is in `avoid`, nor
+    /// a silent one while others answer: the request would wait instead of reporting the cause.
+    pub(crate) fn pick(&self, avoid: &[String], turn: impl FnOnce() -> usize) -> Option<&Arc<Node>> {
+        let Self { nodes, leader, silent, .. } = self;
+        let usable = |node: &&Arc<Node>| !avoid.contains(&node.address);
+        let presumed = nodes.iter().find(|node| node.id != 0 && node.id == leader.id()).filter(usable);
+        if presumed.is_some() && leader.is_available() {
+            return presumed;
+        }
+
+        // A leader that only a redirect has named may be dead, so it must not be silent either.
+        let in_turn = nodes.iter().cycle().skip(turn() % nodes.len().max(1)).take(nodes.len()).filter(usable);
+        let any_answers = nodes.iter().any(|node| !silent.contains_key(&node.id));
+        presumed.into_iter().chain(in_turn).find(|node| !any_answers || !silent.contains_key(&node.id))
+    }
+
+    /// [`UNREACHABLE`], with the addresses that do not answer.
+    pub(crate) fn unreachable_cause(&self) -> String {
+        let addresses: Vec<_> = self.nodes.iter().map(|node| node.address.as_str()).collect();
+        let tried = format!("{UNREACHABLE} (the gateway tried {})", addresses.join(", "));
+
+        match addresses.iter().find_map(|address| self.strangers.get_key_value(*address)) {
+            Some((address, why)) => format!("{tried}. {address} runs, but is refused: {why}. {CHECK_SEEDS}"),
+            None => tried,
+        }
+    }
+
+    /// The members that have not answered for [`OUT_OF_REACH_AFTER`].
+    pub(crate) fn out_of_reach(&self) -> Vec<u64> {
+        let long_silent = self.silent.iter().filter(|(_, since)| since.elapsed() >= OUT_OF_REACH_AFTER);
+        long_silent.map(|(id, _)| *id).collect()
+    }
+
+    /// Records which members failed their last poll.
+    pub(crate) fn set_silent(&mut self, ids: impl Iterator<Item = u64>) {
+        self.silent =
+            ids.map(|id| (id, self.silent.get(&id).copied().unwrap_or_else(Instant::now))).collect();
+    }
+
+    /// Sends requests to `node` too. It replaces a member that had the same address.
+    pub(crate) fn include(&mut self, node: &Arc<Node>) {
+        let covers =
+            |known: &Arc<Node>| known.address == node.address && (known.id == 0 || known.id == node.id);
+        if !self.nodes.iter().any(covers) {
+            self.nodes.retain(|known| known.address != node.address);
+            self.nodes.push(Arc::clone(node));
+        }
+    }
+}
