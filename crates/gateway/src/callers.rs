@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
@@ -27,7 +27,7 @@ use crate::share;
 const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
 /// A node counts as congested if an answer takes more than this multiple of the lowest latency.
 const CONGESTED_ABOVE: u32 = 2;
-/// How long a request that exceeded a node's limit keeps its permit, if others are queued.
+/// How long a request that exceeded a node's limit keeps its place, if others are queued.
 /// Otherwise the node would spend its time on refusing them.
 const PAUSE_AT_LIMIT: Duration = Duration::from_millis(20);
 
@@ -45,8 +45,9 @@ struct Caller {
     requests: usize,
     /// How many requests may be in flight.
     window: usize,
-    /// Each request in flight holds one of `window` permits. The queue is that of this semaphore.
-    permits: Arc<Semaphore>,
+    /// Has a permit for each free place in the window. It is created when the window is first
+    /// full, which most callers never reach.
+    queue: Option<Arc<Semaphore>>,
     /// The duration of the fastest success, which is the latency without congestion.
     latency_min: Duration,
 }
@@ -55,14 +56,27 @@ impl Caller {
     fn has_queue(&self) -> bool {
         self.requests > self.window
     }
+
+    /// Gives a place in the window to the next request.
+    fn free_place(&self) {
+        if let Some(queue) = &self.queue {
+            queue.add_permits(1);
+        }
+    }
 }
 
 /// A request that counts as its caller's until it is dropped.
 pub(crate) struct Admitted<'a> {
     callers: &'a Callers,
     key: u64,
-    /// The permit of the window, and when the request got it.
-    permit: Option<(OwnedSemaphorePermit, Instant)>,
+    /// When the request got its place in the window, if it has one.
+    sent_at: Option<Instant>,
+}
+
+/// How a request gets its place in the window.
+enum Turn {
+    Immediate,
+    Queued(Arc<Semaphore>),
 }
 
 impl Callers {
@@ -80,50 +94,46 @@ impl Callers {
         deadline: Instant,
     ) -> Option<Admitted<'_>> {
         let key = self.hasher.hash_one(caller);
-        let permits = self.enter(key, spare)?;
+        if self.window_min == 0 {
+            return Some(Admitted { callers: self, key, sent_at: None });
+        }
+        let turn = self.enter(key, spare)?;
 
         // Created before the wait, so that a cancelled request is no longer counted.
-        let mut admitted = Admitted { callers: self, key, permit: None };
-        if self.window_min == 0 {
-            return Some(admitted);
+        let mut admitted = Admitted { callers: self, key, sent_at: None };
+        if let Turn::Queued(queue) = turn {
+            // Half of the time is kept, so that a node gets no request that is about to expire.
+            let give_up_at = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+            // Boxed, because it is rare and would enlarge every request's future.
+            Box::pin(timeout_at(give_up_at, queue.acquire())).await.ok()?.ok()?.forget();
         }
-
-        let permit = match Arc::clone(&permits).try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => {
-                // Half of the time is kept, so that a node gets no request that is about to expire.
-                let give_up_at = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-                // Boxed, because it is rare and would enlarge every request's future.
-                Box::pin(timeout_at(give_up_at, permits.acquire_owned())).await.ok()?.ok()?
-            }
-        };
-        admitted.permit = Some((permit, Instant::now()));
+        admitted.sent_at = Some(Instant::now());
         Some(admitted)
     }
 
-    /// Counts a request and returns its caller's permits, unless the caller has too many requests.
-    fn enter(&self, key: u64, spare: usize) -> Option<Arc<Semaphore>> {
+    /// Counts a request, unless it exceeds both the initial window and its caller's share.
+    fn enter(&self, key: u64, spare: usize) -> Option<Turn> {
         let mut open = self.open.lock();
-        let caller = open.entry(key).or_insert_with(|| Caller {
-            requests: 0,
-            window: self.window_min,
-            permits: Arc::new(Semaphore::new(self.window_min)),
-            latency_min: Duration::MAX,
-        });
+        let new = Caller { requests: 0, window: self.window_min, queue: None, latency_min: Duration::MAX };
+        let caller = open.entry(key).or_insert(new);
 
-        // A request that fits into the initial window is not queued.
-        let may_queue = self.window_min > 0 && caller.requests >= self.window_min;
-        if may_queue && !share::allows(caller.requests, spare) {
-            return None;
+        if caller.requests >= self.window_min {
+            if !share::allows(caller.requests, spare) {
+                return None;
+            }
+            caller.queue.get_or_insert_with(|| Arc::new(Semaphore::new(0)));
         }
 
         caller.requests += 1;
-        Some(Arc::clone(&caller.permits))
+        Some(match &caller.queue {
+            Some(queue) if queue.forget_permits(1) == 0 => Turn::Queued(Arc::clone(queue)),
+            _ => Turn::Immediate,
+        })
     }
 }
 
 impl Admitted<'_> {
-    /// Passes the permit on to the caller's next request. `code` is that of this request's answer.
+    /// Passes the place on to the caller's next request. `code` is that of this request's answer.
     pub(crate) async fn end(mut self, code: Code) {
         match code {
             Code::Ok => self.resize_window(),
@@ -134,12 +144,12 @@ impl Admitted<'_> {
 
     fn has_queue(&self) -> bool {
         let open = self.callers.open.lock();
-        self.permit.is_some() && open.get(&self.key).is_some_and(Caller::has_queue)
+        self.sent_at.is_some() && open.get(&self.key).is_some_and(Caller::has_queue)
     }
 
     /// Moves the window one step towards the size that this request's latency calls for.
     fn resize_window(&mut self) {
-        let Some((permit, sent_at)) = self.permit.take() else { return };
+        let Some(sent_at) = self.sent_at else { return };
         let mut open = self.callers.open.lock();
         let Some(caller) = open.get_mut(&self.key) else { return };
 
@@ -156,10 +166,10 @@ impl Admitted<'_> {
 
         // A window grows only while it is the bottleneck, so an idle caller saves up no burst.
         if wanted < caller.window {
-            permit.forget();
+            self.sent_at = None;
             caller.window -= 1;
         } else if wanted > caller.window && caller.has_queue() {
-            caller.permits.add_permits(1);
+            caller.free_place();
             caller.window += 1;
         }
     }
@@ -173,6 +183,8 @@ impl Drop for Admitted<'_> {
         caller.requests -= 1;
         if caller.requests == 0 {
             open.remove(&self.key);
+        } else if self.sent_at.is_some() {
+            caller.free_place();
         }
     }
 }
@@ -197,7 +209,7 @@ mod tests {
         callers.admit(token.as_bytes(), spare, Instant::now() + TIMEOUT).boxed()
     }
 
-    /// Takes all free permits of a caller's window.
+    /// Takes all free places of a caller's window.
     fn fill<'a>(callers: &'a Callers, token: &'a str) -> Vec<Admitted<'a>> {
         std::iter::from_fn(|| request(callers, token, 1_000).now_or_never().flatten()).collect()
     }
@@ -249,9 +261,11 @@ mod tests {
     async fn window_after(rounds_ms: &[u64]) -> usize {
         let callers = Callers::new(2);
         let key = callers.hasher.hash_one(b"busy".as_slice());
-        for _ in 0..1_000 {
-            callers.enter(key, usize::MAX);
-        }
+        let queue = Some(Arc::new(Semaphore::new(2)));
+        callers
+            .open
+            .lock()
+            .insert(key, Caller { requests: 1_000, window: 2, queue, latency_min: Duration::MAX });
 
         let fill = || -> Vec<_> {
             std::iter::from_fn(|| request(&callers, "busy", usize::MAX).now_or_never().flatten()).collect()

@@ -17,7 +17,6 @@ use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Nodes;
-use crate::headers;
 use crate::node::Node;
 use crate::region::Region;
 use crate::view::{Answer, POLL_TIMEOUT, View};
@@ -125,7 +124,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
 /// `None` for any error.
 async fn get_members(node: &Node, request: GetMembersRequest) -> Option<GetMembersResponse> {
     static PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
-    let mut frames = node.poll(&PATH, headers::grpc(), &frame::encode(&request)).await.ok()?.into_body();
+    let mut frames = node.poll(&PATH, &frame::encode(&request)).await.ok()?.into_body();
     let mut received = Vec::new();
     while let Ok(data) = frames.next().await.ok()?.into_data() {
         received.extend_from_slice(&data);

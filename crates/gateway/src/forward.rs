@@ -27,11 +27,11 @@ use crate::frames::SendError;
 use crate::refusal;
 
 /// Returns a node's answer, or an error after looking for a leader for `retry_for`.
-pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Body> {
-    let region = call.region;
+pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Response<Body> {
+    let Call { region, deadline, .. } = *call;
     // The search begins at the first failure. A leader that hangs may have used up any time before.
     let mut search_ends = None;
-    let mut give_up_at = || *search_ends.get_or_insert_with(|| call.deadline.min(Instant::now() + retry_for));
+    let mut give_up_at = || *search_ends.get_or_insert_with(|| deadline.min(Instant::now() + retry_for));
     let mut failures = Failures::default();
     // The addresses that failed since the last pause.
     let mut avoid = Vec::new();
@@ -55,6 +55,7 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
             continue;
         };
 
+        call.update_timeout();
         let outcome = attempt(call, &node).await;
         call.progress.end_attempt();
         match outcome {

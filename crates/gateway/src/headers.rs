@@ -43,17 +43,16 @@ pub(crate) fn size(headers: &HeaderMap) -> Result<Size, String> {
     ))
 }
 
-/// The headers of every request to a node, with room for a client's.
-pub(crate) fn grpc() -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(8);
+/// Adds the headers that gRPC requires of an HTTP/2 stream. A relayed request does not need them.
+pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
     headers.insert(CONTENT_TYPE, APPLICATION_GRPC);
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers
 }
 
-/// Our headers, and the few of the client's that are allowed. Each attempt adds `grpc-timeout`.
+/// A request id, and the client's few allowed headers. Each attempt adds `grpc-timeout`.
 pub(crate) fn for_node(mut client: HeaderMap) -> HeaderMap {
-    let mut headers = grpc();
+    let mut headers = HeaderMap::with_capacity(4);
     if let Some(mut authorization) = client.remove(AUTHORIZATION) {
         authorization.set_sensitive(true);
         headers.insert(AUTHORIZATION, authorization);

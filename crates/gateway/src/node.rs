@@ -98,7 +98,7 @@ impl Node {
     pub(crate) fn send(
         &self,
         path: &PathAndQuery,
-        headers: HeaderMap,
+        headers: &HeaderMap,
         body: &Bytes,
         on_connected: impl FnOnce(),
     ) -> impl Future<Output = NodeAnswer> {
@@ -108,8 +108,8 @@ impl Node {
 
     /// Like [`Node::send`], but always over the same connection. Nodes of 0.4.0 and earlier count
     /// their gateways by the connections that poll them.
-    pub(crate) async fn poll(&self, path: &PathAndQuery, headers: HeaderMap, body: &Bytes) -> NodeAnswer {
-        self.send_over(&self.links[0], path, headers, body, || {}).await
+    pub(crate) async fn poll(&self, path: &PathAndQuery, body: &Bytes) -> NodeAnswer {
+        self.send_over(&self.links[0], path, &HeaderMap::new(), body, || {}).await
     }
 
     /// Uses the [`Relay`] if possible. The slow paths are boxed to keep every request's future
@@ -118,7 +118,7 @@ impl Node {
         &self,
         link: &Arc<Link>,
         path: &PathAndQuery,
-        headers: HeaderMap,
+        headers: &HeaderMap,
         body: &Bytes,
         on_connected: impl FnOnce(),
     ) -> NodeAnswer {
@@ -129,10 +129,11 @@ impl Node {
         };
 
         on_connected();
-        if let Some(answer) = connection.relay.send(path, &headers, body).await {
+        if let Some(answer) = connection.relay.send(path, headers, body).await {
             return answer;
         }
-        Box::pin(connection.send_alone(self.head(path.clone(), headers).map_err(not_sent)?, body)).await
+        let head = || self.head(path.clone(), headers.clone()).map_err(not_sent);
+        Box::pin(connection.send_alone(head()?, body)).await
     }
 
     /// Opens the connections that are missing, concurrently. Returns whether all are open.
@@ -147,7 +148,7 @@ impl Node {
     fn head(&self, path: PathAndQuery, headers: HeaderMap) -> http::Result<Request<()>> {
         let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone()).path_and_query(path);
         let mut request = Request::post(uri.build()?).version(Version::HTTP_2).body(())?;
-        *request.headers_mut() = headers;
+        *request.headers_mut() = headers::for_stream(headers);
         Ok(request)
     }
 
@@ -190,7 +191,7 @@ impl Node {
         let ping_timeout =
             until_ping_timeout(driver.ping_pong(), Duration::from_millis(self.config.keepalive_ms));
         let relay = Arc::new(Relay::default());
-        let relaying = Arc::clone(&relay).run(sender.clone(), self.head(relay::PATH, headers::grpc())?);
+        let relaying = Arc::clone(&relay).run(sender.clone(), self.head(relay::PATH, HeaderMap::new())?);
         let relay_task = tokio::spawn(relaying).abort_handle();
         let connection = Arc::new(Connection { sender, relay, relay_task });
         *link.open.lock() = Some(Arc::clone(&connection));

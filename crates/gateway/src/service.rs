@@ -164,7 +164,7 @@ impl Gateway {
         let begin = |traces: &Traces| traces.begin(call.path.path(), name, REQUEST_ID, &mut call.headers);
         let traced = self.traces.as_ref().map(begin);
         let running = region.counts.get_or_init(|| self.counts.with_value(name)).begin(name);
-        let answer = self.admit_and_forward(&call, size).await;
+        let answer = self.admit_and_forward(&mut call, size).await;
 
         let code = if progress.is_cancelled() { Code::Cancelled } else { code_of(&answer) };
         running.end(code);
@@ -175,7 +175,7 @@ impl Gateway {
     }
 
     /// Forwards a request within the limits of its region, its token and its connection.
-    async fn admit_and_forward(&self, call: &Call<'_>, size: Size) -> Response<Body> {
+    async fn admit_and_forward(&self, call: &mut Call<'_>, size: Size) -> Response<Body> {
         let region = call.region;
         let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
         let spare = || region.requests.available_permits().min(self.spare(size));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use http_body::Frame;
 use pi_proto::reason;
 use pi_proto::status::reason_of;
@@ -13,7 +13,7 @@ use super::answer::pass_on;
 use super::call::Call;
 use crate::body::Body;
 use crate::frames::SendError;
-use crate::headers::{GRPC_TIMEOUT, NotProposed, take_markers};
+use crate::headers::{NotProposed, take_markers};
 use crate::node::Node;
 
 /// A request that takes this long begins to watch its region's route.
@@ -78,15 +78,9 @@ async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
 }
 
 async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
-    let mut headers = call.headers.clone();
-    if let Some(deadline) = call.client_deadline
-        && let Ok(remaining) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
-    {
-        headers.insert(GRPC_TIMEOUT, remaining);
-    }
-
     let on_connected = || call.progress.mark_sent();
-    let (mut head, mut frames) = node.send(&call.path, headers, &call.body, on_connected).await?.into_parts();
+    let (mut head, mut frames) =
+        node.send(&call.path, &call.headers, &call.body, on_connected).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(SendError::Broken(format!("{}: HTTP status {}", node.address, head.status)));
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Response};
+use http::{HeaderMap, HeaderValue, Response};
 use pi_proto::problem::Kind;
 use pi_runtime::shutdown::Shutdown;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use crate::backlog::{AnswerKind, Client};
 use crate::body::{Body, status_response};
 use crate::cancel::Progress;
-use crate::headers::REQUEST_ID;
+use crate::headers::{GRPC_TIMEOUT, REQUEST_ID};
 use crate::refusal;
 use crate::region::Region;
 use crate::route::State;
@@ -21,7 +21,7 @@ pub(crate) struct Call<'a> {
     pub(crate) progress: &'a Progress,
     pub(crate) region: &'a Region,
     pub(crate) path: PathAndQuery,
-    /// For the node, without `grpc-timeout`.
+    /// For the node.
     pub(crate) headers: HeaderMap,
     /// A complete gRPC body.
     pub(crate) body: Bytes,
@@ -41,6 +41,15 @@ impl Call<'_> {
 
     pub(crate) fn answer_kind(&self) -> AnswerKind {
         if pi_proto::methods::may_stream(self.path.path()) { AnswerKind::Stream } else { AnswerKind::Unary }
+    }
+
+    /// Sets `grpc-timeout` to the time that is left for the next attempt.
+    pub(super) fn update_timeout(&mut self) {
+        if let Some(deadline) = self.client_deadline
+            && let Ok(left) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
+        {
+            self.headers.insert(GRPC_TIMEOUT, left);
+        }
     }
 
     /// The answer when a node may have executed the request. A read never has an unknown outcome.
