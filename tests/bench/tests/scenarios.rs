@@ -69,7 +69,8 @@ fn every_case_runs_and_checks_its_answers() {
 
     let scaled = tables("--cases tenants,regions --tenants 100 --regions 2 --clients 1");
     let tenants: Vec<_> = scaled.iter().map(|table| figure(table, "tenants")).collect();
-    assert_eq!(tenants, [100.0, 100.0, 100.0, 64.0, 128.0]);
+    assert_eq!(tenants, [100.0, 100.0, 100.0, 64.0, 128.0, 128.0]);
+    assert_eq!([4, 5].map(|at| figure(&scaled[at], "clients")), [1.0, 2.0]);
 
     let [watches] = tables("--cases watches --watches 10 --clients 2").try_into().unwrap();
     assert!(figure(&watches, "updates that watches received") > 0.0);

@@ -86,20 +86,22 @@ impl Crowd {
         client.caller(tenant as u64, credential).in_region(region)
     }
 
-    /// Runs a closed loop. Also returns the cores that it uses.
+    /// Runs a closed loop with `scale` times the usual clients and connections. Also returns the
+    /// cores that it uses.
     pub async fn load(
         self: &Arc<Self>,
         cluster: &Cluster,
         request: Request,
+        scale: usize,
         run: &Run,
     ) -> Result<(Tally, Cpu)> {
-        let client = Gateway::of(cluster, DEADLINE)?.connect(CONNECTIONS).await?;
+        let client = Gateway::of(cluster, DEADLINE)?.connect(scale * CONNECTIONS).await?;
         let send = |_| {
             let (crowd, client) = (Arc::clone(self), Arc::clone(&client));
             async move { crowd.send(&client, request).await }
         };
         let window = window(run);
-        tokio::try_join!(closed_loop(window, clients(run), send), Cpu::during(cluster, window))
+        tokio::try_join!(closed_loop(window, scale * clients(run), send), Cpu::during(cluster, window))
     }
 
     async fn send(&self, client: &Client, request: Request) -> Outcome {

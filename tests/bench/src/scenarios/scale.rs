@@ -10,7 +10,7 @@ use pi_types::limits::CREDENTIALS_MAX;
 use super::crowd::{Crowd, Request};
 use super::meter::{Cpu, Memory};
 use super::table::{Round, Table};
-use super::{Subject, in_rounds};
+use super::{Subject, clients, in_rounds};
 use crate::args::Run;
 use crate::servers::Variant;
 
@@ -30,7 +30,7 @@ pub(super) async fn tenants(subjects: &[Subject], run: &Run) -> Result<Vec<Table
     for (name, request) in
         [("accesses", Request::Access), ("lookups", Request::Lookup), ("updates", Request::Update)]
     {
-        let round = async |index: usize, _| round(&subjects[index], &crowds[index], request, run).await;
+        let round = async |index: usize, _| round(&subjects[index], &crowds[index], request, 1, run).await;
         tables.push(in_rounds(&format!("tenants: {name}"), subjects, run, round).await?);
     }
     Ok(tables)
@@ -48,30 +48,44 @@ pub(super) fn with_regions(run: &Run) -> impl Fn(Variant, &mut Spec) {
 }
 
 pub(super) async fn regions(subjects: &[Subject], run: &Run) -> Result<Vec<Table>> {
+    // Each load has a crowd and a scale for each subject.
+    let (mut one, mut all, mut equal) = (Vec::new(), Vec::new(), Vec::new());
+    for Subject { cluster, .. } in subjects {
+        let regions = &cluster.spec().regions;
+        one.push((Crowd::create(cluster, "one", &regions[..1], TENANTS_PER_REGION).await?, 1));
+
+        let everywhere = Crowd::create(cluster, "all", regions, TENANTS_PER_REGION).await?;
+        all.push((Arc::clone(&everywhere), 1));
+        equal.push((everywhere, regions.len()));
+    }
+
     let mut tables = Vec::new();
-    for (name, busy) in [("one", 1), ("all", usize::MAX)] {
-        let mut crowds = Vec::new();
-        for Subject { cluster, .. } in subjects {
-            let regions = &cluster.spec().regions;
-            let busy = &regions[..busy.min(regions.len())];
-            crowds.push(Crowd::create(cluster, name, busy, TENANTS_PER_REGION).await?);
-        }
-        let round =
-            async |index: usize, _| round(&subjects[index], &crowds[index], Request::Access, run).await;
+    for (name, loads) in [("one", one), ("all", all), ("all, at equal load for each", equal)] {
+        let round = async |index: usize, _| {
+            let (crowd, scale) = &loads[index];
+            round(&subjects[index], crowd, Request::Access, *scale, run).await
+        };
         tables.push(in_rounds(&format!("regions: accesses to {name}"), subjects, run, round).await?);
     }
     Ok(tables)
 }
 
 /// The CPU time includes what idle servers use, because that too can grow with the size.
-async fn round(subject: &Subject, crowd: &Arc<Crowd>, request: Request, run: &Run) -> Result<Round> {
-    let (tally, cpu) = crowd.load(&subject.cluster, request, run).await?;
+async fn round(
+    subject: &Subject,
+    crowd: &Arc<Crowd>,
+    request: Request,
+    scale: usize,
+    run: &Run,
+) -> Result<Round> {
+    let (tally, cpu) = crowd.load(&subject.cluster, request, scale, run).await?;
     let cpu_ms = cpu.ms_per_operation(Cpu::default(), tally.per_second());
     let memory = Memory::peak(&subject.cluster, tokio::time::Instant::now()).await?;
 
     let mut round = Round::default();
     round.require_success("requests", &tally);
     round.add("tenants", crowd.tenants.len() as f64);
+    round.add("clients", (scale * clients(run)) as f64);
     round.add("requests/s", tally.per_second());
     round.add("servers' CPU ms", cpu_ms.servers());
     round.add("gateway's CPU ms", cpu_ms.gateway);

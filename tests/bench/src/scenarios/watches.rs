@@ -68,7 +68,7 @@ async fn updates(
     run: &Run,
     round: &mut Round,
 ) -> Result<(f64, u64)> {
-    let (tally, _) = crowd.load(&subject.cluster, Request::Update, run).await?;
+    let (tally, _) = crowd.load(&subject.cluster, Request::Update, 1, run).await?;
     round.require_success(name, &tally);
     round.add(format!("updates/s {name}"), tally.per_second());
     Ok((tally.per_second(), tally.operations - tally.failed()))
