@@ -3,6 +3,7 @@
 mod answers;
 #[path = "../../../client/tests/support/fake.rs"]
 mod fake;
+mod floods;
 mod following;
 mod reloading;
 mod routing;
