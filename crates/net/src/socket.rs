@@ -213,8 +213,8 @@ impl From<TcpListener> for Listener {
     }
 }
 
-#[cfg(test)]
 #[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use tokio::io::AsyncWriteExt as _;
 
