@@ -1,6 +1,8 @@
 //! Generates `docs/reference/cli.md` from the clap definition. A test checks that the file is up to
 //! date. To regenerate it: `pi internal-docs > docs/reference/cli.md`.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Command, CommandFactory};
 
 use crate::args::{Cli, examples};
@@ -10,20 +12,25 @@ const COLUMNS_MAX: usize = 100;
 
 const INTRODUCTION: &str = include_str!("docs/introduction.txt");
 
+/// The rows that the page has, each with the command under which it stands.
+type Described = BTreeMap<String, String>;
+
 /// Renders the reference as Markdown.
 pub(super) fn reference() -> String {
     let root = Cli::command();
     let mut page = String::from(INTRODUCTION);
     page.push_str("\n## Global options\n\n");
-    page.push_str(&options(root.get_arguments().filter(|argument| argument.is_global_set())));
+    page.push_str(&table(root.get_arguments().filter(|argument| argument.is_global_set())));
+
+    let mut described = Described::new();
     for command in root.get_subcommands().filter(|command| !command.is_hide_set()) {
-        section(command, "", &mut page);
+        section(command, "", &mut described, &mut page);
     }
     page
 }
 
 /// Appends the sections of a command and of its subcommands.
-fn section(command: &Command, parent: &str, page: &mut String) {
+fn section(command: &Command, parent: &str, described: &mut Described, page: &mut String) {
     let path = format!("{parent} {}", command.get_name()).trim().to_owned();
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     page.push_str(&format!("\n## `pi {path}`\n\n{}", wrapped(&about)));
@@ -37,14 +44,10 @@ fn section(command: &Command, parent: &str, page: &mut String) {
         page.push_str(&format!("\n```console\n{session}\n```\n"));
     }
 
-    let own: Vec<&Arg> = command.get_arguments().filter(|argument| !argument.is_hide_set()).collect();
-    if !own.is_empty() {
-        page.push('\n');
-        page.push_str(&options(own.into_iter()));
-    }
+    page.push_str(&options(command, &path, described));
 
     for child in command.get_subcommands().filter(|child| !child.is_hide_set()) {
-        section(child, &path, page);
+        section(child, &path, described, page);
     }
 }
 
@@ -66,30 +69,55 @@ fn wrapped(text: &str) -> String {
     lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let mut table = String::from("| Option | Meaning |\n|---|---|\n");
-    for argument in arguments {
-        let value_names = if takes_value(argument) { argument.get_value_names() } else { None };
-        let value = value_names.map(|names| names.join(" "));
-        let mut spelled: Vec<String> = Vec::new();
-        spelled.extend(argument.get_short().map(|letter| format!("-{letter}")));
-        spelled.extend(argument.get_long().map(|name| format!("--{name}")));
-        let spelled = match (spelled.is_empty(), value) {
-            (true, value) => value.unwrap_or_else(|| argument.get_id().as_str().to_uppercase()),
-            (false, Some(value)) if argument.is_require_equals_set() => {
-                format!("{}[={value}]", spelled.join(", "))
+/// A command's options. One that an earlier command has, with the same help, gets a link to it.
+fn options(command: &Command, path: &str, described: &mut Described) -> String {
+    let mut own = Vec::new();
+    let mut shared = BTreeMap::<String, Vec<String>>::new();
+    for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+        let first = described.entry(row(argument)).or_insert_with(|| path.to_owned());
+        match argument.get_long() {
+            Some(name) if first != path => {
+                shared.entry(first.clone()).or_default().push(format!("`--{name}`"))
             }
-            (false, Some(value)) => format!("{} {value}", spelled.join(", ")),
-            (false, None) => spelled.join(", "),
-        };
-        let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-        table.push_str(&format!(
-            "| `{}` | {} |\n",
-            spelled.replace('|', "\\|"),
-            help.replace('|', "\\|").replace('\n', " ")
-        ));
+            _ => own.push(argument),
+        }
     }
-    table
+
+    let mut text = String::new();
+    if !own.is_empty() {
+        text.push('\n');
+        text.push_str(&table(own.into_iter()));
+    }
+    for (first, names) in shared {
+        let anchor = first.replace(' ', "-");
+        text.push('\n');
+        text.push_str(&wrapped(&format!("As in [`{first}`](#pi-{anchor}): {}", names.join(", "))));
+    }
+    text
+}
+
+fn table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+    let rows: String = arguments.map(row).collect();
+    format!("| Option | Meaning |\n|---|---|\n{rows}")
+}
+
+fn row(argument: &Arg) -> String {
+    let value_names = if takes_value(argument) { argument.get_value_names() } else { None };
+    let value = value_names.map(|names| names.join(" "));
+    let mut spelled: Vec<String> = Vec::new();
+    spelled.extend(argument.get_short().map(|letter| format!("-{letter}")));
+    spelled.extend(argument.get_long().map(|name| format!("--{name}")));
+    let spelled = match (spelled.is_empty(), value) {
+        (true, value) => value.unwrap_or_else(|| argument.get_id().as_str().to_uppercase()),
+        (false, Some(value)) if argument.is_require_equals_set() => {
+            format!("{}[={value}]", spelled.join(", "))
+        }
+        (false, Some(value)) => format!("{} {value}", spelled.join(", ")),
+        (false, None) => spelled.join(", "),
+    };
+
+    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    format!("| `{}` | {} |\n", spelled.replace('|', "\\|"), help.replace('|', "\\|").replace('\n', " "))
 }
 
 fn takes_value(argument: &Arg) -> bool {
