@@ -12,7 +12,9 @@ mod ignored;
 mod meant;
 mod options;
 mod parse;
+mod unused;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -63,6 +65,9 @@ pub(crate) struct Cli {
     /// Set by [`parse()`] for all commands, so that none can overlook its own option.
     #[arg(skip)]
     pub dry_run: DryRun,
+    /// The given options that have no effect on the command.
+    #[arg(skip)]
+    pub unused: BTreeSet<&'static str>,
 }
 
 /// Options that every command takes.

@@ -66,24 +66,9 @@ impl Template {
         Ok(Template(parts))
     }
 
-    /// Whether any path in the template refers to `field`.
-    pub(crate) fn names(&self, field: &str) -> bool {
-        fn in_path(path: &Path, field: &str) -> bool {
-            path.steps.iter().any(|step| match step {
-                Step::Field(name) => name == field,
-                Step::Filter(path, _) => in_path(path, field),
-                _ => false,
-            })
-        }
-
-        fn in_parts(parts: &[Part], field: &str) -> bool {
-            parts.iter().any(|part| match part {
-                Part::Text(_) => false,
-                Part::Path(path) => in_path(path, field),
-                Part::Range(path, parts) => in_path(path, field) || in_parts(parts, field),
-            })
-        }
-        in_parts(&self.0, field)
+    /// Whether a path refers to `field`, other than below one of the fields in `parents`.
+    pub(crate) fn names_outside(&self, field: &str, parents: &[&str]) -> bool {
+        Search { field, parents }.in_parts(&self.0)
     }
 
     pub(crate) fn render(&self, root: &Value) -> String {
@@ -97,6 +82,32 @@ impl Template {
         self.0.iter().find_map(|part| match part {
             Part::Path(path) => path.find(root, root).into_iter().next(),
             Part::Text(_) | Part::Range(..) => None,
+        })
+    }
+}
+
+/// The arguments of [`Template::names_outside`].
+struct Search<'a> {
+    field: &'a str,
+    parents: &'a [&'a str],
+}
+
+impl Search<'_> {
+    fn in_parts(&self, parts: &[Part]) -> bool {
+        parts.iter().any(|part| match part {
+            Part::Text(_) => false,
+            Part::Path(path) => self.in_path(path) == Some(true),
+            Part::Range(path, parts) => self.in_path(path).unwrap_or_else(|| self.in_parts(parts)),
+        })
+    }
+
+    /// `None` if the path reaches neither the field nor a parent.
+    fn in_path(&self, path: &Path) -> Option<bool> {
+        path.steps.iter().find_map(|step| match step {
+            Step::Field(name) if name == self.field => Some(true),
+            Step::Field(name) if self.parents.contains(&name.as_str()) => Some(false),
+            Step::Filter(path, _) => self.in_path(path).filter(|is_found| *is_found),
+            _ => None,
         })
     }
 }
@@ -521,8 +532,10 @@ mod tests {
 
     #[test]
     fn fields_are_found_wherever_a_template_names_them() {
-        let names = |template: &str| Template::parse(template).unwrap().names("data");
+        let names = |template: &str| Template::parse(template).unwrap().names_outside("data", &["metadata"]);
         assert!(names("{.data}") && names("{range .items[*]}{.data['.dockerconfigjson']}{end}"));
-        assert!(!names("{.metadata.name} data"));
+        assert!(!names("{.metadata.name} data") && !names("{.metadata.labels.data}"));
+        assert!(!names("{range .items[*].metadata}{.labels.data}{end}"));
+        assert!(names("{.items[?(@.metadata.name)].data}") && !names("{.items[?(@.metadata.data)]}"));
     }
 }

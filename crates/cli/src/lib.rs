@@ -57,6 +57,9 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let has_controls = words.iter().any(|word| word.contains(pi_types::terminal::is_control));
     let outcome = match args::parse(args.clone()) {
         Ok(cli) => {
+            for option in cli.unused {
+                cx.warn(&format!("--{option} has no effect on this command"));
+            }
             cx.global = cli.global;
             cx.dry_run = cli.dry_run;
             session::block_on(commands::run(cli.command, &cx))

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{Cli, DryRun, InvalidDryRun, help};
+use super::{Cli, DryRun, InvalidDryRun, help, unused};
 
 /// Maximum edit distance between an unknown option and a suggested one.
 const EDIT_DISTANCE_MAX: usize = 2;
@@ -42,8 +42,9 @@ fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap
     };
 
     let dry_run = dry_run(&matches);
+    let unused = unused::options(&matches);
     let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))?;
-    Ok(Cli { dry_run, ..cli })
+    Ok(Cli { dry_run, unused, ..cli })
 }
 
 /// The most cautious `--dry-run` of a command and its subcommands.

@@ -147,9 +147,7 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
                 input::secret_name(secret)?;
             }
             let options = [&cluster, &pull_secrets, &login_secret, &cx.global.user, &cx.global.namespace];
-            let sets_nothing = options.iter().all(|it| it.is_none())
-                && cx.global.region.is_empty()
-                && !cx.global.all_regions;
+            let sets_nothing = options.iter().all(|it| it.is_none()) && cx.global.region.is_empty();
             let message = set_context(config, &name, cluster, cx)?;
             if sets_nothing && config.current_context != name {
                 cx.note(&format!(
@@ -422,6 +420,10 @@ fn set_cluster(config: &mut Config, name: &str, cx: &Context) -> Result<String> 
 
 fn set_context(config: &mut Config, name: &str, cluster: Option<String>, cx: &Context) -> Result<String> {
     check_name("context", name)?;
+    if cx.global.all_regions {
+        return Err(Failure::usage("a context cannot store --all-regions. List the regions: -r A,B"));
+    }
+
     let namespace = input::explicit_namespace(cx)?.map(str::to_owned);
     let region = regions(cx)?;
     let verb = if config.context(name).is_some() { "modified" } else { "created" };

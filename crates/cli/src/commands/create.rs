@@ -13,7 +13,7 @@ use super::pod::PodCreateArgs;
 use super::precheck::{Precheck, VerifyArgs};
 use super::verb::Verb;
 use super::{apply, input, pod};
-use crate::args::{ChangeOptions, DryRun, IgnoredInChanges};
+use crate::args::{ChangeOptions, ChangeOutput, DryRun, IgnoredInChanges};
 use crate::context::Context;
 use crate::credential;
 use crate::credential::CredentialArgs;
@@ -114,24 +114,31 @@ pub(crate) struct SecretCreateArgs {
 
 /// `pi create -f …`, `pi create secret …` and `pi create pod …`.
 pub(super) async fn run_kubectl(args: CreateArgs, cx: &Context) -> Result {
-    match (args.kind, args.files.as_slice()) {
-        (None, []) => Err(Failure::usage("must specify -f FILE or a resource type. See `pi create -h`")),
-        (None, files) => apply::run(Verb::Create, files, args.change, &args.verify, cx).await,
-        (Some(_), []) if args.verify.is_wanted() => Err(Failure::usage(
-            "put --verify after the secret's name: `pi create secret docker-registry NAME --verify`",
-        )),
-        (Some(CreateKind::Secret(kind)), []) => match kind {
-            CreateSecretKind::DockerRegistry(args) => {
-                run(&args, "pi create secret docker-registry", cx).await
-            }
-            CreateSecretKind::Generic(args) => {
-                run(&from_generic(args)?, "pi create secret generic", cx).await
-            }
-            CreateSecretKind::Tls { .. } => Err(Failure::usage(ONLY_TYPE)),
+    let kind = match (args.kind, args.files.as_slice()) {
+        (None, []) => Err("must specify -f FILE or a resource type. See `pi create -h`"),
+        (None, files) => return apply::run(Verb::Create, files, args.change, &args.verify, cx).await,
+        (Some(_), []) if args.verify != VerifyArgs::default() => {
+            Err("put --verify after the secret's name: `pi create secret docker-registry NAME --verify`")
+        }
+        (Some(kind), []) => Ok(kind),
+        (Some(_), _) => Err("-f cannot be used with a resource type"),
+    };
+
+    // As in kubectl, `-o` may precede the type.
+    let inherit = |own: &mut ChangeOutput| own.format = own.format.or(args.change.output.format);
+    let (mut secret, command) = match kind.map_err(Failure::usage)? {
+        CreateKind::Pod(mut pod) => {
+            inherit(&mut pod.change.output);
+            return pod::create(&pod, "pi create pod", cx).await;
+        }
+        CreateKind::Secret(kind) => match kind {
+            CreateSecretKind::DockerRegistry(args) => (*args, "pi create secret docker-registry"),
+            CreateSecretKind::Generic(args) => (from_generic(args)?, "pi create secret generic"),
+            CreateSecretKind::Tls { .. } => return Err(Failure::usage(ONLY_TYPE)),
         },
-        (Some(CreateKind::Pod(args)), []) => pod::create(&args, "pi create pod", cx).await,
-        (Some(_), _) => Err(Failure::usage("-f cannot be used with a resource type")),
-    }
+    };
+    inherit(&mut secret.change.output);
+    run(&secret, command, cx).await
 }
 
 /// Creates one secret in each region. `command` is the command's name in error messages.

@@ -218,8 +218,10 @@ fn manifest_of(name: &str, args: &PodCreateArgs) -> Result<Manifest> {
         container["command"] = json!(args.command);
     }
 
-    if let Some(env) = input::pairs(&args.env, "variable")? {
-        container["env"] = env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+    if input::pairs(&args.env, "variable")?.is_some() {
+        // `$(NAME)` refers to an earlier variable, so the order stays.
+        let env = args.env.iter().filter_map(|pair| pair.split_once('='));
+        container["env"] = env.map(|(name, value)| json!({"name": name, "value": value})).collect();
     }
     let mut metadata = json!({"name": name});
     let mut spec = json!({"containers": [container]});

@@ -18,7 +18,7 @@ use crate::output;
 const CONCURRENT_MAX: usize = 8;
 
 /// `--verify` of `create`, `update` and `apply`.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Verification")]
 pub(crate) struct VerifyArgs {
     /// Test the new logins against their registries first; store nothing if any test fails

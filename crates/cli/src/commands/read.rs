@@ -296,7 +296,9 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
 
     check_selection(names, &read.select)?;
     let error = match (read.output, read.reveal) {
-        (Some(Format::JsonPath(template)), false) if template.names("data") => {
+        (Some(Format::JsonPath(template)), false)
+            if template.names_outside("data", &["metadata", "labels", "annotations"]) =>
+        {
             "reading .data requires --reveal, because the payload is hidden by default"
         }
         (Some(Format::Kubernetes), false) => {
@@ -327,7 +329,8 @@ fn check_selection(names: &[String], select: &SelectArgs) -> Result {
 }
 
 /// Translates `get --watch` to `watch`.
-fn watch_args(mut names: Vec<String>, ReadOptions { select, output, .. }: ReadOptions) -> Result<WatchArgs> {
+fn watch_args(mut names: Vec<String>, read: ReadOptions) -> Result<WatchArgs> {
+    let ReadOptions { select, output, table, .. } = read;
     if names.len() > 1 {
         return Err(Failure::usage("--watch accepts at most one name"));
     }
@@ -338,5 +341,5 @@ fn watch_args(mut names: Vec<String>, ReadOptions { select, output, .. }: ReadOp
             other.as_str()
         )));
     }
-    Ok(WatchArgs { name: names.pop(), select, output, once: false })
+    Ok(WatchArgs { name: names.pop(), select, output, once: false, no_headers: table.no_headers })
 }

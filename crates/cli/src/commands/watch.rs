@@ -40,6 +40,9 @@ pub(crate) struct WatchArgs {
     /// Exit after listing the existing objects
     #[arg(long)]
     pub once: bool,
+    /// Set by `pi get --watch`.
+    #[arg(skip)]
+    pub no_headers: bool,
 }
 
 /// State shared by the watches of all regions.
@@ -61,8 +64,14 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
 
     // A program gets a listing in the order of the regions.
     let concurrent = (args.once && !cx.prints_to_terminal()).then_some(1);
-    let watcher =
-        Watcher { kind, args, session, cx, tally: RefCell::default(), has_header: Cell::new(false) };
+    let watcher = Watcher {
+        kind,
+        args,
+        session,
+        cx,
+        tally: RefCell::default(),
+        has_header: Cell::new(args.no_headers),
+    };
     let regions = stream::iter(watcher.session.regions()).map(Ok);
     regions.try_for_each_concurrent(concurrent, |region| watcher.watch(region)).await?;
     watcher.tally.take().outcome()

@@ -52,15 +52,19 @@ impl Home {
         self.pi_with(args, stdin, self.directory.path())
     }
 
+    /// `pi` in this home directory.
+    pub fn command(&self) -> Command {
+        let mut pi = Command::new(env!("CARGO_BIN_EXE_pi"));
+        pi.env_clear().env("HOME", self.directory.path());
+        pi.env("PATH", std::env::var_os("PATH").unwrap_or_default()).envs(self.vars.clone());
+        pi
+    }
+
     /// Starts `pi`, with all its streams piped.
     pub fn start(&self, args: &[&str], directory: &Path) -> Child {
-        Command::new(env!("CARGO_BIN_EXE_pi"))
+        self.command()
             .args(args)
             .current_dir(directory)
-            .env_clear()
-            .env("HOME", self.directory.path())
-            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
-            .envs(self.vars.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

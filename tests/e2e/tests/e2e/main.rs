@@ -28,6 +28,7 @@ mod malformed;
 mod monitoring;
 mod oidc;
 mod operators;
+mod options;
 mod plugins;
 mod pod_identity;
 mod pods;
