@@ -124,8 +124,9 @@ pub fn next(file: &Region, seen: &Observed) -> Result<Option<Change>, Refusal> {
     }
 
     // A region grows to the file's size before it exchanges voters. Otherwise runs with different
-    // files could take turns at reducing it.
-    let spare = if seen.voters().len() >= file.nodes.len() { first_leaving } else { None };
+    // files could take turns at reducing it. An only voter cannot be exchanged, because it must
+    // first hand leadership to another one.
+    let spare = if seen.voters().len() >= file.nodes.len().max(2) { first_leaving } else { None };
     Ok(Some(Change::Add { id, replaces: predecessor(node).or(spare) }))
 }
 

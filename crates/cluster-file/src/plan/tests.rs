@@ -194,3 +194,9 @@ fn a_refusal_lists_every_conflict_with_its_remedy() {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
+
+#[test]
+fn an_only_voter_leaves_after_its_successor_votes() {
+    let changes = vec![Change::Add { id: 2, replaces: None }, Change::Remove(1)];
+    assert_eq!(all(&file(&[(2, 2)], &[1]), &formed(&first(1))), Ok(changes));
+}
