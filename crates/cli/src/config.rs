@@ -2,7 +2,6 @@
 //! Its format and the rules for merging are in `pi_client`, because the plugins share them.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -10,8 +9,7 @@ use pi_auth::AccessKeyId;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{Hidden, KeyFile};
-use pi_runtime::files;
-use pi_runtime::partial::Partial;
+use pi_runtime::files::{self, Existing};
 use pi_types::terminal::shell_word;
 
 use crate::context::Context;
@@ -163,8 +161,13 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
         ));
     }
 
-    let mut partial = Partial::create(path).map_err(failed)?;
-    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)?;
+    let has_key = file.config.users.iter().any(|it| it.user.secret_key.is_some() || it.user.token.is_some());
+    let written = if has_key {
+        files::write_key(path, text.as_bytes(), Existing::Replace)
+    } else {
+        files::replace(path, text.as_bytes(), &|_| Ok(()))
+    };
+    written.map_err(failed)?;
     cx.changes.record();
     Ok(())
 }
@@ -199,8 +202,7 @@ fn save_key(config: &Path, access_key: AccessKeyId, secret_key: &str) -> std::io
         path.push(".removed");
         let path = Path::new(&path);
         if !path.exists() {
-            files::create_private(path, secret_key.as_bytes())?;
-            files::sync_parent(path)?;
+            files::write_key(path, secret_key.as_bytes(), Existing::Refuse)?;
             return Ok(path.to_owned());
         }
         if files::read_private(path).is_ok_and(|saved| *saved == secret_key.as_bytes()) {
@@ -211,6 +213,8 @@ fn save_key(config: &Path, access_key: AccessKeyId, secret_key: &str) -> std::io
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     #[test]

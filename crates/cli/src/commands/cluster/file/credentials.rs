@@ -1,7 +1,5 @@
 //! The credentials that `pi cluster form -f` creates, as `pi credential create` would.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use pi_auth::Roles;
@@ -35,7 +33,6 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx:
         cx.warn(&format!("{} exists, so no credential was created for tenant {tenant}", path.display()));
         return Ok(());
     }
-    ignore_in_git(&path)?;
     let admin = ApiCredentialCreateArgs {
         name: Some(ADMIN.parse().expect("it is a valid name")),
         role: Some(ADMIN.parse::<Roles>().expect("it is a role")),
@@ -63,20 +60,4 @@ async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path
         }
     }
     Ok(())
-}
-
-/// Adds a file of the current directory to its `.gitignore`, if there is one. The directory of a
-/// cluster file belongs in Git, and `pi-region generate` cannot know this name.
-fn ignore_in_git(name: &Path) -> Result {
-    const FILE: &str = ".gitignore";
-    let Ok(text) = fs::read_to_string(FILE) else { return Ok(()) };
-    let rule = format!("/{}", name.display());
-    if text.lines().any(|line| line == rule) {
-        return Ok(());
-    }
-
-    let separator = if text.ends_with('\n') { "" } else { "\n" };
-    let appended =
-        OpenOptions::new().append(true).open(FILE).and_then(|mut it| writeln!(it, "{separator}{rule}"));
-    appended.map_err(|error| Failure::local(format!("cannot add {rule} to {FILE}: {error}")))
 }
