@@ -13,6 +13,7 @@
 
 #![warn(unreachable_pub)]
 
+pub mod formed;
 mod host;
 mod kubernetes;
 pub mod plan;

@@ -4,6 +4,7 @@
 pub(super) mod apply;
 pub(super) mod credentials;
 pub(super) mod form;
+mod record;
 pub(super) mod rollout;
 
 use std::path::Path;

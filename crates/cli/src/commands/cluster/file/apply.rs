@@ -1,6 +1,6 @@
 //! `pi cluster apply -f`: adds, replaces and removes nodes until the regions match a cluster file.
 //!
-//! The command observes a region, lets [`plan`] choose one request, sends it, and repeats. It keeps
+//! The command observes a region, lets [`plan`] choose one request, sends it, and repeats. It needs
 //! no state, so a second run continues an interrupted one.
 //!
 //! **Invariant:** it never forms a region, and changes none if the file conflicts with any.
@@ -15,7 +15,7 @@ use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
 
-use super::{ClusterFile, RESTORE, form};
+use super::{ClusterFile, RESTORE, record};
 use crate::commands::cluster::members::REMOVED;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
@@ -48,15 +48,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, cx: &Context) -> Res
     }
 
     for (target, seen, changes) in checked {
-        // `pi cluster form` may have been interrupted before it wrote the record.
-        if matches!(mode, Mode::Change) {
-            form::record(file, target.region, cx);
-        }
         target.warn_if_redundancy_ends(&seen, cx);
         let outcome = match mode {
             Mode::DryRun => target.print_plan(&changes, cx),
-            Mode::Change if changes.is_empty() => target.print_match(&seen, cx),
-            Mode::Change => target.converge(cx).await,
+            Mode::Change => target.change(&seen, &changes, cx).await,
         };
         tally.record(cx, file.label(target.region), outcome);
     }
@@ -73,6 +68,27 @@ pub(super) struct FileRegion<'a> {
 impl FileRegion<'_> {
     pub(super) fn target(&self) -> session::Region<'_> {
         self.session.region(&self.region.name)
+    }
+
+    /// Makes the planned changes, and keeps the region's record.
+    async fn change(&self, seen: &Observed, changes: &[Change], cx: &Context) -> Result {
+        let has_extra_seeds = record::has_extra_seeds(self.file, self.region);
+        if changes.is_empty() {
+            self.print_match(seen, cx)?;
+        } else {
+            record::changes(self.file, self.region, seen, cx);
+            self.converge(cx).await?;
+        }
+
+        record::matches(self.file, self.region, cx);
+        if has_extra_seeds {
+            cx.note(&format!(
+                "note: the gateways still have the removed nodes' addresses. Run `pi-region generate {}` and \
+                 install once more",
+                self.file.word()
+            ));
+        }
+        Ok(())
     }
 
     /// Takes steps until the region matches the file.
@@ -168,7 +184,12 @@ impl FileRegion<'_> {
             match self.ask_leader().await {
                 Ok(Some(seen)) => return Ok(seen),
                 Ok(None) => retry.pause("the gateway does not reach the region's leader").await?,
-                Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => return Err(self.without_data()),
+                Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => {
+                    let advice =
+                        record::data_elsewhere(self.file, self.region).ok_or_else(|| self.without_data())?;
+                    // A gateway that has just started may hear the empty nodes first.
+                    retry.pause(&advice).await?;
+                }
                 Err(failure) => retry.wait_after(failure, cx).await?,
             }
         }

@@ -13,7 +13,7 @@ use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResp
 use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 
-use super::{ClusterFile, RESTORE};
+use super::{ClusterFile, RESTORE, record};
 use crate::commands::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
@@ -53,13 +53,16 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
         };
         let Some(outcome) = tally.record(cx, file.label(region), outcome) else { continue };
 
-        record(file, region, cx);
         match outcome {
             Outcome::Formed => {
+                record::matches(file, region, cx);
                 settle(region, &session).await;
                 cx.line(format!("region/{} formed", region.name));
             }
-            Outcome::AlreadyFormed => cx.line(format!("region/{} is already formed", region.name)),
+            Outcome::AlreadyFormed => {
+                record::exists(file, region, cx);
+                cx.line(format!("region/{} is already formed", region.name));
+            }
         }
     }
     tally.outcome()
@@ -75,26 +78,6 @@ fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
     (!region.removed.is_empty()).then(|| format!("{} lists removed nodes", file.path.display()))
 }
 
-/// Records that a region is formed. Only warns if that fails.
-pub(super) fn record(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
-    let path = region.formed_record(file.path);
-    if path.exists() {
-        return;
-    }
-
-    let text = "This region was formed. While this file exists, `pi cluster form` does not form it again.\n";
-    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    if let Err(cause) = directory.and_then(|()| std::fs::write(&path, text)) {
-        cx.warn(&format!(
-            "cannot write {}: {}. Without this record, this command would form region {} again if it lost \
-             all its disks",
-            path.display(),
-            pi_client::plain(&cause),
-            region.name
-        ));
-    }
-}
-
 /// Checks that a region that existed still has its data.
 async fn confirm(
     file: &ClusterFile<'_>,
@@ -107,7 +90,12 @@ async fn confirm(
     loop {
         match inspect(region, session).await {
             Ok(_) => return Ok(Outcome::AlreadyFormed),
-            Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => break,
+            Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => {
+                match record::data_elsewhere(file, region) {
+                    Some(advice) => retry.pause(&advice).await?,
+                    None => break,
+                }
+            }
             Err(failure) => retry.wait_after(failure, cx).await?,
         }
     }

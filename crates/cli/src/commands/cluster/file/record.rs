@@ -1,0 +1,81 @@
+//! Keeps a region's [`Record`] current, and advises from it.
+
+use pi_cluster_file::Region;
+use pi_cluster_file::formed::{Record, Voter};
+use pi_cluster_file::plan::Observed;
+
+use super::ClusterFile;
+use crate::context::Context;
+
+/// Records that the region exists, unless it has a record.
+pub(super) fn exists(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+    if !region.formed_record(file.path).exists() {
+        write(file, region, &Record::default(), cx);
+    }
+}
+
+/// Records the voters before and after a change, because it can stop at any step.
+pub(super) fn changes(file: &ClusterFile<'_>, region: &Region, seen: &Observed, cx: &Context) {
+    let voters = seen.members.iter().filter(|(_, member)| member.is_voter).map(|(id, member)| Voter {
+        id: *id,
+        client_address: member.client_address.clone(),
+        raft_address: member.raft_address.clone(),
+    });
+    write(file, region, &Record { voters: voters.collect(), planned: region.voters() }, cx);
+}
+
+/// Records that the region has the nodes of the file.
+pub(super) fn matches(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+    write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
+}
+
+/// Whether `pi-region generate` gives the gateways addresses that the file lacks.
+pub(super) fn has_extra_seeds(file: &ClusterFile<'_>, region: &Region) -> bool {
+    region.kubernetes.is_none() && !read(file, region).extra_seeds(region).is_empty()
+}
+
+/// The advice for a region whose answering nodes are empty, if a removed node may have its data.
+pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
+    let record = read(file, region);
+    let unlisted = record.unlisted(region).into_iter();
+    let nodes: Vec<_> = unlisted.map(|node| format!("node {} at {}", node.id, node.client_address)).collect();
+
+    let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
+        format!(
+            "{} may still have it. Start those nodes, and install the gateways' latest files",
+            nodes.join(", ")
+        )
+    } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
+        format!(
+            "{} lists removed nodes, which may still have it. Put them back into `nodes` until the new ones \
+             have joined",
+            file.path.display()
+        )
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the nodes of region {} that answer have no data, but {advice} \
+         (/usr/share/doc/pi-secrets/operating/scaling.md)",
+        region.name
+    ))
+}
+
+fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
+    Record::read(&region.formed_record(file.path)).ok().flatten().unwrap_or_default()
+}
+
+/// Only warns if it fails, so that a read-only checkout can still repair a region.
+fn write(file: &ClusterFile<'_>, region: &Region, record: &Record, cx: &Context) {
+    let path = region.formed_record(file.path);
+    if let Err(cause) = record.write(&path) {
+        cx.warn(&format!(
+            "cannot write {}: {}. Without this record, an edit could cut off region {}, or form it again. Make \
+             it writable, and run `pi cluster apply -f {}`",
+            path.display(),
+            pi_client::plain(&cause),
+            region.name,
+            file.word()
+        ));
+    }
+}
