@@ -72,6 +72,12 @@ names! {
     BackupFails = "BACKUP_FAILS",
     /// A node's certificate files cannot be used, so it would not start again.
     CertificateUnreadable = "CERTIFICATE_UNREADABLE",
+    /// A server's peers do not trust the CA of its certificate.
+    CertificateRefused = "CERTIFICATE_REFUSED",
+    /// A server refused its new configuration, and runs with the earlier one.
+    ReloadRefused = "RELOAD_REFUSED",
+    /// A server has changed settings that take effect only after a restart.
+    RestartNeeded = "RESTART_NEEDED",
     /// A gateway's seed addresses are outdated, so it may not find the region after a restart.
     SeedsOutdated = "SEEDS_OUTDATED",
     /// A node's log disk or audit disk syncs slowly. The alarm is a failure while the disk stalls.
@@ -94,6 +100,7 @@ impl Name {
                 | CertificateEnds
                 | ClocksDiffer
                 | BackupFails
+                | RestartNeeded
                 | SeedsOutdated
                 | SlowDisk
                 | SlowLink

@@ -7,6 +7,7 @@ use pi_proto::reason;
 use pi_raft::NodeId;
 use pi_transport::PeerError;
 
+use crate::advice::{Region, Setup};
 use crate::alarm::{Name, alarm};
 use crate::disk::{Levels, full_disks};
 use crate::health::{Health, NodeHealth};
@@ -23,12 +24,14 @@ const BEHIND_MAX: u64 = 10_000;
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
+    let region = Region { name: region, setup: seen.setup };
     let health = &seen.health();
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));
     all.extend(check_seeds(seen, region));
     all.extend(certificates::check_gateways(seen));
     all.extend(crate::issuers::alarms(seen));
+    all.extend(crate::loaded::alarms(seen));
 
     let has_majority = health.voters_missing() == 0;
     let voters = all_voters(health);
@@ -46,10 +49,15 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
 
         if !voters.contains(&id) {
             let text = format!("node {id} receives the Raft log, but is not a voter");
-            let remedy = format!(
-                "to make node {id} a voter: `pi cluster add-node {id} -r {region}`. To remove it: \
-                 `pi cluster remove-node {id} -r {region}`"
-            );
+            let remedy = match region.setup {
+                Setup::SingleCommands => format!(
+                    "to make node {id} a voter: `pi cluster add-node {id} -r {region}`. To remove it: \
+                     `pi cluster remove-node {id} -r {region}`"
+                ),
+                Setup::ClusterFile | Setup::Chart => {
+                    "finish the change: `pi cluster apply -f FILE`".to_owned()
+                }
+            };
             all.push(alarm(Name::NoVote, id, text, remedy));
         }
         if let Ok(status) = &node.status {
@@ -68,7 +76,7 @@ fn all_voters(health: &Health) -> BTreeSet<NodeId> {
 }
 
 /// The alarm of a region that has too few voters, or no leader.
-fn check_majority(health: &Health, region: &str) -> Option<Alarm> {
+fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
     let voters = all_voters(health);
     let count = voters.len();
     let is_up = |id: &NodeId| health.nodes.contains_key(id);
@@ -120,11 +128,12 @@ fn check_majority(health: &Health, region: &str) -> Option<Alarm> {
     }
 
     let text = format!("the region has only {count} voter(s), so one failure would stop it");
-    let remedy = format!("add nodes with `pi cluster add-node -r {region}` until there are three voters");
+    let remedy =
+        format!("add nodes until there are three voters: {}", region.change("add-node", "list them"));
     (down.is_empty() && (1..3).contains(&count)).then(|| alarm(Name::NoRedundancy, 0, text, remedy))
 }
 
-fn check_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> {
+fn check_region(seen: &Inspection, health: &Health, region: Region<'_>) -> Vec<Alarm> {
     let mut all = Vec::from_iter(check_majority(health, region));
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, 0, text, remedy));
 
@@ -185,16 +194,20 @@ fn check_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
         .then(|| alarm(Name::ChangesRefused, 0, format!("recent writes failed: {cause}"), remedy))
 }
 
-fn check_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
+fn check_seeds(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
     let reports: BTreeSet<_> = seen.answering().flat_map(|(_, status)| &status.outdated_seeds).collect();
     let members: Vec<_> = seen.members.nodes.values().map(|member| &member.client_address).collect();
     let of_gateway = |report| {
         let text = format!("{report}. If the gateway restarts, it may be unable to reach the region");
-        let remedy = format!(
-            "check that the cluster file lists the nodes of region {region}, then run `pi-region generate` \
-             and `pi-region install` for the gateway. Without a cluster file, set `seeds = {members:?}` in \
-             the gateway's configuration, and run `systemctl reload pi-gateway`"
-        );
+        let remedy = match region.setup {
+            Setup::SingleCommands => format!(
+                "set `seeds = {members:?}` in the gateway's configuration, and run `systemctl reload pi-gateway`"
+            ),
+            setup => format!(
+                "check that the cluster file lists the nodes of region {region}, then {}",
+                setup.deliver()
+            ),
+        };
         alarm(Name::SeedsOutdated, 0, text, remedy)
     };
     reports.into_iter().map(of_gateway).collect()
@@ -231,12 +244,12 @@ fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     None
 }
 
-fn unreachable_alarm(silence: &PeerError, id: NodeId, region: &str, has_majority: bool) -> Alarm {
-    let replace = format!("`pi cluster replace-node {id} -r {region}`");
-    let start = "start the node (`systemctl start pi-region`)";
+fn unreachable_alarm(silence: &PeerError, id: NodeId, region: Region<'_>, has_majority: bool) -> Alarm {
+    let replace = region.replace(id);
+    let start = format!("start the node ({})", region.setup.service("start", id));
     let (name, remedy) = match silence.reason.as_deref() {
         Some(reason::OTHER_STORE) => {
-            (Name::DataLost, format!("restart the node with its original data directory, or run {replace}"))
+            (Name::DataLost, format!("restart the node with its original data directory, or {replace}"))
         }
         // Either node may be the one from before a restore. The peer's answer names it.
         Some(reason::OTHER_GROUP) => {
@@ -250,13 +263,13 @@ fn unreachable_alarm(silence: &PeerError, id: NodeId, region: &str, has_majority
             )
         }
         // Without a majority, no member can be replaced or moved.
-        _ if !has_majority => (Name::NodeSilent, start.to_owned()),
+        _ if !has_majority => (Name::NodeSilent, start),
         _ => {
             let move_node = format!("`pi cluster move-node {id} --address ADDRESS -r {region}`");
             (
                 Name::NodeSilent,
                 format!(
-                    "{start}. If the node's disk or machine is lost, run {replace}. If the node has a \
+                    "{start}. If the node's disk or machine is lost, {replace}. If the node has a \
                      new address, run {move_node}"
                 ),
             )
@@ -271,7 +284,7 @@ fn unreachable_alarm(silence: &PeerError, id: NodeId, region: &str, has_majority
     alarm(name, id, text, remedy)
 }
 
-fn check_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_disk(free: u64, room: Levels, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     let free_mib = free >> 20;
     let (name, text) = if free < room.recovered() {
         let needed = room.recovered() >> 20;
@@ -288,15 +301,16 @@ fn check_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm
         return None;
     };
     let remedy = format!(
-        "free up disk space, or replace the node: `pi cluster replace-node {id} -r {region}` \
-         (/usr/share/doc/pi-secrets/operating/bad-days.md)"
+        "free up disk space, or replace the node: {} \
+         (/usr/share/doc/pi-secrets/operating/bad-days.md)",
+        region.replace(id)
     );
     Some(alarm(name, id, text, remedy))
 }
 
 /// Raises `UNFIT_TO_LEAD`. A drain is intended, and an issuer is rarely the node's fault. They have
 /// their own alarms.
-fn check_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     let has_own_alarm = |defect: Defect| defect == Defect::Drained || defect.is_about_keys();
     if health.defects(id).into_iter().all(has_own_alarm) {
         return None;
@@ -309,12 +323,11 @@ fn check_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
     } else {
         format!("node {id} is unhealthy: {why}. Other nodes are preferred as leader")
     };
-    let remedy =
-        format!("fix the reported problem on node {id}, or run `pi cluster replace-node {id} -r {region}`");
+    let remedy = format!("fix the reported problem on node {id}, or {}", region.replace(id));
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 
-fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: &str) -> Vec<Alarm> {
+fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: Region<'_>) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, id, text, remedy));
 
@@ -327,7 +340,7 @@ fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region
 
     if status.drained {
         let undrain = format!("`pi cluster undrain {id} -r {region}`");
-        let remedy = format!("restart the node (`systemctl restart pi-region`), or run {undrain}");
+        let remedy = format!("restart the node ({}), or run {undrain}", region.setup.service("restart", id));
         raise(Name::Drained, format!("node {id} is drained and cannot become leader"), &remedy);
     }
 

@@ -8,9 +8,15 @@ use pi_raft::NodeId;
 use pi_types::duration::span;
 
 use crate::Inspection;
+use crate::advice::{Region, Setup};
 use crate::alarm::{Name, alarm};
 
-pub(crate) fn check_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {
+pub(crate) fn check_node(
+    status: &StatusResponse,
+    id: NodeId,
+    region: Region<'_>,
+    now_ms: i64,
+) -> Option<Alarm> {
     // Without TLS, the expiry is 0. An older version reports no time for the warning.
     let end_ms = Some(status.certificate_end_ms).filter(|end_ms| *end_ms != 0)?;
     let expiry = match status.certificate_warn_ms {
@@ -21,7 +27,7 @@ pub(crate) fn check_node(status: &StatusResponse, id: NodeId, region: &str, now_
     expiry.is_near(now_ms).then(|| {
         let text = text("node", &id.to_string(), end_ms.saturating_sub(now_ms));
         let command = format!("`pi-region cert node --region {region} --node-id {id} …`");
-        alarm(Name::CertificateEnds, id, text, remedy(&command))
+        alarm(Name::CertificateEnds, id, text, remedy(region.setup, &command))
     })
 }
 
@@ -30,7 +36,12 @@ pub(crate) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
     let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
     let of_gateway = |(name, end_ms): (&String, &i64)| {
         let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms));
-        alarm(Name::CertificateEnds, 0, text, remedy(&format!("`pi-region cert gateway --name {name} …`")))
+        alarm(
+            Name::CertificateEnds,
+            0,
+            text,
+            remedy(seen.setup, &format!("`pi-region cert gateway --name {name} …`")),
+        )
     };
     reports.collect::<BTreeMap<_, _>>().into_iter().map(of_gateway).collect()
 }
@@ -47,10 +58,13 @@ fn text(kind: &str, name: &str, left_ms: i64) -> String {
     )
 }
 
-fn remedy(single_command: &str) -> String {
+fn remedy(setup: Setup, single_command: &str) -> String {
+    let renew = match setup {
+        Setup::SingleCommands => &format!("run {single_command}"),
+        Setup::ClusterFile | Setup::Chart => setup.deliver(),
+    };
     format!(
-        "renew it with `pi-region generate` and `pi-region install`; no restart is needed. Without a cluster \
-         file, use {single_command}. An expiring CA must be replaced \
+        "to renew it without a restart, {renew}. An expiring CA must be replaced \
          (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)"
     )
 }

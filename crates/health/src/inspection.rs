@@ -6,6 +6,7 @@ use pi_proto::admin::v1::StatusResponse;
 use pi_raft::{Member, Members, NodeId};
 use pi_transport::PeerError;
 
+use crate::Setup;
 use crate::health::{Health, Limits};
 
 /// The timeout of a request to a peer, which answers from memory, if it is not known to be slow.
@@ -25,6 +26,8 @@ pub struct Inspection {
     pub nodes: Vec<Inspected>,
     /// The inspecting node's limits.
     pub limits: Limits,
+    /// How the inspecting node was set up.
+    pub setup: Setup,
     /// The start of the inspection, in milliseconds since the Unix epoch by the corrected clock.
     pub now_ms: i64,
 }

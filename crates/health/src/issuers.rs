@@ -56,8 +56,8 @@ fn check_settings(seen: &Inspection) -> Option<Alarm> {
          a token issuer that is missing or different on node {id}: {lacking}"
     );
     let remedy = format!(
-        "configure the same token issuers ([[issuers]]) on every node, then reload the changed nodes: \
-         `systemctl reload pi-region` ({MANUAL})"
+        "configure the same token issuers ([[issuers]]) on every node, then {} ({MANUAL})",
+        seen.setup.deliver()
     );
     Some(alarm(Name::IssuersDiffer, 0, text, remedy))
 }

@@ -14,6 +14,7 @@
 
 #![warn(unreachable_pub)]
 
+mod advice;
 pub mod alarm;
 pub mod alarms;
 mod certificates;
@@ -22,6 +23,7 @@ pub mod health;
 mod inspection;
 mod issuers;
 pub mod leadership;
+mod loaded;
 pub mod plan;
 pub mod quorum;
 mod refusal;
@@ -30,4 +32,5 @@ mod slow;
 mod tests;
 mod tolerance;
 
+pub use advice::Setup;
 pub use inspection::{Answer, Inspected, Inspection, PEER_TIMEOUT};

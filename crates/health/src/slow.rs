@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use pi_proto::admin::v1::{Alarm, DiskSpeed};
 use pi_raft::NodeId;
 
+use crate::advice::Region;
 use crate::alarm::{Name, alarm};
 use crate::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, duration};
 
@@ -17,7 +18,7 @@ const SLOW_MS: u64 = 100;
 const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/bad-days.md";
 
 /// The alarms about a node that was heard.
-pub(crate) fn alarms(health: &Health, id: NodeId, region: &str) -> Vec<Alarm> {
+pub(crate) fn alarms(health: &Health, id: NodeId, region: Region<'_>) -> Vec<Alarm> {
     let node = &health.nodes[&id];
     let disks = disks(&node.speed).into_iter();
 
@@ -29,7 +30,13 @@ pub(crate) fn alarms(health: &Health, id: NodeId, region: &str) -> Vec<Alarm> {
     all
 }
 
-fn check_disk(node: &NodeHealth, id: NodeId, name: &str, disk: DiskSpeed, region: &str) -> Option<Alarm> {
+fn check_disk(
+    node: &NodeHealth,
+    id: NodeId,
+    name: &str,
+    disk: DiskSpeed,
+    region: Region<'_>,
+) -> Option<Alarm> {
     let is_stalled = node.without_cpu(disk.latest_ms) >= STALLED_MS;
     if !is_stalled && node.without_cpu(disk.usual_ms) < SLOW_MS {
         return None;
@@ -46,9 +53,7 @@ fn check_disk(node: &NodeHealth, id: NodeId, name: &str, disk: DiskSpeed, region
     if is_stalled && !node.can.votes_in_time {
         text += ". The region treats this node as down when it counts how many more nodes may fail";
     }
-    let remedy = format!(
-        "check the disk's health and load, or run `pi cluster replace-node {id} -r {region}` ({GUIDE})"
-    );
+    let remedy = format!("check the disk's health and load, or {} ({GUIDE})", region.replace(id));
     Some(Alarm { warning: !is_stalled, ..alarm(Name::SlowDisk, id, text, remedy) })
 }
 
@@ -100,7 +105,7 @@ fn check_dead_links(health: &Health, id: NodeId) -> Option<Alarm> {
     Some(alarm(Name::LinkDown, id, text, remedy))
 }
 
-fn check_slow_links(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_slow_links(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     let links = bad_links(health, id, |a, b| match health.link(a, b) {
         Link::Up { round_trip_ms, network_ms } if network_ms >= SLOW_MS => Some(round_trip_ms),
         _ => None,
@@ -111,8 +116,8 @@ fn check_slow_links(health: &Health, id: NodeId, region: &str) -> Option<Alarm> 
     let text = format!("high network latency: a round trip from node {id} takes {}", times.join(", "));
     let remedy = if links.is_worst_end {
         format!(
-            "check the network between these nodes, or move the node closer to the others: \
-             `pi cluster replace-node {id} -r {region}` ({GUIDE})"
+            "check the network between these nodes, or move the node closer to the others: {} ({GUIDE})",
+            region.replace(id)
         )
     } else {
         format!(
@@ -138,7 +143,7 @@ fn check_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     Some(alarm(Name::SlowLink, id, text, remedy))
 }
 
-fn check_processor(node: &NodeHealth, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_processor(node: &NodeHealth, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     if !node.is_starved() {
         return None;
     }
@@ -148,9 +153,7 @@ fn check_processor(node: &NodeHealth, id: NodeId, region: &str) -> Option<Alarm>
         node.speed.starved_percent,
         duration(node.speed.delay_ms)
     );
-    let remedy = format!(
-        "raise the node's CPU limit, reduce its machine's load, or run \
-         `pi cluster replace-node {id} -r {region}` ({GUIDE})"
-    );
+    let remedy =
+        format!("raise the node's CPU limit, reduce its machine's load, or {} ({GUIDE})", region.replace(id));
     Some(alarm(Name::SlowNode, id, text, remedy))
 }

@@ -1,6 +1,7 @@
 //! Table tests of alarms, membership steps and the choice of the next leader.
 
 mod issuers;
+mod loaded;
 mod rules;
 mod slow;
 
@@ -57,7 +58,14 @@ fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
     };
     let members = Members { nodes, voters, voter_sets, leader: Some(1), term: 3, membership_index: 9 };
     let limits = Limits { room: Levels::new(1 << 29, 0), vote_deadline: Timing::default().vote_deadline() };
-    Inspection { me: 1, members, nodes: last.iter().map(inspected).collect(), limits, now_ms: NOW_MS }
+    Inspection {
+        me: 1,
+        members,
+        nodes: last.iter().map(inspected).collect(),
+        limits,
+        now_ms: NOW_MS,
+        ..Inspection::default()
+    }
 }
 
 fn three() -> Inspection {
@@ -116,7 +124,7 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 42] = [
+    let table: [(Inspection, &[&str]); 45] = [
         (issuers::changed(|_| {}), &[]),
         (issuers::failing(NOW_MS + 1), &["ISSUER_UNREACHABLE 2"]),
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
@@ -131,6 +139,9 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
         (all(&|_, status| status.outdated_seeds = vec!["gateway a".into()]), &["SEEDS_OUTDATED 0"]),
         (with(|status| status.backup_failure = "no room".into()), &["BACKUP_FAILS 2"]),
         (with(|status| status.certificate_failure = "no key".into()), &["CERTIFICATE_UNREADABLE 2"]),
+        (loaded::changed(|it| it.reload_failure = "typo".into()), &["RELOAD_REFUSED 2"]),
+        (loaded::changed(|it| it.needs_restart = vec!["listen".into()]), &["RESTART_NEEDED 2"]),
+        (loaded::changed(|it| it.signing_cas = vec![8]), &["CERTIFICATE_REFUSED 2"]),
         (three(), &[]),
         (silent(None), &["NODE_SILENT 2"]),
         (silent(Some(reason::OTHER_STORE)), &["DATA_LOST 2"]),

@@ -286,6 +286,8 @@ pub struct Checked {
     pub issuers: watch::Sender<Vec<Issuer>>,
     /// How payloads are sealed.
     pub seal: pi_seal::Config,
+    /// How the node was set up, which decides the remedies of alarms.
+    pub setup: pi_health::Setup,
     /// The system clock, in milliseconds since the Unix epoch. Tests substitute wrong clocks.
     pub clock: fn() -> i64,
     /// Where blocking work runs. The simulation runs everything on one thread.
@@ -389,6 +391,7 @@ impl Config {
             operator,
             issuers: watch::Sender::new(self.issuers.clone()),
             seal,
+            setup: pi_health::Setup::default(),
             clock: now_ms,
             threads: Threads::Real,
             open_kms: pi_seal::Config::open,

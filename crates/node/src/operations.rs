@@ -45,6 +45,7 @@ pub(crate) struct Operations {
     local: Local,
     /// This node's addresses as configured. The membership may still have older ones.
     configured: Member,
+    setup: pi_health::Setup,
     /// A drained node hands over leadership whenever it has it, until a restart or an undrain.
     drained: watch::Sender<bool>,
     gateways: Gateways,
@@ -83,6 +84,7 @@ impl Operations {
             network,
             local,
             configured,
+            setup: config.setup,
             drained,
             gateways: Gateways::default(),
             meters: Meters::default(),

@@ -40,7 +40,7 @@ impl Operations {
         });
 
         let nodes = join_all(polls).await;
-        Inspection { me, members, nodes, limits: self.limits(), now_ms }
+        Inspection { me, members, nodes, limits: self.limits(), setup: self.setup, now_ms }
     }
 
     /// Asks a peer for its status. If the link to it is down, also asks through the other peers.

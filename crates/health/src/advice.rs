@@ -1,0 +1,71 @@
+//! The parts of remedies that depend on how a region was set up.
+
+use std::fmt;
+
+use pi_raft::NodeId;
+
+/// How the operator manages a region.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Setup {
+    /// With configurations that a person writes.
+    #[default]
+    SingleCommands,
+    /// With a cluster file and `pi-region install`.
+    ClusterFile,
+    /// With a cluster file and Helm.
+    Chart,
+}
+
+impl Setup {
+    /// How changed settings or keys reach the servers.
+    pub(crate) const fn deliver(self) -> &'static str {
+        match self {
+            Self::SingleCommands => {
+                "reload the changed servers (`systemctl reload pi-region`, or `pi-gateway`)"
+            }
+            Self::ClusterFile => "run `pi-region generate FILE`, and `pi-region install` on each machine",
+            Self::Chart => "run `pi-region generate FILE`, apply secrets.yaml, and run `helm upgrade`",
+        }
+    }
+
+    /// The command that starts or restarts a node. `verb` is that of `systemctl`.
+    pub(crate) fn service(self, verb: &str, id: NodeId) -> String {
+        match self {
+            Self::Chart => format!("`kubectl delete pod pi-node-{id}-0`"),
+            Self::SingleCommands | Self::ClusterFile => format!("`systemctl {verb} pi-region`"),
+        }
+    }
+}
+
+/// The region that a remedy is for. Displays its name.
+#[derive(Clone, Copy)]
+pub(crate) struct Region<'a> {
+    pub name: &'a str,
+    pub setup: Setup,
+}
+
+impl Region<'_> {
+    /// How to change the members: with `verb` of `pi cluster`, or with `edit` of the cluster file.
+    pub(crate) fn change(self, verb: &str, edit: &str) -> String {
+        match self.setup {
+            Setup::SingleCommands => format!("run `pi cluster {verb} -r {self}`"),
+            Setup::ClusterFile => {
+                format!(
+                    "{edit} in the cluster file, then generate, install, and run `pi cluster apply -f FILE`"
+                )
+            }
+            Setup::Chart => format!("{edit} in the cluster file, then {}", self.setup.deliver()),
+        }
+    }
+
+    /// How to replace a node.
+    pub(crate) fn replace(self, id: NodeId) -> String {
+        self.change(&format!("replace-node {id}"), &format!("move {id} to `removed` and add a new id"))
+    }
+}
+
+impl fmt::Display for Region<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}

@@ -1,0 +1,83 @@
+//! The alarms about servers that do not run with what is installed, or that missed a new CA.
+
+use pi_proto::admin::v1::{Alarm, Loaded};
+use pi_raft::NodeId;
+
+use crate::alarm::{Name, alarm};
+use crate::{Inspection, Setup};
+
+/// A node or gateway that reports what it has loaded.
+#[derive(PartialEq)]
+struct Server<'a> {
+    /// `None` for a gateway.
+    id: Option<NodeId>,
+    name: String,
+    loaded: &'a Loaded,
+}
+
+pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
+    let servers = servers(seen);
+    let of = |it: &Server<'_>| {
+        [it.check_reload(seen.setup), it.check_restart(), it.check_trust(&servers, seen.setup)]
+    };
+    servers.iter().flat_map(of).flatten().collect()
+}
+
+fn servers(seen: &Inspection) -> Vec<Server<'_>> {
+    let nodes = seen.answering().map(|(id, status)| (Some(id), format!("node {id}"), &status.loaded));
+    let gateways = seen.answering().flat_map(|(_, status)| &status.gateways);
+    let gateways =
+        gateways.map(|it| (None, format!("gateway {}", it.name).trim_end().to_owned(), &it.loaded));
+
+    // Each gateway reports to all nodes.
+    let mut servers = Vec::new();
+    for (id, name, loaded) in nodes.chain(gateways) {
+        let server = loaded.as_ref().map(|loaded| Server { id, name, loaded });
+        servers.extend(server.filter(|server| !servers.contains(server)));
+    }
+    servers
+}
+
+impl Server<'_> {
+    fn alarm(&self, kind: Name, text: &str, remedy: &str) -> Alarm {
+        alarm(kind, self.id.unwrap_or_default(), format!("{} {text}", self.name), remedy)
+    }
+
+    fn check_reload(&self, setup: Setup) -> Option<Alarm> {
+        let cause = Some(&self.loaded.reload_failure).filter(|cause| !cause.is_empty())?;
+        let kept = if self.id.is_some() { "settings, including removed issuers" } else { "settings" };
+        let text = format!("refused its new configuration, and keeps its earlier {kept}: {cause}");
+        let remedy = format!("do not restart it. Fix the cause, then {}", setup.deliver());
+        Some(self.alarm(Name::ReloadRefused, &text, &remedy))
+    }
+
+    fn check_restart(&self) -> Option<Alarm> {
+        let Loaded { needs_restart, reload_failure, .. } = self.loaded;
+        (!needs_restart.is_empty() && reload_failure.is_empty()).then(|| {
+            let text = format!("runs with the earlier values of {}", needs_restart.join(", "));
+            let remedy = "restart one server at a time (/usr/share/doc/pi-secrets/operating/restarting.md)";
+            self.alarm(Name::RestartNeeded, &text, remedy)
+        })
+    }
+
+    /// Open connections hide a refusal until the next restart or network failure.
+    fn check_trust(&self, servers: &[Server<'_>], setup: Setup) -> Option<Alarm> {
+        let signing = Some(&self.loaded.signing_cas).filter(|cas| !cas.is_empty())?;
+        let peers = servers.iter().filter(|peer| peer.id != self.id);
+        let refusing = peers.filter(|peer| !signing.iter().any(|ca| peer.loaded.trusted_cas.contains(ca)));
+        let names: Vec<_> = refusing.map(|peer| peer.name.as_str()).collect();
+
+        (!names.is_empty()).then(|| {
+            let text = format!(
+                "has a certificate whose CA is not trusted by {}. New connections between them fail",
+                names.join(", ")
+            );
+            let remedy = format!(
+                "give every server the latest CA file and certificate: {} \
+                 (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)",
+                setup.deliver()
+            );
+            self.alarm(Name::CertificateRefused, &text, &remedy)
+        })
+    }
+}

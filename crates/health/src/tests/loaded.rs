@@ -1,0 +1,16 @@
+//! Regions whose nodes report what they have loaded.
+
+use pi_proto::admin::v1::Loaded;
+
+use super::slow::status;
+use super::three;
+use crate::Inspection;
+
+/// Node 1 is healthy, node 2 has the change, and node 3 is too old to report.
+pub(super) fn changed(change: impl FnOnce(&mut Loaded)) -> Inspection {
+    let healthy = Loaded { trusted_cas: vec![7], signing_cas: vec![7], ..Loaded::default() };
+    let mut seen = three();
+    status(&mut seen, 1).loaded = Some(healthy.clone());
+    change(status(&mut seen, 2).loaded.insert(healthy));
+    seen
+}
