@@ -1,4 +1,4 @@
-//! The command line of `pi-region`. All commands except `serve` work offline.
+//! The command line of `pi-region`. All commands except `serve` and `rotate` work offline.
 
 mod audit;
 mod backup;
@@ -11,6 +11,7 @@ mod setup;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use pi_health::Setup;
 use pi_node::config::{Config, ENV_PREFIX, RELOADED, check_changed_files};
 use pi_node::node;
 use pi_runtime::config::Source;
@@ -21,7 +22,7 @@ use self::cert::Cert;
 use self::log::with_node_targets;
 use self::pod::Pod;
 use self::seal::Seal;
-use self::setup::{Generate, Install};
+use self::setup::{Generate, Install, Rotate};
 
 /// A node of a Pi Secrets region.
 #[derive(Debug, Parser)]
@@ -45,6 +46,11 @@ enum Command {
     /// It formats only the empty data directory of a new node. It never restarts a node that has
     /// data, and reports the settings that need a restart.
     Install(Install),
+    /// Takes one step of replacing the seal keys or the CA of a cluster file.
+    ///
+    /// Run `add`, `activate` and `retire`, and install the generated files after each. A step can
+    /// be repeated. It first waits until the running servers have loaded the previous one.
+    Rotate(Rotate),
     /// Formats the data directory of a new node. Refuses a directory that is not empty.
     Init(Source),
     /// Runs the node.
@@ -82,6 +88,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Init(source) | Command::Serve(source) => source,
         Command::Generate(command) => return print_output(|| command.run()),
         Command::Install(command) => return print_output(|| command.run()),
+        Command::Rotate(command) => return print_output(|| command.run()),
         Command::Audit(command) => return print_output(|| command.run()),
         Command::Backup(command) => return print_output(|| command.run()),
         Command::Restore(command) => return print_output(|| command.run()),
@@ -95,7 +102,9 @@ fn run(command: Command) -> anyhow::Result<()> {
         print!("{}", config::dump(&loaded));
         return Ok(());
     }
-    let config = loaded.check()?;
+    let setup = source.config.as_deref().map(crate::setup::of).unwrap_or_default();
+    let mut config = loaded.check()?;
+    config.setup = setup;
     let level = server::prepare("pi-region", &with_node_targets(&config.plain.log))?;
     let Command::Serve(source) = command else { return node::init(&config) };
     server::run(config.plain.worker_threads, async move |shutdown| {
@@ -110,6 +119,15 @@ fn run(command: Command) -> anyhow::Result<()> {
             issuers.send_replace(new.issuers.clone());
         })?;
         node::serve(config, shutdown).await
+    })
+    .inspect_err(|_| {
+        // The storage's errors name the single commands.
+        if setup != Setup::SingleCommands {
+            eprintln!(
+                "note: this node comes from a cluster file. If it needs other settings or a replacement, edit \
+                 that file (/usr/share/doc/pi-secrets/operating/scaling.md)"
+            );
+        }
     })
 }
 

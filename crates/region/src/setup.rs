@@ -1,10 +1,12 @@
 //! From a cluster file to running servers.
 //!
-//! On the operator's machine, [`generate`] keeps the cluster's keys (`keys.rs`, `certificates.rs`,
-//! `import.rs`), works out what each server needs (`servers.rs`), and writes a [`bundle`] for each
-//! machine and the files of `pi` and Prometheus (`clients.rs`). On each machine, [`install`] puts
-//! the bundle in place, and [`machine`] handles owners and systemd. For a region in Kubernetes,
-//! `kubernetes.rs` turns the bundles into Secrets and Helm values, and [`pod`] prepares a volume.
+//! On the operator's machine, [`generate`] checks an edit of the file (`edit.rs`), keeps the
+//! cluster's keys (`keys.rs`, `certificates.rs`, `import.rs`), works out what each server needs
+//! (`servers.rs`, `shipped.rs`), and writes a [`bundle`] for each machine and the files of `pi` and
+//! Prometheus (`clients.rs`). [`rotate`] changes a key before it generates. On each machine,
+//! [`install`] puts the bundle in place, and [`machine`] handles owners and systemd. For a region
+//! in Kubernetes, `kubernetes.rs` turns the bundles into Secrets and Helm values, and [`pod`]
+//! prepares a volume.
 //!
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
@@ -14,6 +16,7 @@ pub(crate) mod bundle;
 mod certificates;
 mod clients;
 mod disk;
+mod edit;
 pub(crate) mod generate;
 mod import;
 pub(crate) mod install;
@@ -22,4 +25,21 @@ mod kubernetes;
 pub(crate) mod machine;
 mod output;
 pub(crate) mod pod;
+pub(crate) mod rotate;
 mod servers;
+mod shipped;
+
+use std::path::Path;
+
+use pi_health::Setup;
+
+/// How the node with this configuration file was set up.
+pub(crate) fn of(config: &Path) -> Setup {
+    if config.with_file_name(pod::FORMAT_UNTIL_FILE).exists() {
+        Setup::Chart
+    } else if config.is_file() && disk::read(config).is_ok_and(|text| text.contains(install::STAMP.0)) {
+        Setup::ClusterFile
+    } else {
+        Setup::SingleCommands
+    }
+}

@@ -18,10 +18,14 @@ use crate::summary::Summary;
 const USAGE: &str = "cargo xtask search --minutes N";
 
 /// The tests that have a seed, other than properties. Each runs alone.
-const SEEDED: [(&str, &str); 6] = [
+const SEEDED: [(&str, &str); 7] = [
     ("the model", "model::answers_and_state_are_those_of_the_model"),
     ("fuzzing", "no_input_makes_a_decoder_panic_hang_or_contradict_itself"),
     ("malformed input", "malformed::random_fields_after_a_valid_region_break_no_server"),
+    (
+        "edits of the cluster file",
+        "generate::edits::random_edits_restarts_and_interruptions_keep_one_reachable_region",
+    ),
     ("the simulation", "guarantees_hold_in_random_worlds"),
     ("chaos", "run::guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed"),
     ("planted bugs", "every_planted_bug_is_caught"),

@@ -1,15 +1,17 @@
-//! `pi-region generate` and `pi-region install`: their arguments. [`crate::setup`] does the work.
+//! `pi-region generate`, `rotate` and `install`: their arguments. [`crate::setup`] does the work.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
 use pi_runtime::files;
+use pi_types::RegionName;
 
 use crate::setup::bundle::Bundle;
 use crate::setup::generate::{self, NodeChoice};
-use crate::setup::{install, machine};
+use crate::setup::{install, machine, rotate};
 
 /// Larger than any machine's file. Keeps a wrong input from exhausting memory.
 const BUNDLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -23,8 +25,8 @@ pub(crate) struct Generate {
     /// error.
     #[arg(long)]
     new: bool,
-    /// Copy the keys of a running cluster that was set up with `pi-region cert` from this
-    /// directory. None of the file's nodes is then formatted.
+    /// Copy the keys of a running cluster from this directory: those of `pi-region cert`, or
+    /// copies of the machines' files. None of the file's nodes is then formatted.
     #[arg(long, value_name = "DIR", conflicts_with = "new")]
     import: Option<PathBuf>,
     /// The CA's key, if it is not `keys/ca/ca.key`. It is read only to issue a certificate.
@@ -50,6 +52,44 @@ impl Generate {
             format: &self.format,
         };
         generate::run(&self.file, &options)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rotate {
+    /// What to replace.
+    #[arg(value_name = "KEY")]
+    kind: rotate::Kind,
+    /// The step to take.
+    step: rotate::Step,
+    /// The cluster file.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the seal key of this region only, instead of those of all regions.
+    #[arg(short, long)]
+    region: Option<RegionName>,
+    /// The key of the CA that signs after this step, if you moved it out of `keys`.
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+    /// How long to wait until the servers have loaded the previous step.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = pi_types::duration::parse)]
+    wait: Duration,
+    /// Do not ask the servers. Those that lack the previous step will fail.
+    #[arg(long, conflicts_with = "wait")]
+    force: bool,
+}
+
+impl Rotate {
+    /// Returns the command's output.
+    pub(crate) fn run(&self) -> anyhow::Result<String> {
+        let options = rotate::Options {
+            kind: self.kind,
+            step: self.step,
+            region: self.region.as_ref(),
+            ca_key: self.ca_key.as_deref(),
+            wait: (!self.force).then_some(self.wait),
+        };
+        rotate::run(&self.file, &options)
     }
 }
 

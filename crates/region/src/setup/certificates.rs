@@ -10,6 +10,7 @@ use pi_cluster_file::Cluster;
 use pi_runtime::files;
 use pi_types::ClusterName;
 
+use super::clients::SCRAPER;
 use super::disk;
 use super::keys::{Keys, Pair};
 
@@ -94,12 +95,24 @@ impl Certificates {
         if !has_ca_key {
             bail!(
                 "{holder} needs a new certificate, but the CA's key {} does not exist. Repeat the command with \
-                 `--ca-key FILE`",
+                 `--ca-key FILE`. If the key is lost, replace the CA: `pi-region rotate ca add FILE`",
                 self.ca_files.key.display()
             );
         }
         self.issue(pair, subject, key, holder)
             .with_context(|| format!("cannot issue the certificate of {holder}"))
+    }
+
+    /// Like [`Self::ensure`], for Prometheus. Without the CA's key, a missing certificate is only a
+    /// warning, because no server needs it.
+    pub(super) fn ensure_scraper(&mut self, pair: &Pair) -> Result<Option<Pem>> {
+        match self.ensure(pair, Subject::Scraper(SCRAPER), "Prometheus") {
+            Err(error) if !self.ca_files.key.exists() => {
+                eprintln!("warning: {error:#}");
+                Ok(None)
+            }
+            ensured => ensured.map(Some),
+        }
     }
 
     fn is_usable(&self, found: &Description, key: &str, subject: Subject<'_>) -> bool {
@@ -151,7 +164,8 @@ impl Certificates {
     }
 }
 
-const REPLACE_CA: &str = "Replace the CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md";
+const REPLACE_CA: &str = "Replace the CA: `pi-region rotate ca add FILE` \
+     (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)";
 
 /// Whether `part` of `whole` equal parts of a validity period have passed.
 fn has_passed(validity: Validity, part: u32, whole: u32) -> bool {

@@ -7,13 +7,13 @@ use std::path::Path;
 use anyhow::{Context as _, Result, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use pi_client::KeyFile;
 use pi_client::config::Config;
+use pi_client::{ConfigFile, KeyFile};
 use pi_cluster_file::{Cluster, Gateway, Node};
 use serde_json::json;
 
 use super::certificates::Pem;
-use super::disk;
+use super::disk::{self, Content};
 use super::keys::{Keys, OPERATOR};
 use super::output::Output;
 
@@ -30,25 +30,25 @@ pub(super) fn write_pi_config(
 ) -> Result<()> {
     let path = output.dir.join("config");
     let existing = disk::read_if_exists(&path)?;
-    let mut config = match &existing {
-        Some(text) => Config::parse(text)
+    let mut file = match &existing {
+        Some(text) => ConfigFile::parse(text)
             .map_err(|why| anyhow!(why))
             .with_context(|| format!("cannot update {}. Move it away to get a new one", path.display()))?,
         None if keys.credential().exists() => operator_config(cluster, &keys.credential())?,
         None => return Ok(()),
     };
 
-    let entry = config.cluster_entry(cluster.name.as_str());
+    let entry = file.config.cluster_entry(cluster.name.as_str());
     let before = entry.clone();
     entry.server = cluster.gateways.iter().map(Gateway::address).collect::<Vec<_>>().join(",");
     entry.certificate_authority_data = Some(BASE64.encode(trusted));
     if existing.is_none() || *entry != before {
-        output.write("config", &config.to_yaml()?)?;
+        output.write("config", &file.to_yaml()?, Content::Key)?;
     }
     Ok(())
 }
 
-fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {
+fn operator_config(cluster: &Cluster, credential: &Path) -> Result<ConfigFile> {
     let mut config = Config {
         current_context: CONTEXT.to_owned(),
         operator_context: CONTEXT.to_owned(),
@@ -62,7 +62,10 @@ fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {
     if cluster.regions.len() == 1 {
         context.region = cluster.regions.keys().next().map(ToString::to_string);
     }
-    Ok(config)
+
+    let mut file = ConfigFile::default();
+    file.config = config;
+    Ok(file)
 }
 
 /// Writes the files for `/etc/prometheus`.
@@ -70,20 +73,22 @@ pub(super) fn write_prometheus(
     output: &mut Output,
     cluster: &Cluster,
     trusted: &str,
-    scraper: &Pem,
+    scraper: Option<&Pem>,
 ) -> Result<()> {
     let targets = |addresses: Vec<String>| format!("{:#}\n", json!([{ "targets": addresses }]));
     let nodes = cluster.regions.values().flat_map(|region| region.nodes.values());
     for (name, text) in [
         ("ca.crt", trusted),
-        ("scraper-prometheus.crt", &scraper.certificate),
-        ("scraper-prometheus.key", &scraper.key),
         ("alerts.yml", include_str!("../../../../deploy/prometheus/alerts.yml")),
         ("alerts-central.yml", include_str!("../../../../deploy/prometheus/alerts-central.yml")),
         ("pi-region.json", &targets(nodes.map(Node::monitor_address).collect())),
         ("pi-gateway.json", &targets(cluster.gateways.iter().map(Gateway::monitor_address).collect())),
     ] {
-        output.write(&format!("prometheus/{name}"), text)?;
+        output.write(&format!("prometheus/{name}"), text, Content::Public)?;
+    }
+    if let Some(scraper) = scraper {
+        output.write("prometheus/scraper-prometheus.crt", &scraper.certificate, Content::Public)?;
+        output.write("prometheus/scraper-prometheus.key", &scraper.key, Content::Key)?;
     }
 
     let config = include_str!("prometheus.yml").replace("CLUSTER", cluster.name.as_str());
@@ -91,7 +96,7 @@ pub(super) fn write_prometheus(
         [("prometheus/prometheus.yml", config), ("prometheus/pi-kubelet.json", targets(Vec::new()))]
     {
         if !output.dir.join(name).exists() {
-            output.write(name, &text)?;
+            output.write(name, &text, Content::Public)?;
         }
     }
     Ok(())

@@ -1,13 +1,13 @@
 //! Reads and writes the small, private text files of `generate` and `install`.
 
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use pi_runtime::files;
-use pi_runtime::partial::Partial;
+use pi_runtime::files::{self, Existing};
+use pi_runtime::git;
 
 /// Reads a text file, whatever its owner and mode. `None` if it does not exist.
 pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>> {
@@ -42,27 +42,63 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Gives a file this content, atomically and with mode 0600. Returns whether that changed it.
-pub(super) fn write(path: &Path, text: &str) -> Result<bool> {
-    write_with(path, text, |_| Ok(()))
+/// Gives a new file its owner.
+pub(super) type HandOver<'a> = dyn Fn(&Path) -> io::Result<()> + 'a;
+
+/// Whether a file holds a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Key,
+    Public,
 }
 
-/// Like [`write()`]. `prepare` gets the new file before it replaces the old one.
-pub(super) fn write_with(path: &Path, text: &str, prepare: impl Fn(&Path) -> io::Result<()>) -> Result<bool> {
+/// Gives a file this content, atomically and with mode 0600. Returns whether that changed it.
+pub(super) fn write(path: &Path, text: &str) -> Result<bool> {
+    write_with(path, text, Content::Public, &|_| Ok(()))
+}
+
+/// Like [`write()`], for a file that holds a key.
+pub(super) fn write_key(path: &Path, text: &str) -> Result<bool> {
+    write_with(path, text, Content::Key, &|_| Ok(()))
+}
+
+/// Like [`write()`]. `hand_over` gets the new file before it replaces the old one.
+pub(super) fn write_with(
+    path: &Path,
+    text: &str,
+    content: Content,
+    hand_over: &HandOver<'_>,
+) -> Result<bool> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+        // Git's rules may have changed.
+        if content == Content::Key {
+            git::keep_out(path);
+        }
         return Ok(false);
     }
 
-    let name = path.file_name().unwrap_or_default().display();
-    let temporary = path.with_file_name(format!(".{name}.new"));
-    let replace = || {
-        let mut partial = Partial::create_at(temporary.clone(), path)?;
-        partial.file.write_all(text.as_bytes())?;
-        prepare(&temporary)?;
-        partial.persist()
+    let written = match content {
+        Content::Key => files::write_key(path, text.as_bytes(), Existing::ReplaceAfter(hand_over)),
+        Content::Public => files::replace(path, text.as_bytes(), hand_over),
     };
-    replace().with_context(|| format!("cannot write {}", path.display()))?;
+    written.with_context(|| format!("cannot write {}", path.display()))?;
     Ok(true)
+}
+
+/// Deletes a file, if it exists.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path).and_then(|()| files::sync_parent(path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
+    }
+}
+
+/// The sorted entries of a directory, or nothing if it cannot be listed.
+pub(super) fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
 }
 
 /// A first line that marks a file as written by one of our commands, with a checksum of the rest.

@@ -1,32 +1,36 @@
 //! `pi-region generate`: checks the cluster file, completes the directory `keys`, and writes each
 //! machine's file.
 //!
-//! Except for the serial of a changed machine's file, the output depends only on the cluster file
-//! and on `keys`. A second run changes no byte.
+//! Except for the serial of a changed machine's file, the output depends only on the cluster file,
+//! `keys` and `formed`. A second run changes no byte.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use pi_auth::pki::{Description, MONITOR_NAME, Subject};
+use anyhow::{Result, bail, ensure};
+use pi_auth::pki::{MONITOR_NAME, Subject};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
+use pi_runtime::{files, git};
+use pi_seal::kms::key_file::key_ids;
 use pi_types::RegionName;
 
 use super::bundle::{self, Bundle, CA_FILE, NAMES_KEY_FILE, SEAL_FILE, Server, setting};
 use super::certificates::{Certificates, Pem};
+use super::disk::Content;
+use super::edit::{Edit, Seeds};
 use super::keys::Keys;
 use super::kubernetes::Release;
 use super::output::Output;
-use super::{clients, disk, import, kubernetes, servers};
+use super::{clients, disk, import, kubernetes, servers, shipped};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
 const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml"];
-/// Keeps a gateway's name within the limit of its identity.
-const GATEWAY_NAME_BYTES_MAX: usize = 128;
+const EMERGENCIES: &str = "/usr/share/doc/pi-secrets/operating/emergencies.md";
 
 /// The options of the command line.
+#[derive(Default)]
 pub(crate) struct Options<'a> {
     /// Whether a missing CA or seal key is created.
     pub creates_keys: bool,
@@ -72,77 +76,114 @@ impl NodeChoice {
 
 /// Generates everything for the cluster file at `file`. Returns the command's output.
 pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
-    let mut cluster = Cluster::load(file)?;
-    kubernetes::adapt(&mut cluster);
-    let mut output = Output { dir: file.parent().unwrap_or(Path::new("")).to_owned(), changes: Vec::new() };
-    let keys = Keys { dir: output.dir.join("keys") };
-
-    // Find the mistakes in the input before anything is written.
-    check_hosts(file, &cluster)?;
-    let sealed_by_file = check_settings(file, &cluster)?;
-    let formatted: Vec<_> = options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
-    if let Some(from) = options.import {
-        ignore_in_git(&output.dir, &cluster)?;
-        import::run(from, &cluster, &keys)?;
-    }
-    check_keys(file, &cluster, &sealed_by_file, &keys, options)?;
-
-    ignore_in_git(&output.dir, &cluster)?;
-    if options.creates_keys {
-        keys.create_cluster(&cluster.name)?;
-    }
-    let certificates = Certificates::open(&cluster, &keys, options.ca_key, options.renews_all)?;
-
-    // Seal keys come first. After an interruption, a region with a recorded node would get none.
-    for region in sealed_by_file {
-        keys.seal_keys(region)?;
-    }
-    for (region, id) in formatted {
-        keys.allow_format(region, id)?;
+    let directory = Directory::open(file, options)?;
+    let mut text = directory.generate(options)?;
+    if text.is_empty() {
+        return Ok("Nothing changed.\n".to_owned());
     }
 
-    let mut generator = Generator { file, cluster: &cluster, keys: &keys, certificates };
-    let bundles = generator.bundles()?;
-    let mut certificates = generator.certificates;
-    let scraper = certificates.ensure(&keys.scraper(), Subject::Scraper(clients::SCRAPER), "Prometheus")?;
-
-    let release = Release::of(&cluster);
-    if let Some(release) = &release {
-        release.write(&mut output, &bundles, &certificates.trusted, &scraper)?;
-    } else {
-        write_hosts(&mut output, bundles)?;
-        clients::write_prometheus(&mut output, &cluster, &certificates.trusted, &scraper)?;
-    }
-    clients::write_pi_config(&mut output, &cluster, &keys, &certificates.trusted)?;
-    for warning in certificates.warnings() {
-        eprintln!("warning: {warning}");
-    }
-    Ok(report(&certificates.issued, &output, &keys, release.as_ref(), options))
-}
-
-fn report(
-    issued: &[String],
-    output: &Output,
-    keys: &Keys,
-    release: Option<&Release<'_>>,
-    options: &Options<'_>,
-) -> String {
-    if output.changes.is_empty() {
-        return "Nothing changed.\n".to_owned();
-    }
-    let mut text: String = issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect();
-    if options.creates_keys {
+    let keys = &directory.keys;
+    if options.creates_keys || options.import.is_some() {
         text += &format!(
             "Keep a copy of {} in a safe place. No secret and no backup can be read without it.\n",
             keys.dir.display()
         );
     }
-    if let Some(release) = release {
-        return text + &release.next_steps(&output.dir);
+    for region in &directory.sealed_by_file {
+        let path = keys.seal(region);
+        if key_ids(&path, keys.seal_keys(region)?.as_bytes())?.len() > 1 {
+            text += &format!(
+                "{} has several keys. Check that your safe copy has them all before a new one becomes active.\n",
+                path.display()
+            );
+        }
     }
-    let hosts = output.dir.join("hosts");
-    let hosts = hosts.display();
-    text + &format!("Next: for h in $(ls {hosts}); do ssh root@$h pi-region install - <{hosts}/$h; done\n")
+    Ok(text + &directory.next_steps("install"))
+}
+
+/// A checked cluster file, and the keys next to it.
+pub(super) struct Directory<'a> {
+    pub file: &'a Path,
+    pub cluster: Cluster,
+    pub keys: Keys,
+    /// The regions whose provider is a key file.
+    pub sealed_by_file: Vec<RegionName>,
+}
+
+impl<'a> Directory<'a> {
+    /// Finds the mistakes in the input. Writes nothing but the keys of `--import`.
+    pub(super) fn open(file: &'a Path, options: &Options<'_>) -> Result<Self> {
+        let mut cluster = Cluster::load(file)?;
+        kubernetes::adapt(&mut cluster);
+        let keys = Keys { dir: file.with_file_name("keys") };
+        let edit = Edit::read(file, &cluster)?;
+
+        check_hosts(file, &cluster)?;
+        let sealed_by_file = check_settings(file, &cluster, &edit.seeds())?;
+        let formatted: Vec<_> =
+            options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
+        if let Some(from) = options.import {
+            ignore_in_git(file, &cluster)?;
+            import::run(from, &cluster, &keys)?;
+        }
+        check_keys(file, &cluster, &sealed_by_file, &keys, options)?;
+        edit.check(&keys, &formatted)?;
+        Ok(Self { file, cluster, keys, sealed_by_file })
+    }
+
+    fn dir(&self) -> &Path {
+        self.file.parent().unwrap_or(Path::new(""))
+    }
+
+    /// Completes the keys, and writes all other files. Returns one line for each change.
+    pub(super) fn generate(&self, options: &Options<'_>) -> Result<String> {
+        let Self { file, cluster, keys, sealed_by_file } = self;
+        ignore_in_git(file, cluster)?;
+        if options.creates_keys {
+            keys.create_cluster(&cluster.name)?;
+        }
+        let certificates = Certificates::open(cluster, keys, options.ca_key, options.renews_all)?;
+
+        // Seal keys come first. After an interruption, a region with a recorded node would get
+        // none.
+        for region in sealed_by_file {
+            keys.seal_keys(region)?;
+        }
+        for node in options.format {
+            let (region, id) = node.find(cluster)?;
+            keys.allow_format(region, id)?;
+        }
+
+        let edit = Edit::read(file, cluster)?;
+        let mut generator = Generator { file, cluster, keys, seeds: edit.seeds(), certificates };
+        let bundles = generator.bundles()?;
+        let mut certificates = generator.certificates;
+        let scraper = certificates.ensure_scraper(&keys.scraper())?;
+
+        let mut output = Output { dir: self.dir().to_owned(), changes: Vec::new() };
+        if let Some(release) = Release::of(cluster) {
+            release.write(&mut output, &bundles, &certificates.trusted, scraper.as_ref())?;
+        } else {
+            edit.save_records()?;
+            write_hosts(&mut output, bundles)?;
+            clients::write_prometheus(&mut output, cluster, &certificates.trusted, scraper.as_ref())?;
+        }
+        clients::write_pi_config(&mut output, cluster, keys, &certificates.trusted)?;
+        for warning in certificates.warnings() {
+            eprintln!("warning: {warning}");
+        }
+        Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
+    }
+
+    /// The commands that bring the files to the servers. `install` is that verb with its options.
+    pub(super) fn next_steps(&self, install: &str) -> String {
+        if let Some(release) = Release::of(&self.cluster) {
+            return release.next_steps(self.dir());
+        }
+        let hosts = self.dir().join("hosts");
+        let hosts = hosts.display();
+        format!("Next: for h in $(ls {hosts}); do ssh root@$h pi-region {install} - <{hosts}/$h; done\n")
+    }
 }
 
 /// A machine has one unit and one configuration for each program.
@@ -159,15 +200,15 @@ fn check_hosts(file: &Path, cluster: &Cluster) -> Result<()> {
 }
 
 /// Validates every server's settings. Returns the regions whose provider is a key file.
-fn check_settings<'a>(file: &Path, cluster: &'a Cluster) -> Result<Vec<&'a RegionName>> {
+fn check_settings(file: &Path, cluster: &Cluster, seeds: &Seeds) -> Result<Vec<RegionName>> {
     for gateway in &cluster.gateways {
-        servers::gateway(file, cluster, gateway, "gateway")?;
+        servers::gateway(file, cluster, seeds, gateway, "gateway")?;
     }
     let mut sealed_by_file = Vec::new();
     for region in cluster.regions.values() {
         for (id, node) in &region.nodes {
             if has_seal_file(&servers::node(file, cluster, region, *id, node)?) {
-                sealed_by_file.push(&region.name);
+                sealed_by_file.push(region.name.clone());
             }
         }
     }
@@ -183,7 +224,7 @@ fn has_seal_file(node: &Server) -> bool {
 fn check_keys(
     file: &Path,
     cluster: &Cluster,
-    sealed_by_file: &[&RegionName],
+    sealed_by_file: &[RegionName],
     keys: &Keys,
     options: &Options<'_>,
 ) -> Result<()> {
@@ -196,7 +237,8 @@ fn check_keys(
         ensure!(
             !record.exists() || keys.region(&region.name).exists(),
             "{} records that region {} exists, but its keys are not in {}, which Git does not store. Restore \
-             the latest copy of that directory. To give up the region and all its secrets, delete the record",
+             the latest copy of that directory. If none is left, get the keys from the nodes with `--import` \
+             ({EMERGENCIES})",
             record.display(),
             region.name,
             keys.dir.display()
@@ -213,7 +255,7 @@ fn check_keys(
         ensure!(
             options.creates_keys,
             "{ca} does not exist. For a new cluster, run {create}. For an existing one, restore its directory \
-             `keys`, or use `--import DIR` if it was set up with `pi-region cert`"
+             `keys`, or get the keys from its nodes with `--import DIR` ({EMERGENCIES})"
         );
     }
 
@@ -221,7 +263,7 @@ fn check_keys(
         let path = keys.seal(region);
         let restore = format!("copy /etc/pi-region/seal.keys from one of its nodes to {}", path.display());
         ensure!(
-            !keys.has_nodes(region) && !cluster.regions[*region].formed_record(file).exists(),
+            !keys.has_nodes(region) && !cluster.regions[region].formed_record(file).exists(),
             "the seal key of region {region} is missing, and a new key could not decrypt its secrets. Restore \
              the file, or {restore}"
         );
@@ -238,6 +280,7 @@ struct Generator<'a> {
     file: &'a Path,
     cluster: &'a Cluster,
     keys: &'a Keys,
+    seeds: Seeds,
     certificates: Certificates,
 }
 
@@ -264,10 +307,8 @@ impl Generator<'_> {
         }
         server.files.insert(NAMES_KEY_FILE.to_owned(), self.keys.audit_names_key(name)?);
 
-        // Only an id without any trace in `keys` is new.
         let pair = self.keys.node(name, id);
-        let is_new =
-            !pair.key.exists() && !pair.certificate.exists() && self.keys.format_until(name, id)?.is_none();
+        let is_new = self.keys.is_new_node(name, id);
         let identity = PeerIdentity::Node { cluster: self.cluster.name.clone(), region: name.clone(), id };
         let names = [MONITOR_NAME.to_owned()];
         let pem = self.certificates.ensure(
@@ -285,21 +326,19 @@ impl Generator<'_> {
     fn gateway(&mut self, gateway: &Gateway) -> Result<Server> {
         let host = &gateway.host;
         let pair = self.keys.gateway(host);
-
-        // A running gateway refuses a certificate with another name, so an imported name stays.
-        let prefix = format!("pi://{}/gateway/", self.cluster.name);
-        let existing = disk::read_if_exists(&pair.certificate)?.and_then(|pem| Description::first(&pem));
-        let existing = existing.iter().flat_map(|it| &it.names).find_map(|name| name.strip_prefix(&prefix));
-        let by_host = || host.as_str().replace(':', "-").chars().take(GATEWAY_NAME_BYTES_MAX).collect();
-        let name = existing.map_or_else(by_host, str::to_owned);
-        let identity: PeerIdentity = format!("{prefix}{name}").parse()?;
+        let name = self.keys.gateway_name(&self.cluster.name, host)?;
+        let identity: PeerIdentity = format!("pi://{}/gateway/{name}", self.cluster.name).parse()?;
 
         let hosts = [host].into_iter().chain(&self.cluster.gateway_names).map(Host::to_string);
         let names: Vec<_> = hosts.chain([MONITOR_NAME.to_owned()]).collect();
         let pem =
             self.certificates.ensure(&pair, Subject::Peer(&identity, &names), &format!("gateway {host}"))?;
         let stem = format!("gateway-{name}");
-        Ok(self.with_certificate(servers::gateway(self.file, self.cluster, gateway, &stem)?, &stem, pem))
+        Ok(self.with_certificate(
+            servers::gateway(self.file, self.cluster, &self.seeds, gateway, &stem)?,
+            &stem,
+            pem,
+        ))
     }
 
     fn with_certificate(&self, mut server: Server, stem: &str, pem: Pem) -> Server {
@@ -319,14 +358,13 @@ fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
     let hosts: Vec<_> = bundles.iter().map(|bundle| bundle.host.clone()).collect();
     for (host, bundle) in hosts.iter().zip(bundles) {
         let old = disk::read(&dir.join(host)).unwrap_or_default();
-        output.write(&format!("hosts/{host}"), &bundle.into_text(&old)?)?;
+        output.write(&format!("hosts/{host}"), &bundle.into_text(&old)?, Content::Key)?;
     }
 
-    for entry in dir.read_dir().with_context(|| format!("cannot list {}", dir.display()))? {
-        let path = entry?.path();
+    for path in disk::entries(&dir) {
         let is_current = hosts.iter().any(|host| path.ends_with(host));
         if !is_current && disk::read(&path).is_ok_and(|text| bundle::STAMP.is_intact(&text)) {
-            std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
+            disk::remove(&path)?;
             output.changes.push(format!("Deleted {}", path.display()));
         }
     }
@@ -334,29 +372,19 @@ fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
 }
 
 /// The cluster file belongs in Git, and the keys next to it do not.
-fn ignore_in_git(dir: &Path, cluster: &Cluster) -> Result<()> {
-    let path = dir.join(".gitignore");
-    let mut text = disk::read_if_exists(&path)?.unwrap_or_default();
-    let named = servers::private_files(cluster).into_iter().filter_map(ignore_rule);
-    let rules = IGNORED.into_iter().map(str::to_owned).chain(named);
-    let missing: Vec<_> =
-        rules.filter(|rule| !text.lines().any(|line| line == rule || line == "*")).collect();
-    if missing.is_empty() {
-        return Ok(());
+fn ignore_in_git(file: &Path, cluster: &Cluster) -> Result<()> {
+    // These rules also hold in a repository that is created later.
+    let dir = files::parent_dir(file);
+    for rule in IGNORED {
+        git::add_rule(dir, rule)?;
     }
-    if !text.is_empty() && !text.ends_with('\n') {
-        text.push('\n');
-    }
-    disk::write(&path, &(text + &missing.join("\n") + "\n")).map(drop)
-}
 
-/// The line of `.gitignore` that matches exactly `path`. `None` if the path leaves the directory.
-fn ignore_rule(path: &str) -> Option<String> {
-    let escape = |c: char| r"\*?[ ".contains(c).then_some('\\').into_iter().chain([c]);
-    let part = |component: Component<'_>| match component {
-        Component::CurDir => Some(String::new()),
-        Component::Normal(name) => Some(format!("/{}", name.display()).chars().flat_map(escape).collect()),
-        _ => None,
-    };
-    Path::new(path).components().map(part).collect()
+    for path in shipped::private_files(cluster).into_iter().map(Path::new).filter(|path| path.is_relative()) {
+        let path: PathBuf = path.components().filter(|part| *part != Component::CurDir).collect();
+        if !path.components().any(|part| part == Component::ParentDir) {
+            git::add_rule(dir, &git::rule_for(&path))?;
+        }
+        git::keep_out(&file.with_file_name(path));
+    }
+    Ok(())
 }

@@ -1,8 +1,9 @@
-//! `generate --import`: copies the keys of a cluster that was set up with the single commands.
+//! `generate --import`: copies the keys of a running cluster that was set up with the single
+//! commands, or whose directory `keys` is lost.
 //!
-//! The source has `ca/`, `root.yaml` and `seal.keys`, and may have a directory for each machine
-//! with the files for its `/etc`, such as `node-1/pi-region/` and `gateway/pi-gateway/`. The
-//! certificates in these are kept, so that no server needs a restart.
+//! The source may have `ca/`, `root.yaml` and `seal.keys`, and a directory for each machine with
+//! the files of its `/etc`, such as `node-1/pi-region/` and `gateway/pi-gateway/`. The certificates
+//! in these are kept, so that no server needs a restart.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ use pi_auth::pki::{Description, MONITOR_NAME};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_runtime::files;
 
-use super::bundle::{NAMES_KEY_FILE, SEAL_FILE};
+use super::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE};
+use super::disk::entries;
 use super::keys::{Keys, Pair};
 use super::{disk, servers};
 
@@ -22,20 +24,20 @@ type Copies = Vec<(PathBuf, PathBuf)>;
 
 /// Copies the keys that exist in `from`. Changes nothing if one differs from a key in `keys`.
 pub(super) fn run(from: &Path, cluster: &Cluster, keys: &Keys) -> Result<()> {
-    let ca = Pair::new(&from.join("ca"), "ca");
-    ensure!(
-        ca.certificate.exists(),
-        "cannot import {}: {} does not exist",
-        from.display(),
-        ca.certificate.display()
-    );
     let machines = entries(from);
+    let mut ca = Pair::new(&from.join("ca"), "ca");
+    if !ca.certificate.exists() {
+        let nodes: Vec<_> = machines.iter().map(|machine| machine.join("pi-region")).collect();
+        ca.certificate = shared_file(&nodes, CA_FILE)?.with_context(|| {
+            format!("cannot import {}: {} does not exist", from.display(), ca.certificate.display())
+        })?;
+    }
 
     let mut copies = pair_copies(ca, keys.ca());
     copies
         .extend([(from.join("root.yaml"), keys.credential()), (from.join("operator.toml"), keys.operator())]);
     for region in cluster.regions.values() {
-        copies.extend(region_copies(from, &machines, cluster, region, keys));
+        copies.extend(region_copies(from, &machines, cluster, region, keys)?);
     }
     for gateway in &cluster.gateways {
         copies.extend(gateway_copies(&machines, cluster, gateway, keys)?);
@@ -83,23 +85,46 @@ fn region_copies(
     cluster: &Cluster,
     region: &Region,
     keys: &Keys,
-) -> Copies {
+) -> Result<Copies> {
     let mut copies = Copies::new();
-    // With several regions, only a node's directory shows which region a seal key belongs to.
-    let mut shared = (cluster.regions.len() == 1).then(|| from.to_owned());
+    let mut nodes = Vec::new();
     for id in region.nodes.keys() {
         let stem = servers::node_stem(region, *id);
         let mut dirs = machines.iter().map(|machine| machine.join("pi-region"));
         if let Some(dir) = dirs.find(|dir| Pair::new(dir, &stem).certificate.exists()) {
             copies.extend(pair_copies(Pair::new(&dir, &stem), keys.node(&region.name, *id)));
-            shared.get_or_insert(dir);
+            nodes.push(dir);
         }
     }
-    if let Some(dir) = shared {
-        copies.push((dir.join(SEAL_FILE), keys.seal(&region.name)));
-        copies.push((dir.join(NAMES_KEY_FILE), keys.names_key(&region.name)));
+
+    // With several regions, only a node's directory shows which region a key belongs to.
+    let at_top = |name| Some(from.join(name)).filter(|path| cluster.regions.len() == 1 && path.exists());
+    let seal = match at_top(SEAL_FILE) {
+        None => shared_file(&nodes, SEAL_FILE)?,
+        found => found,
+    };
+    copies.extend(seal.map(|source| (source, keys.seal(&region.name))));
+
+    // Nodes may have keys of their own for their audit trails, which `install` keeps.
+    let names = at_top(NAMES_KEY_FILE).or_else(|| Some(nodes.first()?.join(NAMES_KEY_FILE)));
+    copies.extend(names.map(|source| (source, keys.names_key(&region.name))));
+    Ok(copies)
+}
+
+/// Finds a file that all nodes should share. One that missed a rotation must not be the source.
+fn shared_file(nodes: &[PathBuf], name: &str) -> Result<Option<PathBuf>> {
+    let mut paths = nodes.iter().map(|dir| dir.join(name)).filter(|path| path.exists());
+    let Some(first) = paths.next() else { return Ok(None) };
+    for other in paths {
+        ensure!(
+            disk::read(&first)? == disk::read(&other)?,
+            "cannot import: {} and {} differ, so one node missed a step of a rotation. Move the older file \
+             away, and repeat the command",
+            first.display(),
+            other.display()
+        );
     }
-    copies
+    Ok(Some(first))
 }
 
 /// Finds the certificate that names the gateway's host, and checks that a renewal keeps its names.
@@ -129,12 +154,4 @@ fn gateway_copies(machines: &[PathBuf], cluster: &Cluster, gateway: &Gateway, ke
 
 fn pair_copies(source: Pair, target: Pair) -> Copies {
     vec![(source.key, target.key), (source.certificate, target.certificate)]
-}
-
-/// The sorted entries of a directory, or nothing if it cannot be listed.
-fn entries(dir: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<_> =
-        dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    paths.sort();
-    paths
 }

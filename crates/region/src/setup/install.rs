@@ -1,29 +1,25 @@
 //! `pi-region install`: puts a machine's file in place. [`Machine`] handles owners and services.
 //!
-//! All checks run before the first change. The configuration is written last, so that an
+//! All [`checks`] run before the first change. The configuration is written last, so that an
 //! interrupted run can be repeated.
+
+mod checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use jiff::Timestamp;
-use pi_auth::pki::Description;
+use anyhow::{Context as _, Result, bail};
 use pi_node::config::{Checked, RELOADED};
-use pi_seal::kms::key_file::key_ids;
-use pi_storage::marker::Marker;
 use toml::{Table, Value};
 
-use super::bundle::{Bundle, CA_FILE, NAMES_KEY_FILE, Program, SEAL_FILE, SERIAL_FILE, Server, setting};
-use super::certificates::date;
-use super::disk::{self, Stamp};
+use super::bundle::{Bundle, Program, Server};
+use super::disk::{self, Content, HandOver, Stamp};
 use super::machine::{Activated, Machine, Process};
 use super::servers::load_node_config;
 
 /// The first line of an installed configuration.
-const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster file instead.");
+pub(super) const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster file instead.");
 /// The file in a node's key directory that names the last `format_until` that this machine used.
 const FORMATTED_FILE: &str = "formatted";
 /// The file that a formatted data directory has.
@@ -33,6 +29,8 @@ const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
 /// The file in a server's key directory with a [`Machine::run_id`] in its first line, followed by
 /// the settings that changed during that run.
 const RESTART_FILE: &str = "needs-restart";
+/// The directories that `pi-region.service` makes writable.
+const UNIT_DIRS: [&str; 2] = ["var/lib/pi-region", "var/backups/pi-region"];
 
 /// The options of the command line.
 pub(crate) struct Options<'a> {
@@ -46,7 +44,7 @@ pub(crate) struct Options<'a> {
 /// Installs and activates the servers of a bundle, and prints a line about each.
 pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine) -> Result<()> {
     let host = &bundle.host;
-    let plans = bundle.servers.iter().map(|server| Plan::new(server, options));
+    let plans = bundle.servers.iter().map(|server| Plan::new(server, options, machine));
     let plans: Vec<_> = plans
         .collect::<Result<_>>()
         .with_context(|| format!("cannot install the file of {host}, and nothing was changed"))?;
@@ -70,6 +68,8 @@ struct Plan<'a> {
     kept: BTreeMap<&'static str, String>,
     /// `None` for a gateway.
     node: Option<(Checked, Data)>,
+    /// The node's directories outside of [`UNIT_DIRS`].
+    extra_dirs: Vec<PathBuf>,
 }
 
 /// The state of a node's data directory.
@@ -84,7 +84,7 @@ enum Data {
 }
 
 impl<'a> Plan<'a> {
-    fn new(server: &'a Server, options: &Options<'_>) -> Result<Self> {
+    fn new(server: &'a Server, options: &Options<'_>, machine: &dyn Machine) -> Result<Self> {
         let key_dir = options.root.join(server.program.key_dir());
         let config_path = key_dir.with_extension("toml");
         let old_text = disk::read_if_exists(&config_path)?;
@@ -97,6 +97,7 @@ impl<'a> Plan<'a> {
             config_path,
             kept: BTreeMap::new(),
             node: None,
+            extra_dirs: Vec::new(),
         };
 
         plan.check_same_cluster()?;
@@ -104,6 +105,10 @@ impl<'a> Plan<'a> {
         if server.program == Program::Node {
             let config = load_node_config("the new configuration", &plan.config)?.check()?;
             let data = plan.inspect_data(&config)?;
+            plan.check_empty_node(&config, data, machine)?;
+
+            let is_in_unit = |dir: &Path| UNIT_DIRS.iter().any(|it| dir.starts_with(options.root.join(it)));
+            plan.extra_dirs = directories(&config).filter(|dir| !is_in_unit(dir)).cloned().collect();
             plan.node = Some((config, data));
             plan.keep_seal_keys(options)?;
             plan.keep_names_key()?;
@@ -113,148 +118,6 @@ impl<'a> Plan<'a> {
             plan.check_not_hand_written()?;
         }
         Ok(plan)
-    }
-
-    /// The installed and the new text of a file, if both exist and differ.
-    fn change_of(&self, name: &str) -> Result<Option<(String, &'a str)>> {
-        let new = self.server.files.get(name).map(String::as_str);
-        Ok(disk::read_if_exists(&self.key_dir.join(name))?.zip(new).filter(|(old, new)| old != new))
-    }
-
-    fn check_not_hand_written(&self) -> Result<()> {
-        if self.hand_written.is_none() {
-            return Ok(());
-        }
-        let differences = match self.changed_settings(&[]) {
-            keys if keys.is_empty() => "The new one has the same settings".to_owned(),
-            keys => format!(
-                "The new one differs in {}. Add the settings that you need to the cluster file",
-                keys.join(", ")
-            ),
-        };
-        bail!(
-            "{} was written or changed by hand. {differences}. To replace it, repeat the command with `--take-over`",
-            self.config_path.display()
-        )
-    }
-
-    /// Refuses a file that would cut the server off from its cluster, or move it to another region.
-    fn check_same_cluster(&self) -> Result<()> {
-        let installed = format!("{} and {}", self.config_path.display(), self.key_dir.display());
-        if let Some((old, new)) = self.change_of(CA_FILE)? {
-            ensure!(
-                Description::all(&old).any(|old| Description::all(new).any(|new| old == new)),
-                "this machine trusts another CA than the file does. Generate the file with the cluster's current \
-                 directory `keys`. To use the machine for another cluster, first move {installed} away"
-            );
-        }
-        let old = self.old_config.as_ref().and_then(|config| config.get("region"));
-        if let Some((old, new)) = old.zip(self.config.get("region")) {
-            ensure!(
-                old == new,
-                "this machine is a node of region {old}, but the file is for region {new}. To use it for that \
-                 region, first stop the node and move {installed} away"
-            );
-        }
-        Ok(())
-    }
-
-    /// Refuses an expired certificate, and one that would undo a renewal.
-    fn check_certificate(&self) -> Result<()> {
-        const RENEW: &str = "Use the latest file, or get a new one with `pi-region generate FILE --renew`";
-        let path = setting(&self.config, "tls.certificate").and_then(Value::as_str).unwrap_or_default();
-        let name = path.rsplit('/').next().unwrap_or_default();
-        let new = self.server.files.get(name).and_then(|pem| Description::first(pem));
-        let new = new.context("the file has no certificate")?.validity;
-        ensure!(
-            SystemTime::now() < new.not_after,
-            "the file's certificate expired on {}. {RENEW}",
-            date(new.not_after)
-        );
-
-        let old = self.change_of(name)?.and_then(|(old, _)| Description::first(&old));
-        let is_stale = old.is_some_and(|old| old.validity.not_before > new.not_before);
-        ensure!(!is_stale, "the file's certificate is older than {path}. {RENEW}");
-        Ok(())
-    }
-
-    /// Refuses an earlier file, which could trust a retired CA or a removed issuer again.
-    fn check_serial(&self) -> Result<()> {
-        let path = self.key_dir.join(SERIAL_FILE);
-        let Some(text) = disk::read_if_exists(&path)? else { return Ok(()) };
-        let path = path.display();
-        let installed: i64 = text.trim().parse().with_context(|| format!("{path}: expected a number"))?;
-        ensure!(
-            self.server.serial() >= installed,
-            "the file is older than the installed one, and could trust a retired CA or a removed issuer again. \
-             Use the latest file. To install this one anyway, first delete {path}"
-        );
-        Ok(())
-    }
-
-    fn inspect_data(&self, config: &Checked) -> Result<Data> {
-        let dir = &config.plain.data_dir;
-        if dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))? {
-            Marker::check(dir, &config.expected_marker()).with_context(|| {
-                format!(
-                    "the file is for node {}, which cannot use the data in {}. Check that it is this \
-                     machine's file. If it is outdated, generate it again. Only if the old node is being \
-                     replaced, stop it and empty the directory",
-                    config.identity.node_id,
-                    dir.display()
-                )
-            })?;
-            return Ok(Data::Present);
-        }
-        let is_in_time = self.server.format_until.is_some_and(|until| Timestamp::now().as_second() < until);
-        let used = disk::read_if_exists(&self.key_dir.join(FORMATTED_FILE))?;
-        Ok(if is_in_time && used != Some(self.format_record(config)) { Data::ToFormat } else { Data::Lost })
-    }
-
-    fn format_record(&self, config: &Checked) -> String {
-        format!(
-            "node {}, format_until {}\n",
-            config.identity.node_id,
-            self.server.format_until.unwrap_or_default()
-        )
-    }
-
-    /// The node's keys may have been rotated since the file was generated.
-    fn keep_seal_keys(&mut self, options: &Options<'_>) -> Result<()> {
-        let Some((old, new)) = self.change_of(SEAL_FILE)? else { return Ok(()) };
-        let path = self.key_dir.join(SEAL_FILE);
-        let (old, new) = (key_ids(&path, old.as_bytes())?, key_ids(&path, new.as_bytes())?);
-        let path = path.display();
-
-        if options.replaces_seal_keys {
-            ensure!(
-                new.contains(&old[0]),
-                "the file lacks the key {} of {path}, which this node encrypts with. Copy that file to the \
-                 region's directory in `keys`, and generate again",
-                old[0]
-            );
-        } else if old != new {
-            let warning = format!(
-                "kept {path}, which has other keys than the file. If the keys were rotated on the nodes, copy it \
-                 to the region's directory in `keys`, or new nodes get outdated keys. If you are rotating them in \
-                 `keys`, repeat the command with `--replace-seal-keys`"
-            );
-            self.kept.insert(SEAL_FILE, warning);
-        }
-        Ok(())
-    }
-
-    /// Another key could not find the names in the node's audit trail.
-    fn keep_names_key(&mut self) -> Result<()> {
-        if self.change_of(NAMES_KEY_FILE)?.is_some() {
-            let path = self.key_dir.join(NAMES_KEY_FILE);
-            let warning = format!(
-                "kept {}, which differs from the file's. Copy it to the region's directory in `keys`",
-                path.display()
-            );
-            self.kept.insert(NAMES_KEY_FILE, warning);
-        }
-        Ok(())
     }
 
     /// The keys whose values differ from the installed configuration's, except those in `except`.
@@ -297,13 +160,8 @@ impl<'a> Plan<'a> {
         for warning in self.kept.values() {
             eprintln!("warning: {host}: {warning}");
         }
-        let old_regions = self.old_config.as_ref().map(region_names).unwrap_or_default();
-        for region in old_regions.difference(&region_names(&self.config)) {
-            eprintln!(
-                "warning: {host}: the file no longer has region {region}. The gateway serves it only until its \
-                 next restart. If the cluster file is outdated, generate and install the latest one"
-            );
-        }
+        self.warn_of_removals(host);
+        let is_unit_changed = self.node.is_some() && machine.allow_writes(&self.extra_dirs)?;
 
         let (server, reloaded) = match &self.node {
             Some((config, Data::Lost)) => bail!(lost_data(config)),
@@ -333,6 +191,7 @@ impl<'a> Plan<'a> {
             return Ok(());
         }
         let mut pending = self.changed_settings(reloaded);
+        pending.extend(is_unit_changed.then(|| "ReadWritePaths".to_owned()));
         if let Some(run_id) = machine.run_id(program) {
             pending = record_pending(&self.key_dir.join(RESTART_FILE), &run_id, &pending)?;
         }
@@ -346,12 +205,26 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// An outdated cluster file removes these without any other sign.
+    fn warn_of_removals(&self, host: &str) {
+        let Some(old) = &self.old_config else { return };
+        for (list, kind, effect) in [
+            ("regions", "region", "The gateway serves it only until its next restart"),
+            ("issuers", "issuer", "The node will refuse its tokens"),
+        ] {
+            for name in names(old, list).difference(&names(&self.config, list)) {
+                eprintln!(
+                    "warning: {host}: the file no longer has {kind} {name}. {effect}. If the cluster file is \
+                     outdated, generate and install the latest one"
+                );
+            }
+        }
+    }
+
     /// Creates the node's directories, and formats the data directory of a new node.
     fn prepare_data(&self, config: &Checked, data: Data, hand_over: &HandOver<'_>) -> Result<Process> {
         let plain = &config.plain;
-        for dir in
-            [Some(&plain.data_dir), plain.backup.dir.as_ref(), plain.audit.dir.as_ref()].into_iter().flatten()
-        {
+        for dir in directories(config) {
             // Inside the data directory, a new directory would keep it from being formatted.
             if dir == &plain.data_dir || !dir.starts_with(&plain.data_dir) {
                 create_owned_dir(dir, hand_over)?;
@@ -367,7 +240,7 @@ impl<'a> Plan<'a> {
             hand_over_all(&plain.data_dir, hand_over)
                 .with_context(|| format!("cannot change the owner of {}", plain.data_dir.display()))?;
             create_owned_dir(&self.key_dir, hand_over)?;
-            disk::write_with(&record, &self.format_record(config), hand_over)?;
+            disk::write_with(&record, &self.format_record(config), Content::Public, hand_over)?;
         }
 
         Ok(if data == Data::ToFormat || self.had_other_id() { Process::Obsolete } else { Process::Current })
@@ -380,23 +253,27 @@ impl<'a> Plan<'a> {
         for (name, text) in
             self.server.files.iter().filter(|(name, _)| !self.kept.contains_key(name.as_str()))
         {
-            is_changed |= disk::write_with(&self.key_dir.join(name), text, hand_over)?;
+            is_changed |= disk::write_with(&self.key_dir.join(name), text, Content::Key, hand_over)?;
         }
 
         if let Some(text) = &self.hand_written {
             disk::write(&self.config_path.with_extension("toml.by-hand"), text)?;
         }
         let text = STAMP.on(&toml::to_string(&self.config)?);
-        Ok(disk::write_with(&self.config_path, &text, hand_over)? || is_changed)
+        Ok(disk::write_with(&self.config_path, &text, Content::Public, hand_over)? || is_changed)
     }
 }
 
-type HandOver<'a> = dyn Fn(&Path) -> io::Result<()> + 'a;
+/// The names in a configuration's list of regions or issuers.
+fn names<'a>(config: &'a Table, list: &str) -> BTreeSet<&'a str> {
+    let entries = config.get(list).and_then(Value::as_array).into_iter().flatten();
+    entries.filter_map(|entry| entry.get("name")?.as_str()).collect()
+}
 
-/// The regions in a gateway's configuration.
-fn region_names(config: &Table) -> BTreeSet<&str> {
-    let regions = config.get("regions").and_then(Value::as_array).into_iter().flatten();
-    regions.filter_map(|region| region.get("name")?.as_str()).collect()
+/// The directories that a node writes to.
+fn directories(config: &Checked) -> impl Iterator<Item = &PathBuf> {
+    let plain = &config.plain;
+    [Some(&plain.data_dir), plain.backup.dir.as_ref(), plain.audit.dir.as_ref()].into_iter().flatten()
 }
 
 /// Adds settings to a [`RESTART_FILE`]. Returns all that changed since the server started.

@@ -17,6 +17,8 @@ use super::disk;
 
 /// How long a new node's directory may be formatted. See adr/0022.
 const FORMAT_WINDOW: SignedDuration = SignedDuration::from_hours(24);
+/// Keeps a gateway's name within the limit of its identity.
+const GATEWAY_NAME_BYTES_MAX: usize = 128;
 /// The name of the first operator.
 pub(super) const OPERATOR: &str = "root";
 
@@ -78,10 +80,36 @@ impl Keys {
 
     /// Whether a node of the region was generated or imported. Its seal key may then protect data.
     pub(super) fn has_nodes(&self, region: &RegionName) -> bool {
-        let entries = self.region(region).read_dir().into_iter().flatten().flatten();
-        entries
-            .map(|entry| entry.path())
+        disk::entries(&self.region(region))
+            .iter()
             .any(|path| path.extension().is_some_and(|it| it == "crt" || it == "format-until"))
+    }
+
+    /// Whether the id has no trace here, so that its node cannot have run.
+    pub(super) fn is_new_node(&self, region: &RegionName, id: u64) -> bool {
+        let pair = self.node(region, id);
+        !pair.key.exists() && !pair.certificate.exists() && !self.format_record(region, id).exists()
+    }
+
+    /// The name in a gateway's identity. A running gateway refuses a certificate with another name,
+    /// so an imported name stays.
+    pub(super) fn gateway_name(&self, cluster: &ClusterName, host: &Host) -> Result<String> {
+        let prefix = format!("pi://{cluster}/gateway/");
+        let existing = disk::read_if_exists(&self.gateway(host).certificate)?;
+        let existing = existing.and_then(|pem| pki::Description::first(&pem));
+        let existing = existing.iter().flat_map(|it| &it.names).find_map(|name| name.strip_prefix(&prefix));
+        let by_host = || host.as_str().replace(':', "-").chars().take(GATEWAY_NAME_BYTES_MAX).collect();
+        Ok(existing.map_or_else(by_host, str::to_owned))
+    }
+
+    /// The certificates of all servers, also of removed ones, and that of Prometheus.
+    pub(super) fn issued(&self) -> Vec<Pair> {
+        let dirs = disk::entries(&self.dir.join("regions")).into_iter().chain([self.dir.join("gateways")]);
+        let files = dirs.flat_map(|dir| disk::entries(&dir));
+        let certificates = files.filter(|path| path.extension().is_some_and(|it| it == "crt"));
+        let pairs =
+            certificates.map(|certificate| Pair { key: certificate.with_extension("key"), certificate });
+        pairs.chain([self.scraper()]).collect()
     }
 
     /// Creates the CA and the first operator of a new cluster. Keeps those that exist.
@@ -100,6 +128,12 @@ impl Keys {
     pub(super) fn operator_section(&self) -> Result<Table> {
         let path = self.operator();
         if !path.exists() {
+            ensure!(
+                self.credential().exists(),
+                "{0} does not exist. Restore it, or create an operator that the nodes accept after a restart: \
+                 `pi credential create rescue --operator --offline --output {0}`",
+                self.credential().display()
+            );
             let credential = KeyFile::read(&self.credential())?;
             let (id, key) = (credential.access_key, credential.public_key());
             disk::write(&path, &format!("[operator]\naccess_key_id = \"{id}\"\npublic_key = \"{key}\"\n"))?;

@@ -17,6 +17,7 @@ use toml::{Table, toml};
 
 use super::bundle::{Bundle, CA_FILE, Program, SEAL_FILE, Server};
 use super::certificates::Pem;
+use super::disk::Content;
 use super::output::Output;
 use super::pod::FORMAT_UNTIL_FILE;
 use super::{disk, servers};
@@ -77,7 +78,7 @@ impl<'a> Release<'a> {
         output: &mut Output,
         bundles: &[Bundle],
         trusted: &str,
-        scraper: &Pem,
+        scraper: Option<&Pem>,
     ) -> Result<()> {
         let servers = || bundles.iter().flat_map(|bundle| &bundle.servers);
         let gateway = servers().find(|it| it.program == Program::Gateway).context("no gateway")?;
@@ -89,14 +90,16 @@ impl<'a> Release<'a> {
         secrets.extend(seal.clone());
         secrets.push(Secret::new("pi-gateway-keys", gateway.files.clone()));
         secrets.push(Secret::new(ROLLOUT, [("config", self.rollout_config(&output.dir, trusted)?.as_str())]));
-        secrets.push(Secret::new(
-            "pi-scraper",
-            [
-                (CA_FILE, trusted),
-                ("scraper-prometheus.crt", scraper.certificate.as_str()),
-                ("scraper-prometheus.key", scraper.key.as_str()),
-            ],
-        ));
+        secrets.extend(scraper.map(|scraper| {
+            Secret::new(
+                "pi-scraper",
+                [
+                    (CA_FILE, trusted),
+                    ("scraper-prometheus.crt", scraper.certificate.as_str()),
+                    ("scraper-prometheus.key", scraper.key.as_str()),
+                ],
+            )
+        }));
 
         // It has no Namespace: `kubectl delete -f` would delete the volumes with it.
         let documents: String = secrets.iter().map(|it| it.to_yaml(self.kubernetes.namespace())).collect();
@@ -104,8 +107,13 @@ impl<'a> Release<'a> {
         output.write(
             &format!("{name}/secrets.yaml"),
             &format!("# Contains private keys. {GENERATED}\n{documents}"),
+            Content::Key,
         )?;
-        output.write(&format!("{name}/values.yaml"), &self.values(gateway, &nodes, seal.as_ref())?)
+        output.write(
+            &format!("{name}/values.yaml"),
+            &self.values(gateway, &nodes, seal.as_ref())?,
+            Content::Public,
+        )
     }
 
     /// The commands that follow `generate`, which wrote below `dir`.

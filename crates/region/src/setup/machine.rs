@@ -1,20 +1,40 @@
-//! What `install` needs from the machine: the owners of files, and starting servers.
+//! What `install` needs from the machine: owners, writable directories, and starting servers.
 
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::lchown;
-use std::path::Path;
+use std::net::{IpAddr, UdpSocket};
+use std::os::unix::fs::{PermissionsExt as _, lchown};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use pi_runtime::files;
 use pi_runtime::process::User;
 
 use super::bundle::{Bundle, Program};
-use super::disk;
+use super::disk::{self, Content};
+
+/// The addition to the node's unit that makes further directories writable.
+const DROP_IN: &str = "/etc/systemd/system/pi-region.service.d/50-pi-region-install.conf";
 
 /// The place that servers are installed in.
 pub(crate) trait Machine {
     /// Gives a file or directory to the user that runs `program`. Follows no link.
     fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
+
+    /// Whether a server can listen on this address. True if that is unknown.
+    fn has_address(&self, _: IpAddr) -> bool {
+        true
+    }
+
+    /// Lets the node write to these further directories from its next start. Returns whether it
+    /// needs that start.
+    fn allow_writes(&self, dirs: &[PathBuf]) -> Result<bool> {
+        for dir in dirs {
+            eprintln!("note: under systemd, the node's unit needs `ReadWritePaths={}`", dir.display());
+        }
+        Ok(false)
+    }
 
     /// Lets the server start, at [`Self::activate`] and at every boot.
     fn enable(&self, _: Program) -> Result<()> {
@@ -105,6 +125,25 @@ impl Machine for Systemd {
         users.try_for_each(|(_, uid, gid)| lchown(path, Some(*uid), Some(*gid)))
     }
 
+    fn has_address(&self, ip: IpAddr) -> bool {
+        !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    }
+
+    fn allow_writes(&self, dirs: &[PathBuf]) -> Result<bool> {
+        let path = Path::new(DROP_IN);
+        if dirs.is_empty() && !path.exists() {
+            return Ok(false);
+        }
+        fs::create_dir_all(files::parent_dir(path)).with_context(|| format!("cannot write {DROP_IN}"))?;
+        let make_public = |new: &Path| fs::set_permissions(new, Permissions::from_mode(0o644));
+        let is_changed = disk::write_with(path, &drop_in(dirs), Content::Public, &make_public)?;
+
+        // An interrupted run may have written the file without this.
+        let reloaded = Command::new("systemctl").arg("daemon-reload").stdin(Stdio::null()).status();
+        ensure!(reloaded.context("cannot run systemctl")?.success(), "`systemctl daemon-reload` failed");
+        Ok(is_changed)
+    }
+
     fn enable(&self, program: Program) -> Result<()> {
         change_unit("enable", program.name())
     }
@@ -126,6 +165,27 @@ impl Machine for Systemd {
         let output = Command::new("systemctl").args(show).output().ok()?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
     }
+}
+
+fn drop_in(dirs: &[PathBuf]) -> String {
+    let mut text =
+        "# Written by `pi-region install`. Change the cluster file instead.\n[Service]\n".to_owned();
+    for dir in dirs {
+        let is_below = |parents: &[&str]| parents.iter().any(|parent| dir.starts_with(parent));
+        // The unit hides home and temporary directories, so a path there must be mounted again.
+        let setting = if is_below(&["/home", "/root", "/run/user"]) {
+            "ProtectHome=tmpfs\nBindPaths"
+        } else if is_below(&["/tmp", "/var/tmp"]) {
+            "BindPaths"
+        } else {
+            "ReadWritePaths"
+        };
+
+        // With `-`, a missing disk for backups does not keep the node from starting.
+        let quoted = format!("{:?}", format!("-{}", dir.display())).replace('%', "%%");
+        text += &format!("{setting}={quoted}\n");
+    }
+    text
 }
 
 fn change_unit(verb: &str, unit: &str) -> Result<()> {

@@ -1,7 +1,6 @@
 //! The configuration of each node and gateway of a cluster file, with the files that its settings
 //! name. Keys and certificates are added by `generate.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -10,11 +9,12 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::{Cluster, Gateway, Node, Region};
 use pi_node::config::Config;
-use pi_runtime::{config, files};
+use pi_runtime::config;
 use toml::{Table, Value, toml};
 
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, Program, ROOT, SEAL_FILE, Server, setting};
-use super::disk;
+use super::edit::Seeds;
+use super::shipped;
 
 /// The settings that follow from the cluster file and the keys.
 const GENERATED: [&str; 14] = [
@@ -33,25 +33,6 @@ const GENERATED: [&str; 14] = [
     "tls.certificate",
     "tls.key",
 ];
-/// The settings that name a file of the operator, by section. See [`ship`].
-const SHIPPED: [(&str, &[&str]); 2] =
-    [("tls", &["user_certificate", "user_key"]), ("monitor", &["token_file"])];
-/// The settings of an issuer that name a file.
-const SHIPPED_OF_ISSUER: &[&str] = &["ca", "keys_file", "token_file"];
-/// The settings of a server or an issuer whose file is secret.
-const PRIVATE: [&str; 3] = ["tls.user_key", "monitor.token_file", "token_file"];
-
-/// The paths of the keys and tokens that the cluster file names.
-pub(super) fn private_files(cluster: &Cluster) -> BTreeSet<&str> {
-    let mut tables = vec![&cluster.gateway_settings];
-    tables.extend(cluster.gateways.iter().map(|gateway| &gateway.settings));
-    for region in cluster.regions.values() {
-        tables.push(&region.settings);
-        tables.extend(region.nodes.values().map(|node| &node.settings));
-        tables.extend(&region.issuers);
-    }
-    tables.into_iter().flat_map(|table| PRIVATE.map(|key| setting(table, key)?.as_str())).flatten().collect()
-}
 
 /// The name of a node's certificate and key, without the extension.
 pub(super) fn node_stem(region: &Region, id: u64) -> String {
@@ -102,8 +83,9 @@ pub(super) fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, nod
         config.insert("issuers".to_owned(), region.issuers.clone().into());
     }
 
-    let server = with_shipped_files(Program::Node, config, file).context(origin.clone())?;
+    let server = shipped::add(Program::Node, config, file).context(origin.clone())?;
     load_node_config(&origin, &server.config_below(Path::new("/")))?;
+    shipped::check_issuers(&region.issuers, file).context(origin)?;
     Ok(server)
 }
 
@@ -114,7 +96,13 @@ pub(super) fn load_node_config(origin: &str, table: &Table) -> Result<Config> {
 }
 
 /// The configuration of a gateway whose certificate and key are named `stem`.
-pub(super) fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &str) -> Result<Server> {
+pub(super) fn gateway(
+    file: &Path,
+    cluster: &Cluster,
+    seeds: &Seeds,
+    gateway: &Gateway,
+    stem: &str,
+) -> Result<Server> {
     let origin = format!("{}, gateway {}", file.display(), gateway.host);
     // Users often reach a gateway through an address that is not its machine's own.
     let ip = match gateway.host.ip() {
@@ -122,10 +110,10 @@ pub(super) fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &
         Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
-    let regions = cluster.regions.values().map(|region| {
+    let regions = seeds.iter().map(|(region, seeds)| {
         toml! {
-            name = (region.name.as_str())
-            seeds = (region.seeds())
+            name = (region.as_str())
+            seeds = (seeds.clone())
         }
     });
     let tls = tls(Program::Gateway, stem);
@@ -138,7 +126,7 @@ pub(super) fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &
     };
     add_settings(&mut config, [&cluster.gateway_settings, &gateway.settings]).context(origin.clone())?;
 
-    let server = with_shipped_files(Program::Gateway, config, file).context(origin.clone())?;
+    let server = shipped::add(Program::Gateway, config, file).context(origin.clone())?;
     if !cluster.gateway_settings.is_empty() || !gateway.settings.is_empty() {
         check_gateway_config(&origin, &server.config_below(Path::new("/")))?;
     }
@@ -193,45 +181,4 @@ pub(super) fn merge(table: &mut Table, changes: &Table) {
             _ => _ = table.insert(key.clone(), change.clone()),
         }
     }
-}
-
-fn with_shipped_files(program: Program, mut config: Table, file: &Path) -> Result<Server> {
-    let dir = files::parent_dir(file);
-    let mut files = BTreeMap::new();
-    for (section, keys) in SHIPPED {
-        if let Some(Value::Table(table)) = config.get_mut(section) {
-            files.extend(ship(program, table, keys, section, dir)?);
-        }
-    }
-
-    let issuers = config.get_mut("issuers").and_then(Value::as_array_mut);
-    for issuer in issuers.into_iter().flatten().filter_map(Value::as_table_mut) {
-        // An invalid name is reported when the configuration is validated.
-        let prefix = format!("issuer-{}", issuer.get("name").and_then(Value::as_str).unwrap_or_default());
-        files.extend(ship(program, issuer, SHIPPED_OF_ISSUER, &prefix, dir)?);
-    }
-    Ok(Server { program, format_until: None, config, files })
-}
-
-/// Reads the files that `keys` name relative to `dir`, and points the keys to the server's copies.
-/// An absolute path names a file on the server's machine, and stays as it is.
-fn ship(
-    program: Program,
-    section: &mut Table,
-    keys: &[&str],
-    prefix: &str,
-    dir: &Path,
-) -> Result<Vec<(String, String)>> {
-    let mut shipped = Vec::new();
-    for key in keys {
-        if let Some(Value::String(path)) = section.get_mut(*key)
-            && Path::new(path).is_relative()
-        {
-            let text = disk::read(&dir.join(&path)).with_context(|| format!("key `{key}` of {prefix}"))?;
-            let name = format!("{prefix}.{key}");
-            *path = program.path_of(&name);
-            shipped.push((name, text));
-        }
-    }
-    Ok(shipped)
 }

@@ -260,7 +260,11 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
     // Without the record, removed nodes show that the region is not new.
     std::fs::remove_file(cluster.path("formed").join(US)).unwrap();
     cluster.write_file(&format!("{THREE_NODES}\nremoved = [4]")).unwrap();
-    assert_has(&run(&cluster, "form", &[], 1).await.err, &["lists removed nodes"]);
+    let is_refused = || async {
+        let error = run(&cluster, "form", &["--wait=1s"], 1).await.err;
+        error.contains("lists removed nodes").then_some(())
+    };
+    eventually("the command names the removed nodes", is_refused).await.unwrap();
 
     run(&cluster, "form", &["--again"], 2).await;
     assert_eq!(run(&cluster, "form", &["--again", "-r", US], 0).await.out, format!("region/{US} formed\n"));
@@ -358,7 +362,7 @@ async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
     };
     let raised = eventually("gateway and node warn", || warnings(2)).await.unwrap();
     let gateway = format!("on gateway {} expires in", cluster.host(GATEWAY));
-    assert_has(&raised.concat(), &[&gateway, "on node 1 expires in", "`pi-region generate`"]);
+    assert_has(&raised.concat(), &[&gateway, "on node 1 expires in", "`pi-region generate FILE`"]);
 
     std::fs::write(cluster.file(), lasting).unwrap();
     cluster.roll_out(&["--renew"]).await.unwrap();

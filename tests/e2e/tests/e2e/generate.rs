@@ -1,7 +1,9 @@
 //! `pi-region generate` and `install` with running servers: lost disks, old files, renewal, and a
 //! region that was set up by hand. `generate/files.rs` has the tests that need no server.
 
+mod edits;
 mod files;
+mod rotate;
 
 use std::fs;
 use std::io::Write as _;

@@ -35,6 +35,7 @@ const ONLY_PARSED: &[&str] = &[
     "pi apply --force -f",
     "pi credential create --issuer",
     "pi credential create --kubelet",
+    "pi credential create --offline --operator",
     "pi credential create --operator",
     "pi credential disable",
     "pi credential enable",

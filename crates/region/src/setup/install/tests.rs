@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::fs;
 
+use anyhow::ensure;
+
 use super::*;
 use crate::setup::generate;
 

@@ -214,19 +214,11 @@ async fn renew_certificates(site: &Site<'_>) -> Result<()> {
 }
 
 async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
-    const FILE: &str = "keys/regions/us-central1/seal.keys";
-    site.run(&format!("head -c 32 /dev/urandom | base64 >new.key; cp {FILE} old.keys; cat new.key >>{FILE}"))
-        .await?;
-    site.follow(CHANGE, 0).await?;
+    for step in ["add", "activate", "retire"] {
+        site.run(&format!("pi-region rotate seal-key {step} cluster.toml")).await?;
+        site.follow(CHANGE, 0).await?;
+    }
 
-    let wrapped_by = "pi cluster keys -o json | grep -i 'key.*id'";
-    let old = site.run(wrapped_by).await?;
-    site.run(&format!("sed '/^pi-secrets-keys-v1/r new.key' old.keys >{FILE}")).await?;
-    site.follow(CHANGE, 0).await?;
-    site.await_output(&format!("! {wrapped_by} | grep -xF '{}'", old.trim_end()), "").await?;
-
-    site.run(&format!("(echo pi-secrets-keys-v1; cat new.key) >{FILE}")).await?;
-    site.follow(CHANGE, 0).await?;
     let secrets = site.run("kubectl get secrets -n pi -o name").await?;
     ensure!(secrets.matches("pi-seal-").count() == 4, "an earlier seal key is gone");
     Ok(())

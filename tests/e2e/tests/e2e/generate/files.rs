@@ -16,7 +16,7 @@ const YEAR: Duration = Duration::from_secs(365 * 86_400);
 const NODE_1: &str = "keys/regions/us-central1/1";
 
 /// The content of every file below a directory.
-fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let of = |path: PathBuf| {
         if path.is_dir() {
             snapshot(&path)
@@ -27,7 +27,7 @@ fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     fs::read_dir(dir).unwrap().flat_map(|entry| of(entry.unwrap().path())).collect()
 }
 
-async fn generated(region: &str) -> Generated {
+pub(super) async fn generated(region: &str) -> Generated {
     let cluster = Generated::empty().unwrap();
     cluster.write_file(region).unwrap();
     assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "Keep a copy of keys");
@@ -35,7 +35,7 @@ async fn generated(region: &str) -> Generated {
 }
 
 /// Expects a refusal that changes no file of the operator.
-async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
+pub(super) async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
     let before = snapshot(&cluster.path(""));
     assert_ends(&cluster.generate(options).await.unwrap(), 1, text);
     assert!(snapshot(&cluster.path("")) == before, "files changed: {text}");
@@ -49,6 +49,7 @@ fn validity(path: &Path) -> Validity {
 async fn a_second_run_changes_no_byte_and_needs_no_ca_key() {
     let cluster = generated(THREE_NODES).await;
     cluster.operator().ok(&["config", "set-context", "mine", "--user", "root"]).await;
+    cluster.operator().ok(&["config", "set-credentials", "alice", "--exec-command", "/bin/true"]).await;
     fs::rename(cluster.path("keys/ca/ca.key"), cluster.path("offline.key")).unwrap();
 
     let before = snapshot(&cluster.path(""));
@@ -125,6 +126,10 @@ async fn git_ignores_the_keys_and_tokens_that_the_cluster_file_names() {
     let settings = "issuers = [{ name = 'k', kind = 'kubernetes', url = 'https://k', token_file = './token[1]' }]\n\
          [gateway_settings]\ntls = { user_certificate = 'user.crt', user_key = 'user.key' }";
     cluster.write_file(&format!("{THREE_NODES}\n{settings}")).unwrap();
+    assert_refused(&cluster, &[], "tls.user_certificate: contains no valid PEM").await;
+    for kind in ["crt", "key"] {
+        fs::copy(cluster.path(&format!("{NODE_1}.{kind}")), cluster.path(&format!("user.{kind}"))).unwrap();
+    }
     for output in ["Wrote hosts/", "Nothing changed"] {
         assert_ends(&cluster.generate(&[]).await.unwrap(), 0, output);
         assert_eq!(ignored(), format!("{before}/token\\[1]\n/user.key\n"));
@@ -167,6 +172,11 @@ async fn a_mistake_in_the_settings_is_found_before_anything_is_written() {
         (&format!("{issuer}\nurl = 'http://a'"), "needs a URL that starts with https://"),
         (&format!("{issuer}\nurl = 'https://a'\nca = 'typo.crt'"), "key `ca` of issuer-ci: cannot read"),
         (
+            &format!("{issuer}\nkeys_file = 'cluster.toml'\nurl = 'https://a'").replace("other", "github"),
+            "invalid key set",
+        ),
+        ("settings.monitor.token_file = 'cluster.toml'", "expected one token per line"),
+        (
             "[regions.eu]\nnodes.1 = { host = '@1', client_port = 1, raft_port = 2, monitor_port = 3 }",
             "two nodes",
         ),
@@ -202,13 +212,16 @@ async fn issuers_and_settings_reach_the_node_with_their_files() {
 }
 
 #[tokio::test]
-async fn install_warns_if_a_gateway_loses_a_region() {
-    let cluster = generated(&format!("{THREE_NODES}\n[regions.eu]\nnodes.1 = '@4'")).await;
+async fn install_warns_if_a_server_loses_a_region_or_an_issuer() {
+    let issuers = "issuers = [{ name = 'k', kind = 'kubernetes', url = 'https://k' }]";
+    let cluster = generated(&format!("{THREE_NODES}\n{issuers}\n[regions.eu]\nnodes.1 = '@4'")).await;
     assert_eq!(install(&cluster, GATEWAY, &[]).await.err, "");
+    assert_eq!(install(&cluster, 1, &[]).await.err, "");
 
     cluster.write_file(THREE_NODES).unwrap();
     assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
     assert_ends(&install(&cluster, GATEWAY, &[]).await, 0, "the file no longer has region eu.");
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "the file no longer has issuer k.");
 }
 
 #[tokio::test]
@@ -291,4 +304,42 @@ async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
     fs::write(foreign.join("thesis"), "").unwrap();
     assert_ends(&install(&cluster, 2, &[]).await, 1, "is not empty (it contains thesis)");
     assert_eq!(marker(&cluster, 2), None);
+}
+
+#[tokio::test]
+async fn the_right_file_replaces_a_swapped_one_and_a_new_data_dir_needs_the_data() {
+    let cluster = generated("nodes.1 = '@1'").await;
+    cluster.write_file(THREE_NODES).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+    assert_ends(&cluster.install(1, &cluster.bundle(2), &[]).await.unwrap(), 0, "formatted");
+    let (old, new) = (cluster.root(1).join("var/lib/pi-region"), cluster.root(1).join("other"));
+    fs::remove_dir_all(&old).unwrap();
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "node 1 of us-central1: formatted");
+
+    cluster.write_file(&format!("{THREE_NODES}\nsettings.data_dir = {new:?}")).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+    assert_ends(&install(&cluster, 1, &[]).await, 1, "nothing was changed: `data_dir` changes");
+    fs::rename(old, new).unwrap();
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "ReadWritePaths");
+}
+
+#[tokio::test]
+async fn lost_keys_are_imported_only_from_nodes_that_agree() {
+    let cluster = generated(THREE_NODES).await;
+    fs::create_dir(cluster.path("found")).unwrap();
+    for machine in [1, 2, 3, GATEWAY] {
+        assert_ends(&install(&cluster, machine, &[]).await, 0, "installed");
+        fs::rename(cluster.root(machine).join("etc"), cluster.path(&format!("found/{machine}"))).unwrap();
+    }
+    let seal = || fs::read(cluster.path("keys/regions/us-central1/seal.keys")).unwrap();
+    let before = seal();
+    fs::rename(cluster.path("keys/root.yaml"), cluster.path("found/root.yaml")).unwrap();
+    fs::remove_dir_all(cluster.path("keys")).unwrap();
+
+    let outdated = cluster.path("found/1/pi-region/seal.keys");
+    fs::write(&outdated, "other keys").unwrap();
+    assert_refused(&cluster, &["--import", "found"], "missed a step of a rotation").await;
+    fs::remove_file(outdated).unwrap();
+    assert_ends(&cluster.generate(&["--import", "found"]).await.unwrap(), 0, "warning: Prometheus needs");
+    assert!(seal() == before);
 }

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 /// A valid value for each placeholder that cannot be a number.
 const SAMPLES: &[(&str, &str)] = &[
+    ("cluster {verb} -r {self}", "cluster add-node"),
+    ("rotate {} {} {}", "rotate ca add FILE"),
     ("{noun}", "secret"),
     ("{kind}", "secret"),
     ("{verb}", "update"),

@@ -1,0 +1,188 @@
+//! Compares an edited cluster file with the regions that exist, as their [`Record`]s and the
+//! machines' previous files describe them.
+//!
+//! **Invariant:** the gateways' seeds lead to a region before, during and after `pi cluster apply`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use pi_cluster_file::formed::{Record, Voter};
+use pi_cluster_file::{Cluster, Region};
+use pi_types::RegionName;
+use toml::{Table, Value};
+
+use super::bundle::{Bundle, setting};
+use super::keys::Keys;
+use super::{disk, servers};
+
+/// The client addresses with which gateways find each region.
+pub(super) type Seeds = BTreeMap<RegionName, Vec<String>>;
+
+/// A cluster file, and what is known about its regions.
+pub(super) struct Edit<'a> {
+    file: &'a Path,
+    cluster: &'a Cluster,
+    formed: Vec<Formed<'a>>,
+}
+
+/// A region that has a record.
+struct Formed<'a> {
+    region: &'a Region,
+    path: PathBuf,
+    record: Record,
+    /// The configurations that were last generated for its nodes.
+    previous: Vec<Table>,
+}
+
+impl<'a> Edit<'a> {
+    pub(super) fn read(file: &'a Path, cluster: &'a Cluster) -> Result<Self> {
+        let hosts = disk::entries(&file.with_file_name("hosts"));
+        let bundles = hosts.iter().filter_map(|path| Bundle::parse(&disk::read(path).ok()?).ok());
+        let configs: Vec<_> = bundles.flat_map(|bundle| bundle.servers).map(|server| server.config).collect();
+
+        let mut formed = Vec::new();
+        for region in cluster.regions.values() {
+            let path = region.formed_record(file);
+            let record = Record::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            let Some(mut record) = record else { continue };
+
+            let previous =
+                configs.iter().filter(|config| text(config, "region") == Some(region.name.as_str()));
+            let previous: Vec<_> = previous.cloned().collect();
+            if record.voters.is_empty() {
+                record.voters = previous.iter().filter_map(voter).collect();
+                record.voters.sort();
+            }
+            formed.push(Formed { region, path, record, previous });
+        }
+        Ok(Self { file, cluster, formed })
+    }
+
+    /// The file's nodes, and the earlier ones without which a gateway could miss their region.
+    pub(super) fn seeds(&self) -> Seeds {
+        let mut seeds: Seeds =
+            self.cluster.regions.values().map(|it| (it.name.clone(), it.seeds())).collect();
+
+        // The chart's Jobs cannot update a record. They refuse to replace most nodes instead.
+        for Formed { region, record, .. } in self.formed.iter().filter(|it| it.region.kubernetes.is_none()) {
+            for Voter { client_address, .. } in record.extra_seeds(region) {
+                if !seeds.values().any(|known| known.contains(client_address)) {
+                    seeds.entry(region.name.clone()).or_default().push(client_address.clone());
+                }
+            }
+        }
+        seeds
+    }
+
+    /// Refuses an edit that would stop a region. `formatted` has the nodes of `--format`.
+    pub(super) fn check(&self, keys: &Keys, formatted: &[(&RegionName, u64)]) -> Result<()> {
+        for formed in &self.formed {
+            let name = &formed.region.name;
+            let ids = formed.region.nodes.keys().copied();
+            let new: Vec<_> =
+                ids.filter(|id| keys.is_new_node(name, *id) && !formatted.contains(&(name, *id))).collect();
+
+            self.check_provider(formed)
+                .and_then(|()| self.check_addresses(formed))
+                .and_then(|()| self.check_machines(formed, &new))
+                .with_context(|| {
+                    format!("{} would stop region {name}, so nothing was generated", self.file.display())
+                })?;
+        }
+        Ok(())
+    }
+
+    /// Saves the nodes that only the machines' previous files name, before those are replaced.
+    pub(super) fn save_records(&self) -> Result<()> {
+        for Formed { path, record, .. } in
+            self.formed.iter().filter(|it| it.record.voters != it.region.voters())
+        {
+            record.write(path).with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn check_provider(&self, Formed { region, previous, .. }: &Formed<'_>) -> Result<()> {
+        let before: Vec<_> = previous.iter().filter_map(|config| text(config, "seal.provider")).collect();
+        let Some(first) = before.first() else { return Ok(()) };
+        for (id, node) in &region.nodes {
+            let config = servers::node(self.file, self.cluster, region, *id, node)?.config;
+            ensure!(
+                text(&config, "seal.provider").is_some_and(|new| before.contains(&new)),
+                "`seal.provider` of node {id} changes, but only {first:?} can decrypt the region's secrets. \
+                 Add a region with the new provider, and copy the secrets. If the files in `hosts` have the \
+                 wrong provider, delete them"
+            );
+        }
+        Ok(())
+    }
+
+    /// Nodes look for each other at their recorded addresses, which only a majority can change.
+    fn check_addresses(&self, Formed { region, record, .. }: &Formed<'_>) -> Result<()> {
+        let listed = region.voters();
+        let moved =
+            record.voters.iter().filter(|it| region.nodes.contains_key(&it.id) && !listed.contains(it));
+        let moved: Vec<_> = moved.map(|node| node.id).collect();
+
+        let mut settings = region.nodes.values().map(|node| &node.settings).chain([&region.settings]);
+        let is_announced = settings.any(|settings| setting(settings, "raft.moved").is_some());
+        ensure!(
+            moved.len() <= 1 || 2 * moved.len() < record.voters.len() || is_announced,
+            "the nodes {moved:?} get other addresses, and the rest is no majority. For new machines, use new \
+             ids, and add the old ones to `removed`. To move nodes with their data, move one at a time, and run \
+             `pi cluster apply -f {}` after each. If they have moved already, set `raft.moved` \
+             (/usr/share/doc/pi-secrets/reference/members.md)",
+            self.file.display()
+        );
+        Ok(())
+    }
+
+    /// The `new` nodes can only get the data from a majority of the present ones.
+    fn check_machines(&self, Formed { region, record, path, .. }: &Formed<'_>, new: &[u64]) -> Result<()> {
+        if region.kubernetes.is_some() || new.is_empty() {
+            return Ok(());
+        }
+        let options: Vec<_> = new.iter().map(|id| format!("--format {}/{id}", region.name)).collect();
+        let otherwise = format!("Only if their data is already lost, add `{}`", options.join(" "));
+        let apply = format!("`pi cluster apply -f {}`", self.file.display());
+
+        if record.voters.is_empty() && new.len() == region.nodes.len() {
+            bail!(
+                "all its nodes are new, and {} does not name the present ones. Run `pi-region generate` and \
+                 {apply} with the previous nodes first. {otherwise}",
+                path.display()
+            );
+        }
+
+        let listed = region.voters();
+        let successor = |old: &Voter| listed.iter().find(|it| host(it) == host(old)).map(|it| it.id);
+        let displaced = record.voters.iter().filter(|old| successor(old).is_some_and(|id| id != old.id));
+        let is_by_this_edit = displaced.clone().filter_map(successor).any(|id| new.contains(&id));
+        let displaced: Vec<_> = displaced.map(|node| node.id).collect();
+        ensure!(
+            !is_by_this_edit || 2 * displaced.len() < record.voters.len(),
+            "new nodes take the machines of the nodes {displaced:?}, and the rest is no majority. Use other \
+             machines, or replace one node at a time, and run {apply} after each. {otherwise}"
+        );
+        Ok(())
+    }
+}
+
+fn text<'a>(config: &'a Table, key: &str) -> Option<&'a str> {
+    setting(config, key).and_then(Value::as_str)
+}
+
+fn host(node: &Voter) -> Option<&str> {
+    node.raft_address.rsplit_once(':').map(|(host, _)| host)
+}
+
+/// The node with this generated configuration. `None` for a gateway.
+pub(super) fn voter(config: &Table) -> Option<Voter> {
+    let address = |key, listen| text(config, key).or(text(config, listen)).map(str::to_owned);
+    Some(Voter {
+        id: config.get("node_id")?.as_integer()?.cast_unsigned(),
+        client_address: address("client_address", "client_listen")?,
+        raft_address: address("raft_address", "raft_listen")?,
+    })
+}

@@ -1,0 +1,107 @@
+//! `pi-region rotate`: replaces the seal keys (`seal.rs`) or the CA (`ca.rs`) in three steps.
+//!
+//! A step waits until the running servers have loaded the previous one (`running.rs`), changes the
+//! directory `keys`, and generates. Repeating a step completes it, and changes nothing else.
+//!
+//! **Invariant:** a seal key or a CA's key leaves its file only after it was saved in another.
+
+mod ca;
+mod running;
+mod seal;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+use pi_types::RegionName;
+use pi_types::terminal::shell_word;
+
+use super::generate::{self, Directory};
+
+/// What is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    /// The key that encrypts a region's secrets.
+    SealKey,
+    /// The CA, and with it all certificates and their keys.
+    Ca,
+}
+
+/// The steps, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Step {
+    /// Create the new key. Servers accept it, but do not use it.
+    Add,
+    /// Use the new key. Servers still accept the old one.
+    Activate,
+    /// Stop accepting the old key.
+    Retire,
+}
+
+/// The options of the command line.
+pub(crate) struct Options<'a> {
+    pub kind: Kind,
+    pub step: Step,
+    pub region: Option<&'a RegionName>,
+    pub ca_key: Option<&'a Path>,
+    /// How long to wait for the servers. `None` does not ask them.
+    pub wait: Option<Duration>,
+}
+
+/// One run of the command.
+struct Rotation<'a> {
+    directory: Directory<'a>,
+    options: &'a Options<'a>,
+}
+
+/// Takes one step. Returns the command's output.
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
+    ensure!(
+        options.kind == Kind::SealKey || options.region.is_none(),
+        "all regions share one CA. Repeat the command without `--region`"
+    );
+    let generating = generate::Options { ca_key: options.ca_key, ..generate::Options::default() };
+    let rotation = Rotation { directory: Directory::open(file, &generating)?, options };
+
+    let advice = match options.kind {
+        Kind::SealKey => seal::take_step(&rotation)?,
+        Kind::Ca => ca::take_step(&rotation)?,
+    };
+    let text = rotation.directory.generate(&generating)? + &advice + &rotation.install();
+
+    let next = match options.step {
+        Step::Add => Step::Activate,
+        Step::Activate => Step::Retire,
+        Step::Retire => return Ok(text),
+    };
+    Ok(format!(
+        "{text}Then: {}. It is safe once every server has loaded this step, and checks that.\n",
+        rotation.command(next)
+    ))
+}
+
+impl Rotation<'_> {
+    /// The command of a step, in backticks.
+    fn command(&self, step: Step) -> String {
+        fn word(value: &impl ValueEnum) -> String {
+            value.to_possible_value().expect("no value is hidden").get_name().to_owned()
+        }
+        let file = self.directory.file.to_string_lossy();
+        let region = self.options.region.map(|name| format!(" -r {name}")).unwrap_or_default();
+        format!(
+            "`pi-region rotate {} {} {}{region}`",
+            word(&self.options.kind),
+            word(&step),
+            shell_word(&file)
+        )
+    }
+
+    /// The line with the commands that bring a step to the servers.
+    fn install(&self) -> String {
+        self.directory.next_steps(match self.options.kind {
+            Kind::SealKey => "install --replace-seal-keys",
+            Kind::Ca => "install",
+        })
+    }
+}

@@ -1,0 +1,201 @@
+//! The steps for the CA. From `add` until `retire`, `ca/next` has the new CA's certificate, and
+//! until `activate` also its key.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::{Context as _, Result, ensure};
+use pi_auth::pki::{self, Description};
+use pi_client::admin::Loaded;
+use pi_runtime::files;
+
+use super::{Rotation, Step, running};
+use crate::setup::disk;
+use crate::setup::keys::Pair;
+
+const PEM_END: &str = "-----END CERTIFICATE-----";
+
+/// Takes the step. Returns advice for the operator.
+pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
+    let mut cas = Cas::read(rotation)?;
+    match rotation.options.step {
+        Step::Add => cas.add()?,
+        Step::Activate => cas.activate()?,
+        Step::Retire => cas.retire()?,
+    }
+
+    let (trusted, keys) = (cas.current.certificate.display(), rotation.directory.keys.dir.display());
+    Ok(match rotation.options.step {
+        Step::Add => format!(
+            "Give {trusted} to all clients and to Prometheus now. No command can check that they have it, and \
+             after the next step they cannot connect without it.\n"
+        ),
+        Step::Activate => format!("Save a new copy of {keys}, and give Prometheus its new certificate.\n"),
+        Step::Retire => format!(
+            "Give {trusted} to all clients again, and save a new copy of {keys}. If a key has leaked, finish by \
+             restarting each server, which closes old connections.\n"
+        ),
+    })
+}
+
+struct Certificate {
+    pem: String,
+    about: Description,
+}
+
+/// Reads at least one certificate.
+fn read_certificates(path: &Path) -> Result<Vec<Certificate>> {
+    let parse =
+        |pem: &str| Some(Certificate { about: Description::first(pem)?, pem: format!("{}\n", pem.trim()) });
+    let all: Vec<_> = disk::read(path)?.split_inclusive(PEM_END).filter_map(parse).collect();
+    ensure!(!all.is_empty(), "{}: expected a certificate", path.display());
+    Ok(all)
+}
+
+/// The directory `keys/ca`.
+struct Cas<'a> {
+    rotation: &'a Rotation<'a>,
+    current: Pair,
+    next: Pair,
+    /// At least one. The first signs.
+    trusted: Vec<Certificate>,
+}
+
+impl<'a> Cas<'a> {
+    fn read(rotation: &'a Rotation<'a>) -> Result<Self> {
+        let current = rotation.directory.keys.ca();
+        let next = Pair::new(&current.key.with_file_name("next"), "ca");
+        Ok(Self { rotation, trusted: read_certificates(&current.certificate)?, current, next })
+    }
+
+    /// The position of the new CA among the trusted ones.
+    fn position(&self) -> Result<Option<usize>> {
+        let next = disk::read_if_exists(&self.next.certificate)?.and_then(|pem| Description::first(&pem));
+        Ok(self.trusted.iter().position(|ca| Some(&ca.about) == next.as_ref()))
+    }
+
+    fn has_expired(&self) -> bool {
+        self.trusted[0].about.validity.not_after <= SystemTime::now()
+    }
+
+    fn add(&mut self) -> Result<()> {
+        let cluster = &self.rotation.directory.cluster.name;
+        ensure!(
+            self.trusted[0].about.names.contains(&format!("pi://{cluster}/ca")),
+            "{} is not a CA of the cluster {cluster}. Check `name` in the cluster file",
+            self.current.certificate.display()
+        );
+
+        if self.position()?.is_none() {
+            if !self.next.key.exists() {
+                // An interrupted run can leave a certificate without a key.
+                disk::remove(&self.next.certificate)?;
+                pki::create_ca(files::parent_dir(&self.next.key), cluster, SystemTime::now())?;
+            }
+            self.trusted.extend(read_certificates(&self.next.certificate)?);
+            self.write()?;
+        }
+
+        // No server accepts a new connection, so there is nothing to wait for.
+        if self.has_expired() { self.activate() } else { Ok(()) }
+    }
+
+    fn activate(&mut self) -> Result<()> {
+        let at = self.position()?;
+        let at = at
+            .with_context(|| format!("there is no new CA. First run {}", self.rotation.command(Step::Add)))?;
+        let new = self.trusted[at].about.clone();
+
+        let mut outdated = self.rotation.directory.keys.issued();
+        outdated.retain(|pair| {
+            let issued = disk::read(&pair.certificate).ok().and_then(|pem| Description::first(&pem));
+            pair.key.exists() && !issued.is_some_and(|issued| issued.is_from(&new))
+        });
+        if at > 0 || !outdated.is_empty() {
+            self.check_key(&new)?;
+        }
+        if at > 0 && !self.has_expired() {
+            self.wait_until("does not trust the new CA", |server| server.trusted_cas.contains(&new.ca_id()))?;
+        }
+
+        self.switch_keys(&new)?;
+        self.trusted[..=at].rotate_right(1);
+        self.write()?;
+
+        // A leaked key must not get a certificate of the new CA. `generate` creates new keys.
+        outdated.iter().try_for_each(|pair| disk::remove(&pair.key))
+    }
+
+    /// Checks that `generate` will be able to sign with the new CA.
+    fn check_key(&self, new: &Description) -> Result<()> {
+        let own = if self.next.key.exists() { &self.next.key } else { &self.current.key };
+        let path = self.rotation.options.ca_key.unwrap_or(own);
+        ensure!(
+            path.exists() && new.is_for_key(&disk::read_key(path)?),
+            "{} is not the key of the new CA, which was created as {}. Name it with `--ca-key FILE` only if you \
+             moved it",
+            path.display(),
+            self.next.key.display()
+        );
+        Ok(())
+    }
+
+    /// Saves the old CA's key, and puts the new one in its place. Either may be offline.
+    fn switch_keys(&self, new: &Description) -> Result<()> {
+        let key = &self.current.key;
+        let old = key.exists().then(|| disk::read_key(key)).transpose()?;
+        if let Some(old) = old.filter(|old| !new.is_for_key(old)) {
+            let name = format!("retired-{}.key", &blake3::hash(old.as_bytes()).to_hex()[..16]);
+            disk::write_key(&key.with_file_name(name), &old)?;
+            disk::remove(key)?;
+        }
+
+        if self.next.key.exists() {
+            disk::write_key(key, &disk::read_key(&self.next.key)?)?;
+            disk::remove(&self.next.key)?;
+        }
+        Ok(())
+    }
+
+    fn retire(&mut self) -> Result<()> {
+        ensure!(
+            !self.next.certificate.exists() || self.position()? == Some(0),
+            "the new CA is not active. First run {}",
+            self.rotation.command(Step::Activate)
+        );
+
+        if self.trusted.len() > 1 {
+            let id = self.trusted[0].about.ca_id();
+            self.wait_until("has a certificate of the old CA", |server| server.signing_cas.contains(&id))?;
+            self.trusted.truncate(1);
+            self.write()?;
+        }
+        disk::remove(&self.next.certificate)
+    }
+
+    /// Waits for the servers of all regions. `otherwise` describes a server that is not ready.
+    fn wait_until(&self, otherwise: &str, is_ready: impl Fn(&Loaded) -> bool) -> Result<()> {
+        let directory = &self.rotation.directory;
+        let cluster = &directory.cluster;
+        let gateways = cluster.gateways.iter().map(|it| directory.keys.gateway_name(&cluster.name, &it.host));
+        let gateways: Vec<_> = gateways.collect::<Result<_>>()?;
+
+        for region in cluster.regions.keys() {
+            running::wait_until(self.rotation, region, |running| {
+                for (id, loaded) in &running.nodes {
+                    ensure!(is_ready(loaded), "node {id} {otherwise}");
+                }
+                for name in &gateways {
+                    ensure!(running.gateway(name)?.iter().all(&is_ready), "gateway {name} {otherwise}");
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn write(&self) -> Result<()> {
+        let text: String = self.trusted.iter().map(|ca| ca.pem.as_str()).collect();
+        disk::write(&self.current.certificate, &text).map(drop)
+    }
+}

@@ -1,0 +1,109 @@
+//! Asks a region which keys its servers have loaded, as the operator of the generated `config`.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, SealingSeed};
+use pi_client::settings::{Options, Side};
+use pi_client::{CallOptions, Client, ConfigFile};
+use pi_cluster_file::Region;
+use pi_types::RegionName;
+
+use super::Rotation;
+use crate::setup::generate::Directory;
+
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// A region in which every node answered.
+#[derive(Default)]
+pub(super) struct Running {
+    pub nodes: BTreeMap<u64, Loaded>,
+    /// The ids of each node's seal keys, the active one first.
+    pub seal_keys: BTreeMap<u64, Vec<String>>,
+    pub seeds: Vec<SealingSeed>,
+    gateways: BTreeMap<String, Vec<Loaded>>,
+}
+
+impl Running {
+    /// The reports of the gateways with this name: at least one.
+    pub(super) fn gateway(&self, name: &str) -> Result<&Vec<Loaded>> {
+        self.gateways.get(name).with_context(|| format!("gateway {name} is down, or older than 0.5.0"))
+    }
+}
+
+/// Asks a region until `check` passes, or the time of `--wait` is up.
+pub(super) fn wait_until(
+    rotation: &Rotation<'_>,
+    name: &RegionName,
+    check: impl Fn(&Running) -> Result<()>,
+) -> Result<()> {
+    let Some(limit) = rotation.options.wait else { return Ok(()) };
+    let region = &rotation.directory.cluster.regions[name];
+
+    pi_runtime::build(Some(1))?.block_on(async {
+        let client = connect(&rotation.directory, name).context("cannot ask the servers whether this step is safe")?;
+        let started = Instant::now();
+        let mut noted = String::new();
+        loop {
+            let Err(cause) = ask(&client, region).await.and_then(|running| check(&running)) else {
+                return Ok(());
+            };
+            let cause = format!("region {name}: {cause}");
+            if started.elapsed() >= limit {
+                bail!(
+                    "this step is not safe yet, so nothing was changed: {cause}\n{}Then repeat the command. To \
+                     continue although servers that lack the previous step will fail, add `--force`",
+                    rotation.install()
+                );
+            }
+
+            if cause != noted {
+                eprintln!("waiting: {cause}");
+                noted = cause;
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    })
+}
+
+/// Uses the variables of `pi`, such as `PI_SERVER`. Without a generated `config`, it also uses the
+/// configuration of `pi`.
+fn connect(directory: &Directory<'_>, region: &RegionName) -> Result<Client> {
+    let var = |name: &str| std::env::var(name).ok();
+    let generated = directory.file.with_file_name("config");
+    let path = if generated.exists() { generated } else { pi_client::config::path(&var)? };
+
+    let options = Options { region: vec![region.to_string()], ..Options::default() };
+    let settings =
+        ConfigFile::load(&path, |_| None)?.resolved(&path).settings(&options, &var, Side::Operator)?;
+    let credential = settings.credential(directory.cluster.name.as_str())?;
+    Ok(settings.client()?.credential(credential).connect_lazy()?)
+}
+
+async fn ask(client: &Client, region: &Region) -> Result<Running> {
+    let request = InspectRegionRequest { region: region.name.to_string() };
+    let mut running = Running::default();
+    for node in client.inspect_region(request, CallOptions::default()).await?.nodes {
+        let id = node.member.unwrap_or_default().id;
+        let status =
+            node.status.with_context(|| format!("node {id} does not answer. Start or replace it"))?;
+        let loaded = status.loaded.with_context(|| format!("node {id} is older than 0.5.0. Upgrade it"))?;
+
+        running.nodes.insert(id, loaded);
+        running.seal_keys.insert(id, status.seal.unwrap_or_default().key_ids);
+        for report in status.gateways {
+            running.gateways.entry(report.name).or_default().push(report.loaded.unwrap_or_default());
+        }
+    }
+    ensure!(
+        running.nodes.keys().eq(region.nodes.keys()),
+        "it has the nodes {:?}, but the cluster file has {:?}. Finish that change first",
+        running.nodes.keys(),
+        region.nodes.keys()
+    );
+
+    let request = GetRotationRequest { region: region.name.to_string() };
+    running.seeds = client.get_rotation(request, CallOptions::default()).await?.seeds;
+    Ok(running)
+}

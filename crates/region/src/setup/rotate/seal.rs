@@ -1,0 +1,167 @@
+//! The steps for seal keys. From `add` until `retire`, `seal.next` has a copy of the new key,
+//! because the order in `seal.keys` does not show which one is newer.
+
+use std::path::{Path, PathBuf};
+use std::slice;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use pi_seal::kms::key_file::{self, KEYS_MAX, Key};
+use pi_types::RegionName;
+
+use super::running::{self, Running};
+use super::{Rotation, Step};
+use crate::setup::disk;
+
+/// Takes the step in each chosen region, after checking all. Returns advice for the operator.
+pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
+    let Rotation { directory, options } = rotation;
+    let chosen = directory.sealed_by_file.iter().filter(|it| options.region.is_none_or(|name| name == *it));
+    let files: Vec<_> = chosen.map(|region| SealFile::read(rotation, region)).collect::<Result<_>>()?;
+    ensure!(
+        !files.is_empty(),
+        "{} has no region{} with a key file. Rotate a KMS's key in the KMS \
+         (/usr/share/doc/pi-secrets/operating/sealing.md)",
+        directory.file.display(),
+        options.region.map(|name| format!(" {name}")).unwrap_or_default()
+    );
+    files.iter().try_for_each(|file| file.check(rotation))?;
+
+    let take = match options.step {
+        Step::Add => SealFile::add,
+        Step::Activate => SealFile::activate,
+        Step::Retire => SealFile::retire,
+    };
+    let done: String = files.into_iter().map(take).collect::<Result<_>>()?;
+
+    let keys = directory.keys.dir.display();
+    Ok(match options.step {
+        Step::Add => format!(
+            "{done}Save a new copy of {keys} now. After the next step, your old copy opens no new backup.\n"
+        ),
+        Step::Activate => done,
+        Step::Retire => format!("{done}Save a new copy of {keys}.\n"),
+    })
+}
+
+/// The seal keys of one region.
+struct SealFile<'a> {
+    region: &'a RegionName,
+    path: PathBuf,
+    /// At least one. The first is active.
+    keys: Vec<Arc<Key>>,
+    next_path: PathBuf,
+    next: Option<Arc<Key>>,
+}
+
+fn read_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
+    Ok(key_file::parse(path, disk::read_key(path)?.as_bytes())?)
+}
+
+impl<'a> SealFile<'a> {
+    fn read(rotation: &Rotation<'_>, region: &'a RegionName) -> Result<Self> {
+        let path = rotation.directory.keys.seal(region);
+        let next_path = path.with_extension("next");
+        let next = if next_path.exists() { read_keys(&next_path)?.pop() } else { None };
+        Ok(Self { region, keys: read_keys(&path)?, path, next_path, next })
+    }
+
+    /// The position of the new key in `seal.keys`.
+    fn position(&self) -> Option<usize> {
+        let next = self.next.as_ref()?;
+        self.keys.iter().position(|key| key.id == next.id)
+    }
+
+    /// Refuses a step that is out of order, or for which the nodes are not ready.
+    fn check(&self, rotation: &Rotation<'_>) -> Result<()> {
+        let region = self.region;
+        match rotation.options.step {
+            Step::Add => ensure!(
+                self.position().is_some() || self.keys.len() < KEYS_MAX,
+                "{} has {KEYS_MAX} keys, which is the limit. First run {}",
+                self.path.display(),
+                rotation.command(Step::Retire)
+            ),
+            Step::Activate => {
+                let at = self.position().with_context(|| {
+                    format!("region {region} has no new seal key. First run {}", rotation.command(Step::Add))
+                })?;
+                if at > 0 {
+                    running::wait_until(rotation, region, |running| has_key(running, &self.keys[at].id))?;
+                }
+            }
+            Step::Retire => {
+                ensure!(
+                    self.next.is_none() || self.position() == Some(0),
+                    "the new seal key of region {region} is not active. First run {}",
+                    rotation.command(Step::Activate)
+                );
+                if self.keys.len() > 1 {
+                    running::wait_until(rotation, region, |running| needs_only(running, &self.keys[0].id))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(mut self) -> Result<String> {
+        if let Some(at) = self.position() {
+            return Ok(format!(
+                "Region {} already has the new seal key {}.\n",
+                self.region, self.keys[at].id
+            ));
+        }
+        if self.next.is_none() {
+            key_file::create_key_file(&self.next_path)?;
+        }
+
+        let next = read_keys(&self.next_path)?.remove(0);
+        let line = format!("Region {} gets the new seal key {}.\n", self.region, next.id);
+        self.keys.push(next);
+        self.write()?;
+        Ok(line)
+    }
+
+    fn activate(mut self) -> Result<String> {
+        let at = self.position().expect("`check` found the new key");
+        self.keys[..=at].rotate_right(1);
+        self.write()?;
+        Ok(format!("Region {} switches to the seal key {}.\n", self.region, self.keys[0].id))
+    }
+
+    fn retire(mut self) -> Result<String> {
+        let mut text = String::new();
+        for old in self.keys.split_off(1) {
+            let saved = self.path.with_file_name(format!("retired-{}.keys", old.id));
+            disk::write_key(&saved, &key_file::to_text(slice::from_ref(&old)))?;
+            text += &format!("Keep {} for as long as you keep earlier backups.\n", saved.display());
+        }
+
+        self.write()?;
+        disk::remove(&self.next_path)?;
+        Ok(format!("Region {} keeps only the seal key {}.\n{text}", self.region, self.keys[0].id))
+    }
+
+    fn write(&self) -> Result<()> {
+        disk::write_key(&self.path, &key_file::to_text(&self.keys)).map(drop)
+    }
+}
+
+/// Checks that every node can decrypt with the key `id`.
+fn has_key(running: &Running, id: &String) -> Result<()> {
+    for (node, keys) in &running.seal_keys {
+        ensure!(keys.contains(id), "node {node} has not loaded the new seal key {id}");
+    }
+    Ok(())
+}
+
+/// Checks that no other key than `id` is in use, and that no future leader would use one.
+fn needs_only(running: &Running, id: &String) -> Result<()> {
+    for (node, keys) in &running.seal_keys {
+        ensure!(keys.first() == Some(id), "node {node} does not encrypt with the seal key {id}");
+    }
+    for seed in &running.seeds {
+        ensure!(seed.key_id == *id, "encryption seed {} still needs the seal key {}", seed.id, seed.key_id);
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! `pi-region rotate`, and the alarms for servers that do not run with what is installed.
+
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use pi_auth::pki;
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::{CommandOutput, Generated, eventually};
+
+use super::files::{generated, snapshot};
+use super::{assert_ends, await_readable, create, install};
+
+const ALL: [u8; 4] = [1, 2, 3, GATEWAY];
+
+async fn rotate(cluster: &Generated, line: &str) -> CommandOutput {
+    cluster.pi_region(&Vec::from_iter(format!("rotate {line} cluster.toml").split(' '))).await.unwrap()
+}
+
+/// Takes a step, and checks that repeating it changes nothing.
+async fn take(cluster: &Generated, line: &str, text: &str) {
+    assert_ends(&rotate(cluster, line).await, 0, text);
+    let before = snapshot(&cluster.path(""));
+    assert_ends(&rotate(cluster, line).await, 0, "Next:");
+    assert!(snapshot(&cluster.path("")) == before, "{line}");
+}
+
+/// Waits until a step is refused for this cause, and checks that no attempt changed anything.
+async fn await_refusal(cluster: &Generated, line: &str, cause: &str) {
+    let before = snapshot(&cluster.path(""));
+    let is_refused = || async {
+        let ran = rotate(cluster, &format!("{line} --wait 0")).await;
+        assert!(ran.code == 1 && snapshot(&cluster.path("")) == before, "{ran:#?}");
+        ran.err.contains(cause).then_some(())
+    };
+    eventually(cause, is_refused).await.unwrap();
+}
+
+async fn deliver(cluster: &mut Generated, machines: &[u8]) {
+    for &machine in machines {
+        assert_ends(&install(cluster, machine, &["--replace-seal-keys"]).await, 0, "");
+        cluster.start(machine).await.unwrap();
+    }
+}
+
+async fn await_status(cluster: &Generated, text: &str) {
+    let shows = || async {
+        let status = cluster.operator().run(&["cluster", "status"]).await.unwrap();
+        status.out.contains(text).then_some(())
+    };
+    eventually(text, shows).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
+    let mut cluster = Generated::formed().await.unwrap();
+    let alice = cluster.tenant("alice").await;
+    create(&alice, "first").await;
+    let backup = cluster.path("earlier.pibackup").display().to_string();
+    cluster.operator().ok(&["cluster", "backup", "--output", &backup]).await;
+
+    await_refusal(&cluster, "seal-key activate", "rotate seal-key add").await;
+    take(&cluster, "seal-key add", "Save a new copy of keys now").await;
+    await_refusal(&cluster, "seal-key retire", "rotate seal-key activate").await;
+    deliver(&mut cluster, &[1, 2]).await;
+    await_refusal(&cluster, "seal-key activate", "node 3 has not loaded").await;
+    deliver(&mut cluster, &[3]).await;
+
+    take(&cluster, "seal-key activate", "switches to").await;
+    deliver(&mut cluster, &[1, 2]).await;
+    await_refusal(&cluster, "seal-key retire", "node 3 does not encrypt").await;
+    deliver(&mut cluster, &[3]).await;
+
+    take(&cluster, "seal-key retire", "earlier backups").await;
+    ALL.into_iter().for_each(|machine| cluster.stop(machine));
+    deliver(&mut cluster, &ALL).await;
+    await_readable(&alice, "first").await;
+
+    let mut keys = snapshot(&cluster.path("keys")).into_keys().map(|path| path.display().to_string());
+    let retired = keys.find(|path| path.contains("/retired-")).unwrap();
+    for (key, code) in [(&*retired, 0), ("keys/regions/us-central1/seal.keys", 1)] {
+        let verified = cluster.pi_region(&["backup", "verify", &backup, "--key-file", key]).await.unwrap();
+        assert_ends(&verified, code, "the key");
+    }
+}
+
+#[tokio::test]
+async fn a_ca_is_replaced_with_all_keys_and_a_node_that_missed_it_raises_an_alarm() {
+    let mut cluster = Generated::formed().await.unwrap();
+    let key = cluster.root(1).join("etc/pi-region/us-central1-1.key");
+    let old_key = fs::read(&key).unwrap();
+
+    take(&cluster, "ca add", "to all clients").await;
+    await_refusal(&cluster, "ca retire", "rotate ca activate").await;
+    await_refusal(&cluster, "ca activate --ca-key keys/ca/ca.key", "not the key of the new CA").await;
+    deliver(&mut cluster, &[1, 2, 3]).await;
+    await_refusal(&cluster, "ca activate", ".100 does not trust the new CA").await;
+    deliver(&mut cluster, &[GATEWAY]).await;
+
+    take(&cluster, "ca activate", "Issued").await;
+    deliver(&mut cluster, &[1, 2, GATEWAY]).await;
+    assert!(fs::read(&key).unwrap() != old_key);
+    await_refusal(&cluster, "ca retire", "node 3 has a certificate of the old CA").await;
+
+    take(&cluster, "ca retire --force", "Wrote hosts/").await;
+    deliver(&mut cluster, &[1]).await;
+    await_status(&cluster, "CERTIFICATE_REFUSED").await;
+
+    ALL.into_iter().for_each(|machine| cluster.stop(machine));
+    deliver(&mut cluster, &ALL).await;
+    crate::scale::healthy(&cluster.operator(), &[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn an_expired_ca_is_replaced_in_the_first_step() {
+    let cluster = generated(THREE_NODES).await;
+    fs::remove_dir_all(cluster.path("keys/ca")).unwrap();
+    let long_ago = SystemTime::now() - Duration::from_secs(4_000 * 86_400);
+    pki::create_ca(&cluster.path("keys/ca"), &"pi".parse().unwrap(), long_ago).unwrap();
+    take(&cluster, "ca add", "Issued the certificate of node 3").await;
+}
+
+#[tokio::test]
+async fn each_step_reaches_the_secrets_of_the_chart() {
+    let cluster = generated("nodes = [1, 2, 3]").await;
+    for kind in ["seal-key", "ca"] {
+        for step in ["add", "activate", "retire"] {
+            take(&cluster, &format!("{kind} {step} --force"), "Wrote us-central1/secrets.yaml").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reload_that_is_not_applied_raises_an_alarm_until_it_is() {
+    let mut cluster = Generated::formed().await.unwrap();
+    for (machine, program, server) in [(2, "pi-region", "node 2"), (GATEWAY, "pi-gateway", "gateway")] {
+        let path = cluster.root(machine).join(format!("etc/{program}.toml"));
+        let installed = fs::read_to_string(&path).unwrap();
+        for (line, alarm) in [("typo = 1", "RELOAD_REFUSED"), ("worker_threads = 7", "RESTART_NEEDED")] {
+            fs::write(&path, format!("{line}\n{installed}")).unwrap();
+            cluster.start(machine).await.unwrap();
+            await_status(&cluster, &format!("{alarm}: {server}")).await;
+        }
+        fs::write(&path, installed).unwrap();
+        cluster.start(machine).await.unwrap();
+    }
+    crate::scale::healthy(&cluster.operator(), &[1, 2, 3]).await;
+
+    cluster.stop(3);
+    await_status(&cluster, "`pi cluster apply -f FILE`").await;
+}
