@@ -1,14 +1,23 @@
 #!/bin/bash
 # Runs the commands of the guides on eleven machines: Debian containers with systemd, in an isolated
-# network. It follows production.md, and then scaling.md and the renewal of certificates while a
-# client pulls and writes. It then reloads, stops, upgrades and removes the servers. Last, it restores
-# and recovers the region as in backups.md. It takes about ten minutes, and removes its containers.
+# network. Each of its two parts starts with production.md, and takes about ten minutes:
 #
-# Usage: check.sh DIRECTORY_OF_PACKAGES     (as root; needs Docker and mmdebstrap)
+#   routine       scaling.md and a renewal while a client pulls and writes; reloading, stopping,
+#                 upgrading and removing the servers; a restore and a recovery.
+#   emergencies   a lost directory `keys`, a stolen node, both rotations and a restore onto new
+#                 machines, while a client pulls and writes (emergencies.sh).
+#
+# Usage: check.sh DIRECTORY_OF_PACKAGES [PART]     (as root; needs Docker and mmdebstrap)
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
 packages=$(cd "${1:?usage: check.sh DIRECTORY_OF_PACKAGES, as made by cargo xtask package}" && pwd)
+part=${2:-}
+case $part in
+    '') bash "$0" "$packages" routine && exec bash "$0" "$packages" emergencies || exit ;;
+    routine | emergencies) ;;
+    *) echo "unknown part $part: expected routine or emergencies" >&2 && exit 2 ;;
+esac
 name="pi-guide-$$"
 work=$(mktemp -d)
 guides=$here/../../docs/operating
@@ -94,9 +103,9 @@ fail() {
 # commands PAGE HEADING: prints the blocks of a section as a script. A `toml` block is the reader's
 # new cluster.toml. The gateway's name, which this machine does not know, is replaced by an address.
 commands() {
-    awk -v heading="## $2" '
+    awk -v heading="$2" '
         { sub(/^   ```/, "```"); if (block == "console") sub(/^ +/, "") }
-        /^## / { chosen = index($0, heading) == 1 }
+        sub(/^###? /, "") { chosen = index($0, heading) == 1 }
         /^```/ && block { if (block == "toml") print "END_OF_FILE"; block = ""; next }
         chosen && /^```toml$/ { block = "toml"; print "cat >cluster.toml <<\047END_OF_FILE\047"; next }
         chosen && /^```sh/ { block = "sh"; next }
@@ -166,6 +175,11 @@ echo "ok: one file and five commands lead to the first secret"
 
 follow production.md '5. '
 shows 'survives the failure of 1 node' 'pibackup: good' 'the key opens the backup'
+if [ "$part" = emergencies ]; then
+    # shellcheck source=deploy/systemd/emergencies.sh
+    source "$here/emergencies.sh"
+    exit
+fi
 follow production.md 'Optional: add'
 shows 'm1.example.com *Ready'
 follow production.md 'Optional: monitor'

@@ -24,6 +24,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
     ("operating/single-sign-on.md", "an identity provider"),
     ("operating/production.md", "several machines: see `deploy/systemd/check.sh`"),
+    ("operating/emergencies.md", "several machines: see `deploy/systemd/check.sh`"),
     ("operating/scaling.md", "further machines: see `deploy/systemd/check.sh`"),
 ];
 
