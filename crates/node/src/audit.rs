@@ -20,7 +20,7 @@
 pub(crate) mod config;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pi_audit::{Audit, Event, Head, Names, Refusal, Resource};
 use pi_auth::AccessKeyId;
@@ -31,11 +31,15 @@ use pi_state::Reject;
 use pi_types::authorize::{Action, Caller};
 use pi_types::shares::Holder;
 use pi_types::{TenantId, Uid};
-use tokio::time::timeout_at;
+use tokio::sync::watch;
+use tokio::time::{timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::failure::RequestInfo;
 use crate::{Failure, Result};
+
+/// How long a node that stops waits for the records of the changes that it has interrupted.
+const OWED_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// Writes audit records. Cheap to clone.
 #[derive(Clone)]
@@ -46,6 +50,13 @@ struct Inner {
     names: Names,
     region: String,
     node: u64,
+    /// Has one receiver for each [`OwedRecord`].
+    owed: watch::Sender<()>,
+}
+
+/// Keeps the trail open for the record of a change that has begun.
+pub(crate) struct OwedRecord {
+    _receiver: watch::Receiver<()>,
 }
 
 /// What is known about a request when it is audited.
@@ -211,11 +222,25 @@ impl Trace {
 
 impl Recorder {
     pub(crate) fn new(trail: Audit, names: Names, region: &str, node: u64) -> Self {
-        Self(Arc::new(Inner { trail, names, region: region.to_owned(), node }))
+        Self(Arc::new(Inner { trail, names, region: region.to_owned(), node, owed: watch::Sender::new(()) }))
     }
 
     pub(crate) fn trail(&self) -> &Audit {
         &self.0.trail
+    }
+
+    pub(crate) fn owe_record(&self) -> OwedRecord {
+        OwedRecord { _receiver: self.0.owed.subscribe() }
+    }
+
+    /// Closes the trail after the records that are owed. Stop the replica first, which ends all
+    /// pending changes.
+    pub(crate) async fn stop(&self) {
+        if timeout(OWED_WAIT_MAX, self.0.owed.closed()).await.is_err() {
+            let changes = self.0.owed.receiver_count();
+            tracing::warn!(changes, "closing the audit trail without the records of unfinished changes");
+        }
+        self.0.trail.stop().await;
     }
 
     pub(crate) fn is_failing(&self) -> bool {
@@ -252,10 +277,15 @@ impl Recorder {
         self.0.trail.record(self.body(context, outcome, None));
     }
 
+    /// Audits a failure after which a change may have happened. No rate limits such records.
+    pub(crate) fn failed_change(&self, context: AuditContext<'_>, answer: &Status) {
+        self.record(context, &outcome_of(answer));
+    }
+
     /// Audits a failure, as the table at the top of this file requires.
     pub(crate) fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
         let Some(trace) = Trace::of(context, failure, answer.code()) else { return };
-        let outcome = pi_proto::status::reason_of(answer).unwrap_or_else(|| "UNKNOWN".to_owned());
+        let outcome = outcome_of(answer);
         let refusal = || Refusal {
             holder: Holder::of(context.caller.unwrap_or(&Caller::Anonymous)),
             principal: context.caller.and_then(principal_name),
@@ -278,18 +308,23 @@ impl Recorder {
     /// Records that this trail differs from the head that the Raft log has for it.
     pub(crate) fn record_anchor_mismatch(&self, anchored: &Head) {
         let detail = serde_json::json!({ "sequence": anchored.sequence, "hash": anchored.hash.to_string() });
-        self.by_system("audit_differs_from_anchor", Resource::default(), &detail);
+        self.by_system("audit_differs_from_anchor", Resource::default(), "OK", &detail);
     }
 
-    /// Records that the node stored the operator credential from its configuration.
-    pub(crate) fn record_configured_operator(&self, credential: &AccessKeyId) {
+    /// Records that the node proposed the operator credential from its configuration.
+    pub(crate) fn record_configured_operator(&self, credential: &AccessKeyId, outcome: &str) {
         let resource = Resource { credential: Some(credential.as_str()), ..Resource::default() };
         let detail = serde_json::json!({ "from": "the node's configuration" });
-        self.by_system(Action::CreateCredential.record_name(), resource, &detail);
+        self.by_system(Action::CreateCredential.record_name(), resource, outcome, &detail);
     }
 
-    fn by_system(&self, action: &str, resource: Resource<'_>, detail: &serde_json::Value) {
-        let event = Event { principal: Some("system"), detail: Some(detail), ..self.event(action, resource) };
+    fn by_system(&self, action: &str, resource: Resource<'_>, outcome: &str, detail: &serde_json::Value) {
+        let event = Event {
+            principal: Some("system"),
+            outcome,
+            detail: Some(detail),
+            ..self.event(action, resource)
+        };
         self.0.trail.record(event.body());
     }
 
@@ -345,6 +380,10 @@ impl Recorder {
             detail: None,
         }
     }
+}
+
+fn outcome_of(answer: &Status) -> String {
+    pi_proto::status::reason_of(answer).unwrap_or_else(|| "UNKNOWN".to_owned())
 }
 
 /// The exact cause of a failed authentication. The response omits it, because the caller may be an

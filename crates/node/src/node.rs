@@ -159,7 +159,7 @@ pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> 
     let hung = replica.metrics().pending_write().max(audit.trail().pending_write());
     shutdown.exit_within(CLOSING_MAX.saturating_sub(hung).max(CLOSING_MIN));
     replica.shutdown().await;
-    audit.trail().stop().await;
+    audit.stop().await;
     if let Some(traces) = traces {
         traces.stop().await;
     }

@@ -14,6 +14,7 @@ use serde_json::json;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use super::call::Change;
 use super::identity::Identified;
 use super::scope::{Namespaced, check_scope};
 use super::{Call, Core, DryRun, Reply};
@@ -107,7 +108,7 @@ impl Core {
             };
         }
 
-        let call = admitted.map_err(|NotAdmitted { failure, caller }| {
+        let mut call = admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
@@ -126,7 +127,8 @@ impl Core {
             self.audit.refused(context, &failure, &status);
             status
         })?;
-        Ok((Call { is_dry_run, ..call }, request.into_inner()))
+        call.is_dry_run = is_dry_run;
+        Ok((call, request.into_inner()))
     }
 
     /// Runs the checks against what this node has applied. On success the call takes `info`.
@@ -168,6 +170,7 @@ impl Core {
             revision: None,
             notes: Notes::default(),
             audit: self.audit.clone(),
+            change: Change::default(),
             info: std::mem::take(info),
         })
     }
@@ -203,7 +206,7 @@ impl Core {
     /// Audits a handler's result and builds the reply. A payload waits for its audit record.
     pub(crate) async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
         let message = result.map_err(|failure| self.refuse(call, &failure))?;
-        if !call.skip_audit && !call.is_dry_run {
+        if call.change.has_begun() || !(call.skip_audit || call.is_dry_run) {
             call.record(call.revision).await.map_err(|failure| self.refuse(call, &failure))?;
         }
         self.readers.note(call, || self.clock.now_ms());

@@ -1,7 +1,11 @@
 //! An admitted request: its caller, its deadline, and the details for its audit record and errors.
+//!
+//! **Invariant:** a call that has begun a change gets an audit record, wherever its handler fails
+//! or is dropped.
 
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use pi_raft::ProposeError;
 use pi_types::authorize::{Action, Caller};
 use pi_types::credential::{NodeName, Role};
@@ -10,7 +14,7 @@ use serde_json::json;
 use tonic::Status;
 
 use super::identity::Identified;
-use crate::audit::{AuditContext, Fetch, Notes, Recorder};
+use crate::audit::{AuditContext, Fetch, Notes, OwedRecord, Recorder};
 use crate::failure::{Lateness, RequestInfo};
 use crate::status::to_status;
 use crate::{Failure, Result};
@@ -34,6 +38,28 @@ pub(crate) struct Call {
     pub(super) request_id: RequestId,
     pub(super) action: Action,
     pub(super) audit: Recorder,
+    pub(super) change: Change,
+}
+
+/// Holds an [`OwedRecord`] from the start of a change until its outcome is audited.
+#[derive(Default)]
+pub(super) struct Change(Mutex<Option<OwedRecord>>);
+
+impl Change {
+    pub(super) fn has_begun(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    pub(super) fn end(&self) {
+        self.0.lock().take();
+    }
+}
+
+impl Clone for Change {
+    /// Only the original call owes the record.
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 impl Call {
@@ -81,22 +107,17 @@ impl Call {
         self.audit.record(self.audit_context(), "VALIDATED");
     }
 
-    /// Runs a change. If the caller disconnects, its handler is dropped but the change may still
-    /// happen, so the outcome is then audited as unknown.
+    /// Runs a change. From here on, the call gets an audit record however it ends.
     pub(crate) async fn carry_out<T>(&self, change: impl Future<Output = T>) -> T {
-        let guard = OnDrop(Some(|| {
-            let unknown =
-                ProposeError::Unknown("the client disconnected before the reply was sent".to_owned());
-            self.refuse(&Failure::Propose(unknown));
-        }));
-        let result = change.await;
-        guard.disarm();
-        result
+        *self.change.0.lock() = Some(self.audit.owe_record());
+        change.await
     }
 
     /// Audits a success. If this fails, the payload must not be sent.
     pub(super) async fn record(&self, revision: Option<u64>) -> Result<()> {
-        self.audit.done(self.audit_context(), revision, self.deadline).await
+        let recorded = self.audit.done(self.audit_context(), revision, self.deadline).await;
+        self.change.end();
+        recorded
     }
 
     /// Audits a success while `may_send` is pending. If the response is then not sent, for any
@@ -118,7 +139,14 @@ impl Call {
         let mut info = self.info.clone();
         info.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
         let status = to_status(failure, &info);
-        self.audit.refused(self.audit_context(), failure, &status);
+
+        if self.change.has_begun() && !matches!(failure, Failure::Rejected(_)) {
+            self.audit.failed_change(self.audit_context(), &status);
+        } else {
+            self.audit.refused(self.audit_context(), failure, &status);
+        }
+        self.change.end();
+
         if failure.is_alarming() {
             let cause = std::error::Error::source(failure).map(ToString::to_string).unwrap_or_default();
             tracing::error!(request_id = %self.request_id, %failure, cause, "request failed");
@@ -139,11 +167,21 @@ impl Call {
     }
 }
 
+impl Drop for Call {
+    /// If the caller disconnects, its handler is dropped, but its change may still happen.
+    fn drop(&mut self) {
+        if self.change.has_begun() {
+            let why = "the client disconnected before the reply was sent".to_owned();
+            self.refuse(&Failure::Propose(ProposeError::Unknown(why)));
+        }
+    }
+}
+
 /// Calls a function when dropped, unless it was disarmed.
-struct OnDrop<F: FnOnce()>(Option<F>);
+pub(super) struct OnDrop<F: FnOnce()>(pub(super) Option<F>);
 
 impl<F: FnOnce()> OnDrop<F> {
-    fn disarm(mut self) {
+    pub(super) fn disarm(mut self) {
         self.0 = None;
     }
 }
@@ -181,6 +219,7 @@ mod tests {
             revision: None,
             notes: Notes::default(),
             audit: Recorder::new(trail, pi_audit::Names::Clear, "us-central1", 1),
+            change: Change::default(),
             info: RequestInfo::default(),
         };
         let (may_send, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;

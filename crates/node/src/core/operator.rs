@@ -11,12 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey};
+use pi_proto::reason;
 use pi_raft::ProposeError;
 use pi_runtime::shutdown::Shutdown;
 use pi_state::{CommandKind, NewCredential, Outcome, Reject, query};
 use tokio::sync::watch;
 
 use super::Core;
+use super::call::OnDrop;
 
 const PRINCIPAL: &str = "operator";
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -107,7 +109,14 @@ async fn try_to_store(core: &Core, record: &CredentialRecord) -> Option<Duration
         return Some(CHECK_EVERY);
     }
     let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
-    match core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
+    let unknown =
+        OnDrop(Some(|| core.audit.record_configured_operator(&access_key_id, reason::OUTCOME_UNKNOWN)));
+    let proposed = core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await;
+    if !matches!(proposed, Err(ProposeError::Unknown(_))) {
+        unknown.disarm();
+    }
+
+    match proposed {
         // The credential is in memory before the outcome arrives, so the next attempt finds it.
         Ok(Outcome::CredentialSet { changed, .. }) => {
             if changed {
@@ -115,7 +124,7 @@ async fn try_to_store(core: &Core, record: &CredentialRecord) -> Option<Duration
                     %access_key_id,
                     "stored the API credential defined in the [operator] config section"
                 );
-                core.audit.record_configured_operator(&access_key_id);
+                core.audit.record_configured_operator(&access_key_id, "OK");
             }
             Some(Duration::ZERO)
         }

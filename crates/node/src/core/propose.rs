@@ -28,8 +28,16 @@ impl Core {
 
         let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
         let time_left = call.deadline.saturating_duration_since(Instant::now());
+
+        let is_first = !call.change.has_begun();
         let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
-            Err(error) => self.not_proposed(error),
+            Err(error) => {
+                // Nothing has reached the log, and a record would add to an overload.
+                if is_first && !matches!(error, ProposeError::Unknown(_)) {
+                    call.change.end();
+                }
+                self.not_proposed(error)
+            }
             Ok(Response { outcome: Outcome::Rejected(reject), .. }) => Failure::Rejected(reject),
             Ok(response) => {
                 self.refused.clear();

@@ -1,11 +1,15 @@
-//! Tests that an unreadable state stops the node. The services run without listeners and
-//! background tasks, so that only the code under test can find the damage.
+//! Tests of an unreadable state and of cancelled handlers. The services run without listeners and
+//! background tasks, so that a test decides what runs, and when a handler is dropped.
 
+use std::future::poll_fn;
 use std::path::Path;
+use std::task::Poll;
 
 use futures::StreamExt;
+use pi_proto::admin::v1::SetQuotaRequest;
+use pi_proto::admin::v1::admin_server::Admin as _;
 use pi_proto::secrets::v1::secrets_server::Secrets;
-use pi_proto::secrets::v1::{AccessRequest, GetRequest, WatchRequest};
+use pi_proto::secrets::v1::{AccessRequest, CreateRequest, GetRequest, WatchRequest};
 use pi_storage::memory::MemoryStore;
 use tonic::Request;
 
@@ -20,14 +24,22 @@ const CONFIG: &str = r#"
     raft_listen = "127.0.0.1:2"
     insecure_plaintext = true
     insecure_tokens = "loopback-only"
-    audit.enabled = false
+    audit = { names = "clear", segment_bytes = 1048576 }
     seal = { provider = "key-file", path = "DIR/keys" }
 "#;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The leader of a region of one node, with a state header that does not decode.
-async fn corrupt_leader() -> Services {
+/// The leader of a region of one node.
+struct Leader {
+    services: Services,
+    local: Local,
+    config: Checked,
+    network: Network,
+    _dir: tempfile::TempDir,
+}
+
+async fn leader() -> Leader {
     let dir = tempfile::tempdir().unwrap();
     pi_seal::kms::key_file::create_key_file(&dir.path().join("keys")).unwrap();
     let text = CONFIG.replace("DIR", dir.path().to_str().unwrap());
@@ -47,13 +59,20 @@ async fn corrupt_leader() -> Services {
         security: Security::Plaintext,
     };
     let services = services(&config, &replica, &network, &local, &Shutdown::new());
-    replica.bootstrap([(node_id, config.member)].into()).await.unwrap();
+    let member = pi_raft::Member { log_format: pi_raft::codec::command_format(), ..config.member.clone() };
+    replica.bootstrap([(node_id, member)].into()).await.unwrap();
     let deadline = std::time::Instant::now() + TIMEOUT;
     while !services.core.probe(deadline).await {
         assert!(std::time::Instant::now() < deadline, "no leader was elected");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    Leader { services, local, config, network, _dir: dir }
+}
 
+/// A leader with a state header that does not decode.
+async fn corrupt_leader() -> Services {
+    let Leader { services, .. } = leader().await;
+    let store = services.core.replica().store();
     let (applied, membership) = store.applied().unwrap();
     let mut next = applied.unwrap();
     next.index += 1;
@@ -68,6 +87,7 @@ fn request<T>(message: T) -> Request<T> {
     let remote = Some("127.0.0.1:3".parse().unwrap());
     request.extensions_mut().insert(pi_net::ConnectInfo { remote, peer: None });
     request.metadata_mut().insert("authorization", "Bearer insecure:acme".parse().unwrap());
+    request.set_timeout(TIMEOUT);
     request
 }
 
@@ -104,4 +124,93 @@ async fn an_unreadable_state_in_the_scheduler_stops_the_node() {
     let Services { core, pods, .. } = corrupt_leader().await;
     tokio::spawn(scheduler::run(pods));
     assert_stops(core).await;
+}
+
+fn create_request(name: &str) -> Request<CreateRequest> {
+    let payload = br#"{"auths":{"registry.test":{"username":"bob","password":"pw"}}}"#.to_vec();
+    request(CreateRequest { region: "eu".into(), name: name.into(), payload, ..Default::default() })
+}
+
+/// Runs `work`, and drops it when it waits for the `wait`th time.
+async fn cancel_at<T>(mut wait: usize, mut work: BoxFuture<'_, T>) -> Option<T> {
+    poll_fn(|cx| {
+        wait -= 1;
+        match work.poll_unpin(cx) {
+            Poll::Pending if wait == 0 => Poll::Ready(None),
+            poll => poll.map(Some),
+        }
+    })
+    .await
+}
+
+impl Leader {
+    /// Lets the tenant create secrets.
+    async fn prepare(&self) {
+        tokio::spawn(keeper::run(self.services.keys.clone()));
+        tokio::spawn(keeper::poll(self.services.keys.clone()));
+        tokio::spawn(clock::run(self.services.core.clone(), self.network.clone()));
+
+        let mut quota = request(SetQuotaRequest {
+            region: "eu".into(),
+            tenant: "acme".into(),
+            secrets_max: Some(1_000),
+            ..Default::default()
+        });
+        quota.metadata_mut().insert("authorization", "Bearer insecure-operator:root".parse().unwrap());
+        self.services.operations.set_quota(quota).await.unwrap();
+
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        while !self.local.sealing.can_seal() {
+            assert!(std::time::Instant::now() < deadline, "the region got no seed");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.services.secrets.create(create_request("first")).await.unwrap();
+    }
+
+    /// Closes the trail, and returns its text.
+    async fn final_trail(&self) -> String {
+        self.local.audit.stop().await;
+        let Config { audit, data_dir, .. } = &self.config.plain;
+        let segments = pi_audit::files::segments(&audit.dir(data_dir)).unwrap();
+        segments.iter().map(|segment| std::fs::read_to_string(&segment.path).unwrap()).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_create_has_one_audit_record_wherever_it_is_cancelled() {
+    let leader = leader().await;
+    leader.prepare().await;
+    let Services { core, secrets, .. } = &leader.services;
+    // With more secrets than the change feed has, a new service scans them after its first commit.
+    for number in 0..130 {
+        secrets.create(create_request(&format!("old-{number}"))).await.unwrap();
+    }
+
+    let mut names = Vec::new();
+    for wait in 1.. {
+        let watches = Watches::new(&leader.config.plain.limits, Shutdown::new());
+        let restarted = SecretService::new(core.clone(), leader.local.sealing.clone(), watches);
+        names.push(format!("cancelled-{wait}"));
+        if let Some(answer) = cancel_at(wait, restarted.create(create_request(&names[wait - 1]))).await {
+            answer.unwrap();
+            break;
+        }
+    }
+
+    assert!(names.len() > 2, "no create was cancelled after its commit");
+    let trail = leader.final_trail().await;
+    for name in names {
+        assert_eq!(trail.matches(&format!("\"{name}\"")).count(), 1, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_trail_that_closes_waits_for_the_record_of_a_change_in_progress() {
+    let leader = leader().await;
+    leader.prepare().await;
+    let mut create = leader.services.secrets.create(create_request("last"));
+    assert!(futures::poll!(&mut create).is_pending());
+
+    let (trail, ()) = futures::join!(leader.final_trail(), async { drop(create) });
+    assert!(trail.contains("\"last\""), "{trail}");
 }
