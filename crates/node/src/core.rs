@@ -1,7 +1,7 @@
 //! The steps that all services share: admission (`admit`), consistent reads (`read`) and proposals
 //! (`propose`).
 //!
-//! `serve!` defines the sequence for every RPC: the core admits the request and gives it its turn
+//! `serve!` defines the sequence for every RPC: the core admits the request and gives it a slot
 //! (`turns`), a handler validates and executes it, and the core audits the outcome and replies.
 
 mod admit;
@@ -57,8 +57,8 @@ macro_rules! serve {
     };
     ($self:ident, $request:ident, $action:expr, $handler:ident, $named:expr) => {{
         let (mut call, message) = $self.core.admit($request, |it| &it.region, $action, $named).await?;
-        let turn = $self.core.wait_for_turn(&call).await;
-        let _turn = turn.map_err(|failure| $self.core.refuse(&call, &failure))?;
+        let slot = $self.core.wait_for_slot(&mut call).await;
+        let _slot = slot.map_err(|failure| $self.core.refuse(&call, &failure))?;
         let result = $self.$handler(&mut call, message).await;
         $self.core.reply(&call, result).await
     }};

@@ -99,11 +99,10 @@ impl Core {
             let caller = refused.caller.as_deref().unwrap_or(&Caller::Anonymous);
             let confirmed = async {
                 let deadline = self.deadline(arrived, timeout_of(headers)?);
-                let _turn = self.wait_to_refuse(caller, action, deadline).await?;
-                self.read(deadline).await
+                self.wait_to_refuse(caller, action, deadline).await
             };
             admitted = match confirmed.await {
-                Ok(_) => self.check(&request, region, action, arrived, None, &mut info),
+                Ok(()) => self.check(&request, region, action, arrived, None, &mut info),
                 Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
             };
         }
@@ -171,6 +170,7 @@ impl Core {
             notes: Notes::default(),
             audit: self.audit.clone(),
             change: Change::default(),
+            is_in_burst: false,
             info: std::mem::take(info),
         })
     }

@@ -39,6 +39,8 @@ pub(crate) struct Call {
     pub(super) action: Action,
     pub(super) audit: Recorder,
     pub(super) change: Change,
+    /// Whether the request takes a turn for each step (`turns`).
+    pub(super) is_in_burst: bool,
 }
 
 /// Holds an [`OwedRecord`] from the start of a change until its outcome is audited.
@@ -220,6 +222,7 @@ mod tests {
             notes: Notes::default(),
             audit: Recorder::new(trail, pi_audit::Names::Clear, "us-central1", 1),
             change: Change::default(),
+            is_in_burst: false,
             info: RequestInfo::default(),
         };
         let (may_send, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;

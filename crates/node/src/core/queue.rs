@@ -1,8 +1,8 @@
 //! A fair queue: limits how many requests of each tenant run, and lets the others wait in turn.
 //!
-//! A request starts while its tenant and its caller together run fewer than there are free slots,
-//! and fewer than [`OWN_MAX`]. So a newcomer neither waits for a flood nor runs beside much of it.
-//! If the queue is full, a newcomer takes the place of a waiting request of the largest holder.
+//! A request starts while its tenant and its caller together run fewer than there are free slots.
+//! So a newcomer does not wait for a flood. If the queue is full, a newcomer takes the place of a
+//! waiting request of the largest holder.
 //!
 //! **Invariant:** only a request that has not started is refused, so a refusal changes nothing.
 
@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use pi_types::shares::{Bounds, Group, Holder, Member, Room, Shares, Ticket};
 use tokio::sync::oneshot;
 
-/// A caller that is alone runs half as many requests: enough for its rate if each takes 32 ms.
-const OWN_MAX: usize = 128;
+/// A burst begins when a tenant and its caller together run this many requests. For a caller that
+/// is alone, that is 64.
+const BURST_FROM: usize = 128;
 
 /// The requests that run or wait.
 pub(super) struct Queue {
@@ -56,6 +57,8 @@ pub(super) enum Busy {
 pub(crate) struct Turn {
     state: Arc<Mutex<State>>,
     holder: Holder,
+    /// Whether the request found many others of its tenant running.
+    pub(super) is_in_burst: bool,
     waiting: Option<(Ticket, oneshot::Receiver<()>)>,
 }
 
@@ -78,7 +81,8 @@ impl Queue {
 
     fn join(&self, holder: Holder) -> Result<Turn, Busy> {
         let State { running, waiting } = &mut *self.state.lock();
-        let may_start = running.allows(&holder.group, &holder.member);
+        let own = running.own(&holder.group, &holder.member);
+        let may_start = own < running.free();
 
         if running.requests + waiting.places() >= self.open_max {
             // A request that may start is within its share, which no waiting one is.
@@ -99,14 +103,22 @@ impl Queue {
             let (start, started) = oneshot::channel();
             Some((waiting.insert(&holder, start), started))
         };
-        Ok(Turn { state: Arc::clone(&self.state), holder, waiting: place })
+        Ok(Turn { state: Arc::clone(&self.state), holder, is_in_burst: own >= BURST_FROM, waiting: place })
     }
 }
 
 impl Running {
     fn allows(&self, group: &Group, member: &Member) -> bool {
-        let own = self.groups.get(group).map_or(0, |it| it.requests + it.members.get(member).unwrap_or(&0));
-        own < OWN_MAX.min(self.slots - self.requests)
+        self.own(group, member) < self.free()
+    }
+
+    /// The requests of a group, plus those of one of its members.
+    fn own(&self, group: &Group, member: &Member) -> usize {
+        self.groups.get(group).map_or(0, |it| it.requests + it.members.get(member).unwrap_or(&0))
+    }
+
+    fn free(&self) -> usize {
+        self.slots - self.requests
     }
 
     fn add(&mut self, Holder { group, member }: Holder) {
@@ -194,11 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_runs_few_requests_of_a_large_queue_and_its_reads_pass_its_changes() {
+    fn a_burst_runs_beside_the_first_requests_and_its_reads_pass_its_changes() {
         let queue = Queue::new(4_096, 4_096);
         let changes: Vec<_> =
-            (0..1_000).map(|_| queue.join(holder("acme/dev").for_changes()).unwrap()).collect();
-        assert_eq!(changes.iter().filter(|it| runs(it)).count(), 64);
+            (0..2_000).map(|_| queue.join(holder("acme/dev").for_changes()).unwrap()).collect();
+        assert_eq!(changes.iter().filter(|it| runs(it)).count(), 1_366);
+        assert_eq!(changes.iter().filter(|it| !it.is_in_burst).count(), 64);
+        assert!(!queue.join(holder("zeta/dev")).unwrap().is_in_burst);
         assert!(runs(&queue.join(holder("acme/dev")).unwrap()));
     }
 

@@ -28,6 +28,12 @@ impl Core {
 
     pub(crate) async fn view_with(&self, call: &Call, freshness: Freshness) -> Result<View> {
         let view = match freshness {
+            Freshness::Linearizable if call.is_in_burst => {
+                // One confirmation wakes the whole burst. Any view after it is linearizable.
+                self.read(call.deadline).await?;
+                self.pace(call).await?;
+                self.replica.read_stale()
+            }
             Freshness::Linearizable => self.read(call.deadline).await?,
             Freshness::Stale if self.is_pristine() => return Err(Kind::NotBootstrapped(()).into()),
             Freshness::Stale => self.replica.read_stale(),

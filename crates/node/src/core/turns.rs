@@ -1,5 +1,10 @@
-//! Gives each request its turn in the node's fair queues (`queue`): for the signature of a new
-//! token, for running, for a large change, and for the threads that do long computations.
+//! Divides the node between callers, with fair queues (`queue`).
+//!
+//! - A *slot* bounds memory. A request keeps one until its reply, and a large change a second one.
+//! - A *turn* divides the processor: for the signature of a new token, for each step of a request
+//!   in a burst, and for a long computation.
+//!
+//! **Invariant:** a request that waits for a sync or a majority holds no turn.
 
 use std::time::Instant;
 
@@ -19,10 +24,13 @@ const COMPUTING_MAX: usize = 2;
 const LARGE_CHANGES_MAX: usize = 128;
 /// The most signatures that are checked before the runtime polls its sockets and timers again.
 const SIGNATURES_MAX: usize = 16;
+/// The most steps of bursts that run before the runtime polls its sockets and timers again.
+const BURST_STEPS_MAX: usize = 32;
 
 pub(super) struct Turns {
     requests: Queue,
     signatures: Queue,
+    bursts: Queue,
     large_changes: Queue,
     computations: Queue,
     threads: Threads,
@@ -34,6 +42,7 @@ impl Turns {
             requests: Queue::new(requests_max, requests_max),
             // These requests keep their permits of `server::bound`, and newcomers need some too.
             signatures: Queue::new(SIGNATURES_MAX, requests_max - requests_max / 16),
+            bursts: Queue::new(BURST_STEPS_MAX, requests_max),
             large_changes: Queue::new(LARGE_CHANGES_MAX, requests_max),
             computations: Queue::new(COMPUTING_MAX, requests_max),
             threads,
@@ -52,31 +61,45 @@ impl Core {
         action: Action,
         deadline: Instant,
     ) -> Result<()> {
-        let _turn = self.enter(&self.turns.signatures, named, action, deadline).await?;
-        tokio::task::yield_now().await;
-        Ok(())
+        self.take_turn(&self.turns.signatures, named, action, deadline).await
     }
 
-    /// Waits until a refusal may ask the majority to confirm it. All unauthenticated clients are
-    /// one caller, because the credential that a token names may be forged.
+    /// Asks the majority to confirm this node before it refuses a credential. All unauthenticated
+    /// clients are one caller, because the credential that a token names may be forged.
     pub(super) async fn wait_to_refuse(
         &self,
         caller: &Caller,
         action: Action,
         deadline: Instant,
-    ) -> Result<Turn> {
-        self.enter(&self.turns.requests, Holder::of(caller), action, deadline).await
+    ) -> Result<()> {
+        let slot = self.enter(&self.turns.requests, Holder::of(caller), action, deadline).await?;
+        self.read(deadline).await?;
+        if slot.is_in_burst {
+            self.take_turn(&self.turns.bursts, Holder::of(caller), action, deadline).await?;
+        }
+        Ok(())
     }
 
-    /// Waits until an admitted request may run. Keep the turn until the reply is built.
-    pub(crate) async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
-        let holder = Holder::of(&call.identified.caller);
-        let holder = if audit::is_change(call.action) { holder.for_changes() } else { holder };
-        self.enter(&self.turns.requests, holder, call.action, call.deadline).await
+    /// Waits until an admitted request may run. Keep the slot until the reply is built.
+    pub(crate) async fn wait_for_slot(&self, call: &mut Call) -> Result<Turn> {
+        let slot = self.enter(&self.turns.requests, holder_of(call), call.action, call.deadline).await?;
+        call.is_in_burst = slot.is_in_burst;
+        self.pace(call).await?;
+        Ok(slot)
     }
 
-    /// Waits until a large change may run. Keep the turn until it is applied.
-    pub(crate) async fn wait_for_large_turn(&self, call: &Call) -> Result<Turn> {
+    /// Lets a request in a burst wait for the turn of its next step. Otherwise the whole burst
+    /// would run before any other tenant's request. Call it before any proposal.
+    pub(crate) async fn pace(&self, call: &Call) -> Result<()> {
+        if call.is_in_burst {
+            // Boxed, because it is rare and would enlarge every request's future.
+            Box::pin(self.take_turn(&self.turns.bursts, holder_of(call), call.action, call.deadline)).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a large change may run. Keep the slot until it is applied.
+    pub(crate) async fn wait_for_large_slot(&self, call: &Call) -> Result<Turn> {
         let holder = Holder::of(&call.identified.caller);
         self.enter(&self.turns.large_changes, holder, call.action, call.deadline).await
     }
@@ -98,6 +121,19 @@ impl Core {
         computed.await.map_err(|_| Kind::ShuttingDown(()).into())
     }
 
+    /// Waits for a turn, and holds it while the runtime runs its other tasks once.
+    async fn take_turn(
+        &self,
+        queue: &Queue,
+        holder: Holder,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<()> {
+        let _turn = self.enter(queue, holder, action, deadline).await?;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
     async fn enter(&self, queue: &Queue, holder: Holder, action: Action, deadline: Instant) -> Result<Turn> {
         queue.enter(holder, deadline).await.map_err(|busy| {
             let kind = match busy {
@@ -108,6 +144,11 @@ impl Core {
             kind.into()
         })
     }
+}
+
+fn holder_of(call: &Call) -> Holder {
+    let holder = Holder::of(&call.identified.caller);
+    if audit::is_change(call.action) { holder.for_changes() } else { holder }
 }
 
 #[cfg(test)]

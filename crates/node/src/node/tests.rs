@@ -1,15 +1,16 @@
-//! Tests of an unreadable state and of cancelled handlers. The services run without listeners and
-//! background tasks, so that a test decides what runs, and when a handler is dropped.
+//! Tests of an unreadable state, cancelled handlers and bursts. The services run without listeners
+//! and background tasks, so that a test decides what runs, and when a handler is dropped.
 
 use std::future::poll_fn;
 use std::path::Path;
 use std::task::Poll;
 
 use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use pi_proto::admin::v1::SetQuotaRequest;
 use pi_proto::admin::v1::admin_server::Admin as _;
 use pi_proto::secrets::v1::secrets_server::Secrets;
-use pi_proto::secrets::v1::{AccessRequest, CreateRequest, GetRequest, WatchRequest};
+use pi_proto::secrets::v1::{AccessRequest, CreateRequest, GetRequest, ListRequest, WatchRequest};
 use pi_storage::memory::MemoryStore;
 use tonic::Request;
 
@@ -213,4 +214,21 @@ async fn a_trail_that_closes_waits_for_the_record_of_a_change_in_progress() {
 
     let (trail, ()) = futures::join!(leader.final_trail(), async { drop(create) });
     assert!(trail.contains("\"last\""), "{trail}");
+}
+
+#[tokio::test]
+async fn a_request_passes_most_of_another_tenants_burst() {
+    const BURST: usize = 1_000;
+    let leader = leader().await;
+    let list = async |tenant: &'static str| {
+        let mut list = request(ListRequest { region: "eu".into(), ..Default::default() });
+        list.metadata_mut().insert("authorization", format!("Bearer insecure:{tenant}").parse().unwrap());
+        leader.services.secrets.list(list).await.unwrap();
+        tenant
+    };
+
+    let lists: FuturesUnordered<_> = std::iter::repeat_n("acme", BURST).chain(["zeta"]).map(&list).collect();
+    let answered: Vec<_> = tokio::task::unconstrained(lists.collect()).await;
+    let position = answered.iter().position(|tenant| *tenant == "zeta").unwrap();
+    assert!(position < BURST / 4, "{position} requests of the burst were answered first");
 }

@@ -166,6 +166,7 @@ impl SecretService {
             opened += 1;
             if opened % OPENED_PER_TURN == 0 {
                 tokio::task::yield_now().await;
+                self.core.pace(call).await?;
             }
         }
         search.outranked.extend(candidates.take(REASONS_MAX));

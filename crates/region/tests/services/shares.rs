@@ -14,6 +14,7 @@ use pi_proto::pods::v1::{self as pods, pods_client::PodsClient};
 use pi_proto::secrets::v1::{
     AccessImageRequest, AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest,
 };
+use pi_raft::store::Store as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -105,6 +106,26 @@ async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
     let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
     leader.secrets().list(prod.sign(stale())).await.unwrap();
     leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+}
+
+#[tokio::test]
+async fn requests_that_wait_for_a_majority_do_not_hold_up_the_others_of_their_caller() {
+    const BURST: u64 = 300;
+    let (leader, dev, _) = stalled_leader(Limits::default().requests_max).await;
+    let last_index = || leader.store.log_bounds().unwrap().last.unwrap().index;
+    let before = last_index();
+
+    let create = |number| {
+        let request = CreateRequest { namespace: "dev".into(), ..create_request(&format!("s{number}")) };
+        let (mut secrets, request) = (leader.secrets(), dev.sign(request));
+        async move { secrets.create(request).await }
+    };
+    let _burst: JoinSet<_> = (0..BURST).map(create).collect();
+    retry("append the whole burst", || async {
+        let appended = last_index() - before;
+        if appended >= BURST { Ok(()) } else { Err(appended) }
+    })
+    .await;
 }
 
 /// A refusal waits for the majority to confirm the credential.
