@@ -8,7 +8,7 @@
 //! - [`codec`] defines the bytes of entries, commands and votes.
 //!
 //! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
-//! (`pi-state`), authorization and errors for clients (`pi-region`).
+//! (`pi-state`), authorization and errors for clients (`pi-node`).
 
 #![warn(unreachable_pub)]
 
@@ -30,6 +30,7 @@ mod status;
 pub mod store;
 mod threads;
 pub mod types;
+mod view;
 
 pub use credentials::{Credentials, CredentialsVersion};
 pub use election::{Elections, Timing};

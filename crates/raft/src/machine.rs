@@ -27,6 +27,7 @@ use crate::metrics::ReplicaMetrics;
 use crate::store::{ReceivedSnapshot, StateView, Store};
 use crate::threads::Threads;
 use crate::types::{EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, end_of};
+use crate::view::SharedView;
 
 /// Maximum entries per transaction. Bounds how long readers and snapshots wait for a batch.
 pub const APPLY_ENTRIES_MAX: usize = 256;
@@ -64,6 +65,7 @@ pub(crate) struct Progress {
     pub(crate) applied_end: watch::Sender<u64>,
     /// The region's revision. Updated before `applied_end` and before proposers are answered.
     pub(crate) revision: AtomicU64,
+    pub(crate) view: SharedView,
     pub(crate) hub: WatchHub,
     pub(crate) credentials: Arc<Credentials>,
     /// Announces each batch's changes, for watchers of more than one tenant.
@@ -83,6 +85,7 @@ impl Progress {
         Self {
             applied_end: watch::Sender::new(0),
             revision: AtomicU64::new(0),
+            view: SharedView::default(),
             hub: WatchHub::default(),
             credentials: Arc::default(),
             touched: broadcast::Sender::new(TOUCHED_MAX),
@@ -177,6 +180,7 @@ impl Machine {
             self.progress.credentials.begin_change();
         }
         self.store.commit(&done.ops, applied, &self.membership)?;
+        self.progress.view.expire();
         self.progress.metrics.applies.observe(started.elapsed().as_secs_f64());
 
         // Before readers and proposers continue, so that they find a disabled credential disabled.
@@ -221,6 +225,7 @@ impl Machine {
         let store = Arc::clone(&self.store);
         let expected = meta.clone();
         self.threads.blocking(move || install_blocking(&*store, &expected, snapshot)).await?;
+        self.progress.view.expire();
 
         let (applied, membership) = self.store.applied()?;
         if applied != meta.last_log_id || membership != meta.last_membership {

@@ -1,7 +1,7 @@
 //! Changes the group's membership, one step at a time.
 //!
 //! Each step requires the membership that it was planned on, so concurrent changes cannot undo each
-//! other. `pi-region` decides which step is safe and comes next.
+//! other. `pi-node` decides which step is safe and comes next.
 //!
 //! **Invariant:** a leader changes the membership only after it has committed an entry of its own
 //! term. Otherwise two leaders could commit different successors of one membership, whose

@@ -1,4 +1,4 @@
-//! A replica's metrics: disk latencies and snapshot counts. `pi-region` exports them.
+//! A replica's metrics: disk latencies and snapshot counts. `pi-node` exports them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

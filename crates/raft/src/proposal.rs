@@ -52,7 +52,7 @@ impl EncodedCommand {
     }
 
     /// Passes the command to `visit`. Decodes it unless this node's pending proposal already has.
-    pub(crate) fn with_decoded<T>(&self, visit: impl FnOnce(&Command) -> T) -> Result<T, codec::Error> {
+    pub fn with_decoded<T>(&self, visit: impl FnOnce(&Command) -> T) -> Result<T, codec::Error> {
         match self.decoded.upgrade() {
             Some(decoded) => Ok(visit(&decoded.0)),
             None => Ok(visit(&codec::decode_command(&self.bytes)?)),

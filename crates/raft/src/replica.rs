@@ -1,7 +1,7 @@
 //! [`Replica`], the handle through which services propose, read, watch and bootstrap.
 //!
 //! Every failed proposal reports whether it *cannot* have been applied or *may* have been.
-//! Authorization, request ids and deadlines come from `pi-region`; `pi-state` deduplicates retries.
+//! Authorization, request ids and deadlines come from `pi-node`; `pi-state` deduplicates retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -389,8 +389,8 @@ impl Replica {
     }
 
     fn view(&self) -> Option<Arc<dyn Read + Send + Sync>> {
-        let view = self.inner.store.snapshot_reader();
-        self.inner.progress.fatal.on_error("read the state", view).ok().map(Arc::from)
+        let view = self.inner.progress.view.get(&*self.inner.store);
+        self.inner.progress.fatal.on_error("read the state", view).ok()
     }
 
     /// Permits for one more proposal; `None` if a limit is reached or the deadline has passed.

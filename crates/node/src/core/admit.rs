@@ -61,18 +61,19 @@ impl Core {
         let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
         let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let now_ms = self.clock.now_ms();
         let mut info = RequestInfo {
             region: self.region().to_string(),
             leader: self.replica.leader(),
             peer,
             clocks_differ_by: self.clock.differ_by(),
-            time_ms: Some(self.clock.now_ms()),
+            time_ms: Some(now_ms),
             ..RequestInfo::default()
         };
 
         // The check of a signature is expensive, so a new token waits for its turn.
         let token = header(metadata::AUTHORIZATION);
-        let cached = token.and_then(|token| self.identities.identify_cached(token, self.clock.now_ms()));
+        let cached = token.and_then(|token| self.identities.identify_cached(token, now_ms));
         let turn = async {
             if cached.is_none()
                 && let Some(named) = token.and_then(|token| self.identities.named_by(token))
@@ -152,7 +153,6 @@ impl Core {
             Some(identified) => identified,
             None => self.identities.identify(token, info.peer, self.clock.now_ms())?,
         };
-        info.tenant = identified.tenant().map(ToString::to_string);
         info.workload = identified.login.as_ref().map(|login| login.workload.clone());
         let request_id = self
             .check_caller(&identified, request, action)

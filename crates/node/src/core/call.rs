@@ -139,6 +139,7 @@ impl Call {
 
     pub(super) fn refuse(&self, failure: &Failure) -> Status {
         let mut info = self.info.clone();
+        info.tenant = self.identified.tenant().map(ToString::to_string);
         info.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
         let status = to_status(failure, &info);
 

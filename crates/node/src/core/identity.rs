@@ -27,6 +27,9 @@ use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 use super::operator::Operator;
 use crate::{Failure, Result};
 
+/// A token that a secret key signed is usually shorter than this, and an issuer's token longer.
+const KEY_TOKEN_BYTES_USUAL: usize = 512;
+
 pub(super) struct Identities {
     region: RegionName,
     verifier: Verifier<Replicated>,
@@ -107,10 +110,15 @@ impl Identities {
     /// After `None`, [`Self::identify`] decides.
     pub(super) fn identify_cached(&self, header: &str, now_ms: i64) -> Option<Identified> {
         let settled = self.credentials_version();
-        let proof = match self.oidc.cached(header, self.verifier.credentials(), now_ms) {
-            Some((record, login)) => (record, Some(login)),
-            None => (self.verifier.cached(header, now_ms)?.record, None),
+        let by_key = || Some((self.verifier.cached(header, now_ms)?.record, None));
+        let by_issuer = || {
+            let (record, login) = self.oidc.cached(header, self.verifier.credentials(), now_ms)?;
+            Some((record, Some(login)))
         };
+
+        // Each cache hashes the token, so the likely one comes first.
+        let is_short = header.len() <= KEY_TOKEN_BYTES_USUAL;
+        let proof = if is_short { by_key().or_else(by_issuer)? } else { by_issuer().or_else(by_key)? };
         Some(Identified::new(proof, settled))
     }
 

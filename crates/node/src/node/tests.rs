@@ -232,3 +232,17 @@ async fn a_request_passes_most_of_another_tenants_burst() {
     let position = answered.iter().position(|tenant| *tenant == "zeta").unwrap();
     assert!(position < BURST / 4, "{position} requests of the burst were answered first");
 }
+
+#[tokio::test]
+async fn readers_share_a_view_only_until_the_state_changes() {
+    let leader = leader().await;
+    leader.prepare().await;
+    let Services { core, secrets, .. } = &leader.services;
+    let held = core.replica().read_stale();
+    assert!(Arc::ptr_eq(&held, &core.replica().read_stale()));
+
+    secrets.create(create_request("db")).await.unwrap();
+    let access = AccessRequest { region: "eu".into(), name: "db".into(), ..Default::default() };
+    secrets.access(request(access)).await.unwrap();
+    assert!(!Arc::ptr_eq(&held, &core.replica().read_stale()));
+}
