@@ -8,6 +8,7 @@ mod admit;
 mod call;
 pub(crate) mod clock;
 mod dry_run;
+pub(crate) mod duty;
 mod identity;
 pub(crate) mod issuers;
 pub(crate) mod operator;

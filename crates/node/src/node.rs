@@ -27,7 +27,7 @@ use pi_transport::{LocalNode, Network, ReportedHead};
 use tokio::sync::mpsc;
 
 use crate::config::{Checked, Config, Identity, Raft};
-use crate::core::{Core, clock, issuers, operator};
+use crate::core::{Core, clock, duty, issuers, operator};
 use crate::disk::Disk;
 use crate::listing::Watches;
 use crate::metrics::Metrics;
@@ -132,7 +132,6 @@ pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> 
     // These tasks watch for shutdown themselves, because they must not be cancelled midway.
     tasks.spawn("certificates", pi_net::reload::follow(security, shutdown.clone()));
     tasks.spawn("health", health::run(monitoring.clone(), reporter, close));
-    tasks.spawn("operator", operator::run(core.clone(), shutdown.clone()));
     tasks.spawn("backups", backup::schedule::run(operations.clone(), config.threads));
 
     // Shutdown cancels the remaining tasks at any await point.
@@ -195,8 +194,7 @@ fn services(
 }
 
 /// Endless loops that shutdown cancels at any await point. A loop belongs here only if it needs no
-/// cleanup and does not audit the outcome of its proposals, which may commit after the
-/// cancellation.
+/// cleanup. Its proposals may commit after the cancellation.
 fn background_tasks(
     config: &Checked,
     Services { core, pods, operations, keys, .. }: &Services,
@@ -209,9 +207,11 @@ fn background_tasks(
         ("audit heads", anchor::run(operations.clone(), audit_heads, anchor_every).boxed()),
         ("KMS", keeper::poll(keys.clone()).boxed()),
         ("seeds", keeper::run(keys.clone()).boxed()),
-        ("resealing", reseal::run(keys.clone()).boxed()),
-        ("summaries", reseal::add_summaries(keys.clone()).boxed()),
-        ("history", history::run(core.clone()).boxed()),
+        ("operator", duty::run(core.clone(), operator::FirstOperator(core.clone())).boxed()),
+        ("wrapping", duty::run(core.clone(), keeper::Wrapper::new(keys.clone())).boxed()),
+        ("resealing", duty::run(core.clone(), reseal::Resealer::new(keys.clone())).boxed()),
+        ("summaries", duty::run(core.clone(), reseal::Summaries::new(keys.clone())).boxed()),
+        ("history", duty::run(core.clone(), history::Eraser::new(core.clone())).boxed()),
         ("clocks", clock::run(core.clone(), network).boxed()),
         ("issuers", issuers::run(core.clone()).boxed()),
         ("totals", totals::count_totals(monitoring.clone(), config.threads).boxed()),
@@ -221,7 +221,7 @@ fn background_tasks(
         ("disk", disk::run(operations.clone(), config.threads).boxed()),
         ("speed", speed::run(operations.clone(), config.threads, config.cpu_wait).boxed()),
         ("readers", readers::follow_members(core.clone()).boxed()),
-        ("scheduling", scheduler::run(pods.clone()).boxed()),
+        ("scheduling", duty::run(core.clone(), scheduler::Scheduler::new(pods.clone())).boxed()),
         ("fatal", await_fatal(core.clone()).boxed()),
     ]
 }

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 use pi_proto::reason;
 use pi_raft::ProposeError;
-use pi_runtime::shutdown::Shutdown;
-use pi_state::{CommandKind, NewCredential, Outcome, Reject, query};
+use pi_state::{CommandKind, NewCredential, Outcome, query};
 use tokio::sync::watch;
 
 use super::Core;
 use super::call::OnDrop;
+use super::duty::{Duty, Next};
+use crate::Result;
 
 const PRINCIPAL: &str = "operator";
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configured operator, if there is one.
@@ -66,85 +66,79 @@ impl Core {
     }
 }
 
-/// Proposes the configured operator whenever this node leads, until the state stores or refuses it.
-pub(crate) async fn run(core: Arc<Core>, shutdown: Shutdown) -> anyhow::Result<()> {
-    let operator = core.identities.operator();
-    while let Some(record) = &operator.record
-        && let Some(wait) = try_to_store(&core, record).await
-    {
-        if !shutdown.sleep(wait).await {
-            return Ok(());
-        }
-    }
-    operator.pending.send_replace(false);
-    // The process exits if a supervised task ends before shutdown.
-    shutdown.requested().await;
-    Ok(())
-}
+/// Proposes the configured operator, until the state stores or refuses it.
+pub(crate) struct FirstOperator(pub(crate) Arc<Core>);
 
-/// Returns the pause before the next attempt, or `None` once the state has decided.
-async fn try_to_store(core: &Core, record: &CredentialRecord) -> Option<Duration> {
-    let CredentialRecord { access_key_id, public_key, principal, grant, .. } = record.clone();
-    if let Some(stored) = core.replica.credentials().get(&access_key_id) {
-        if stored.public_key != public_key || stored.grant != grant {
-            tracing::warn!(
-                %access_key_id,
-                "ignoring the [operator] config section: another API credential already uses the same access \
-                 key"
-            );
-        }
-        return None;
-    }
-    // Followers check too, so that a node that joined later stops accepting a deleted operator.
-    let deleted = query::credential_was_deleted(&*core.replica.read_stale(), &access_key_id);
-    let Ok(deleted) = core.stop_if_fatal(deleted) else { return Some(RETRY_AFTER) };
-    if deleted {
-        tracing::info!(
-            %access_key_id,
-            "ignoring the [operator] config section: it defines an API credential that has been deleted"
-        );
-        return None;
-    }
-    if !core.leads() {
-        return Some(CHECK_EVERY);
-    }
-    let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
-    let unknown =
-        OnDrop(Some(|| core.audit.record_configured_operator(&access_key_id, reason::OUTCOME_UNKNOWN)));
-    let proposed = core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await;
-    if !matches!(proposed, Err(ProposeError::Unknown(_))) {
-        unknown.disarm();
+impl Duty for FirstOperator {
+    const PURPOSE: &str = "store the API credential defined in the [operator] config section";
+
+    fn period(&self) -> Duration {
+        CHECK_EVERY
     }
 
-    match proposed {
-        // The credential is in memory before the outcome arrives, so the next attempt finds it.
-        Ok(Outcome::CredentialSet { changed, .. }) => {
-            if changed {
-                tracing::info!(
-                    %access_key_id,
-                    "stored the API credential defined in the [operator] config section"
-                );
-                core.audit.record_configured_operator(&access_key_id, "OK");
+    async fn lead(&mut self) -> Result<Next> {
+        let core = &self.0;
+        let Some(new) = self.missing()? else { return Ok(self.finish()) };
+        let access_key_id = new.access_key_id;
+        let record = |outcome| core.audit.record_configured_operator(&access_key_id, outcome);
+
+        let unknown = OnDrop(Some(|| record(reason::OUTCOME_UNKNOWN)));
+        let put = CommandKind::PutCredential(new);
+        let proposed = core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await;
+        if !matches!(proposed, Err(ProposeError::Unknown(_))) {
+            unknown.disarm();
+        }
+
+        match proposed? {
+            Outcome::CredentialSet { changed: false, .. } => {}
+            Outcome::CredentialSet { .. } => {
+                tracing::info!(%access_key_id, "stored the API credential defined in the [operator] config section");
+                record("OK");
             }
-            Some(Duration::ZERO)
-        }
-        // Deleted concurrently. The next attempt detects that.
-        Ok(Outcome::Rejected(Reject::CredentialWasDeleted)) => Some(Duration::ZERO),
-        Ok(outcome) => {
-            tracing::warn!(
+            outcome => tracing::warn!(
                 %access_key_id,
                 ?outcome,
                 "the region refused to store the API credential defined in the [operator] config section"
-            );
-            None
+            ),
         }
-        Err(ProposeError::NotLeader { .. }) => Some(CHECK_EVERY),
-        Err(error) => {
-            tracing::debug!(
-                %error,
-                "cannot store the API credential defined in the [operator] config section; retrying"
-            );
-            Some(RETRY_AFTER)
+        Ok(self.finish())
+    }
+
+    /// Followers check too, so that a node that joined later stops accepting a deleted operator.
+    fn follow(&mut self) -> Result<Next> {
+        Ok(if self.missing()?.is_some() { Next::Period } else { self.finish() })
+    }
+}
+
+impl FirstOperator {
+    /// The configured credential, unless the state has or had its access key.
+    fn missing(&self) -> Result<Option<NewCredential>> {
+        let Core { identities, replica, .. } = &*self.0;
+        let Some(record) = identities.operator().record.as_deref() else { return Ok(None) };
+        let CredentialRecord { access_key_id, public_key, principal, grant, .. } = record.clone();
+
+        if let Some(stored) = replica.credentials().get(&access_key_id) {
+            if stored.public_key != public_key || stored.grant != grant {
+                tracing::warn!(
+                    %access_key_id,
+                    "ignoring the [operator] config section: another API credential already uses the same \
+                     access key"
+                );
+            }
+            return Ok(None);
         }
+        if query::credential_was_deleted(&*replica.read_stale(), &access_key_id)? {
+            tracing::info!(
+                %access_key_id,
+                "ignoring the [operator] config section: it defines an API credential that has been deleted"
+            );
+            return Ok(None);
+        }
+        Ok(Some(NewCredential { access_key_id, public_key, principal, grant }))
+    }
+
+    fn finish(&self) -> Next {
+        self.0.identities.operator().pending.send_replace(false);
+        Next::Never
     }
 }

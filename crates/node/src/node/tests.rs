@@ -123,7 +123,7 @@ async fn an_unreadable_state_in_a_running_watch_stops_the_node() {
 #[tokio::test]
 async fn an_unreadable_state_in_the_scheduler_stops_the_node() {
     let Services { core, pods, .. } = corrupt_leader().await;
-    tokio::spawn(scheduler::run(pods));
+    tokio::spawn(duty::run(core.clone(), scheduler::Scheduler::new(pods)));
     assert_stops(core).await;
 }
 
@@ -147,9 +147,11 @@ async fn cancel_at<T>(mut wait: usize, mut work: BoxFuture<'_, T>) -> Option<T> 
 impl Leader {
     /// Lets the tenant create secrets.
     async fn prepare(&self) {
-        tokio::spawn(keeper::run(self.services.keys.clone()));
-        tokio::spawn(keeper::poll(self.services.keys.clone()));
-        tokio::spawn(clock::run(self.services.core.clone(), self.network.clone()));
+        let Services { core, keys, .. } = &self.services;
+        tokio::spawn(keeper::run(keys.clone()));
+        tokio::spawn(duty::run(core.clone(), keeper::Wrapper::new(keys.clone())));
+        tokio::spawn(keeper::poll(keys.clone()));
+        tokio::spawn(clock::run(core.clone(), self.network.clone()));
 
         let mut quota = request(SetQuotaRequest {
             region: "eu".into(),

@@ -15,11 +15,10 @@ use pi_types::limits::VERSION_AGE_MS_MAX;
 use serde_json::json;
 
 use super::Operations;
+use crate::core::duty::{Duty, Next};
 use crate::core::{Call, Core};
 use crate::{Failure, Result};
 
-/// How often the leader checks whether a pass is due.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The interval between passes, by the region's clock. A pass reads the index of all versions.
 const PASS_EVERY_MS: u64 = 600_000;
 /// Versions scanned per view of the state.
@@ -73,16 +72,29 @@ struct Pass {
     history_cleared: u64,
 }
 
-/// Drops unusable versions whenever this node leads.
-pub(crate) async fn run(core: Arc<Core>) -> anyhow::Result<()> {
-    let mut last = None;
-    loop {
-        tokio::time::sleep(CHECK_EVERY).await;
-        if !core.leads() {
-            last = None;
-        } else if let Err(failure) = core.stop_if_fatal(step(&core, &mut last).await) {
-            tracing::debug!(%failure, "cannot erase earlier payloads; retrying");
-        }
+/// Drops unusable versions.
+pub(crate) struct Eraser {
+    core: Arc<Core>,
+    last: Option<Pass>,
+}
+
+impl Eraser {
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { core, last: None }
+    }
+}
+
+impl Duty for Eraser {
+    const PURPOSE: &str = "erase earlier payloads";
+
+    async fn lead(&mut self) -> Result<Next> {
+        step(&self.core, &mut self.last).await?;
+        Ok(Next::Period)
+    }
+
+    fn follow(&mut self) -> Result<Next> {
+        self.last = None;
+        Ok(Next::Period)
     }
 }
 

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use pi_state::query::BoundPod;
 use pi_state::{CommandKind, Header, MachineMeta, Placement, query};
 use pi_types::credential::NodeName;
 use pi_types::limits::MACHINES_MAX;
 use pi_types::pod::Phase;
-use tokio::time::sleep;
+use tokio::sync::watch;
 
 use super::PodService;
 use super::plan::{Candidate, Decision, plan};
 use crate::Result;
+use crate::core::duty::{Duty, Next};
 use crate::core::{Core, View};
 
 /// How often the scheduler checks for machines that became live or lost.
@@ -39,26 +39,44 @@ struct Inputs {
     lost: HashSet<NodeName>,
 }
 
-pub(crate) async fn run(machines: Arc<PodService>) -> anyhow::Result<()> {
-    let mut changed = machines.core.replica().pods_changed();
-    let mut settled = None;
-    loop {
-        if machines.core.leads() {
-            changed.borrow_and_update();
-            settled = machines.core.stop_if_fatal(round(&machines, settled).await).unwrap_or_default();
-        } else {
-            machines.heartbeats.forget();
-            settled = None;
-        }
-        tokio::select! {
-            () = sleep(CHECK_EVERY) => {}
-            Ok(()) = changed.changed() => {}
-        }
+pub(crate) struct Scheduler {
+    service: Arc<PodService>,
+    pods: watch::Receiver<u64>,
+    /// The inputs of the last round, if it succeeded.
+    settled: Option<Inputs>,
+}
+
+impl Scheduler {
+    pub(crate) fn new(service: Arc<PodService>) -> Self {
+        Self { pods: service.core.replica().pods_changed(), service, settled: None }
     }
 }
 
-/// Decides and proposes. Returns its inputs, or `None` if a proposal failed and must be retried.
-async fn round(context: &PodService, settled: Option<Inputs>) -> Result<Option<Inputs>> {
+impl Duty for Scheduler {
+    const PURPOSE: &str = "schedule pods";
+
+    fn period(&self) -> Duration {
+        CHECK_EVERY
+    }
+
+    async fn changed(&mut self) {
+        _ = self.pods.changed().await;
+    }
+
+    async fn lead(&mut self) -> Result<Next> {
+        self.settled = Some(round(&self.service, self.settled.take()).await?);
+        Ok(Next::Period)
+    }
+
+    fn follow(&mut self) -> Result<Next> {
+        self.service.heartbeats.forget();
+        self.settled = None;
+        Ok(Next::Period)
+    }
+}
+
+/// Decides and proposes. Returns its inputs.
+async fn round(context: &PodService, settled: Option<Inputs>) -> Result<Inputs> {
     let heartbeats = context.heartbeats();
     let view = context.core.replica().read_stale();
     let machines = query::machines(&*view, None, MACHINES_MAX)?;
@@ -70,11 +88,10 @@ async fn round(context: &PodService, settled: Option<Inputs>) -> Result<Option<I
         revision: Header::read(&*view)?.revision,
     };
 
-    if settled.as_ref() == Some(&inputs) {
-        return Ok(settled);
+    if settled.as_ref() != Some(&inputs) {
+        propose(&context.core, decide(view, machines, &inputs)?).await?;
     }
-    let decisions = decide(view, machines, &inputs)?;
-    Ok(propose(&context.core, decisions).await.then_some(inputs))
+    Ok(inputs)
 }
 
 fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec<Decision>> {
@@ -116,29 +133,17 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
     Ok(decisions)
 }
 
-/// Returns whether every decision was applied or rejected. A rejection means that the state has
+/// Succeeds if every decision was applied or rejected. A rejection means that the state has
 /// changed, and that change starts another round.
-async fn propose(core: &Core, decisions: Vec<Decision>) -> bool {
-    let mut rest = decisions.into_iter();
-    let mut running = FuturesUnordered::new();
-    let mut done = true;
-    loop {
-        while running.len() < PROPOSALS_MAX {
-            let Some(Decision { place, uid, placement }) = rest.next() else { break };
-            let namespace = place.namespace;
-            let name = place.name;
-            let kind = CommandKind::PlacePod { namespace, name, uid, placement };
-            running.push(core.propose_as_node(Some(place.tenant), kind, Instant::now() + PROPOSE_TIMEOUT));
-        }
-        match running.next().await {
-            Some(Ok(_)) => {}
-            Some(Err(error)) => {
-                tracing::debug!(%error, "cannot schedule a pod; retrying");
-                done = false;
-                // The remaining proposals would fail too. The next round decides them again.
-                rest = Vec::new().into_iter();
-            }
-            None => return done,
-        }
+async fn propose(core: &Core, decisions: Vec<Decision>) -> Result<()> {
+    let proposals = futures::stream::iter(decisions).map(|Decision { place, uid, placement }| {
+        let kind = CommandKind::PlacePod { namespace: place.namespace, name: place.name, uid, placement };
+        core.propose_as_node(Some(place.tenant), kind, Instant::now() + PROPOSE_TIMEOUT)
+    });
+
+    let mut outcomes = proposals.buffer_unordered(PROPOSALS_MAX);
+    while let Some(outcome) = outcomes.next().await {
+        outcome?;
     }
+    Ok(())
 }

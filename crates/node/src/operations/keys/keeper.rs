@@ -8,24 +8,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pi_raft::ProposeError;
 use pi_seal::health::State;
 use pi_seal::{Keyring, WrappedSeed, kms};
 use pi_state::query::Seed;
 use pi_state::{CommandKind, Outcome, Reject};
 use pi_types::SeedId;
+use tokio::sync::watch;
 
 use super::Keys;
 use crate::Failure;
+use crate::core::duty::{Duty, Next};
 use crate::sealing::wrapped;
 
-/// The interval while the region has no seed, and after a proposal lost a race.
+/// The leader's interval while the region has no seed.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// The normal interval, within which a new leader finds unfinished work. A change of the seeds or
-/// of the KMS's key wakes the task immediately.
+/// The normal interval. A change of the seeds or of the KMS's key ends it.
 const IDLE: Duration = Duration::from_secs(1);
-/// The pause after a KMS call or a proposal failed.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a retired seed stays in memory. A request that read the state before the retirement
 /// must still be able to open its payload.
@@ -38,8 +36,8 @@ enum Error {
     Kms(#[from] kms::Error),
     #[error("this version of pi-region cannot read the stored encryption seed {0}")]
     Unreadable(SeedId),
-    #[error("cannot read the node's database")]
-    State(#[from] Failure),
+    #[error("{0}")]
+    Region(#[from] Failure),
     #[error(
         "cannot switch to a new KMS key: the KMS plugin reports {status} as its current key, but encrypts \
          with key {encrypt}. If this persists, check the KMS plugin's configuration"
@@ -78,51 +76,39 @@ pub(crate) async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Announces changes of the stored seeds and of the KMS's key.
+struct Changes {
+    seeds: watch::Receiver<u64>,
+    key_ids: watch::Receiver<Option<String>>,
+}
+
+impl Changes {
+    fn of(node: &Keys) -> Self {
+        Self { seeds: node.core.replica().seeds_changed(), key_ids: node.sealing.monitor().key_ids() }
+    }
+
+    async fn next(&mut self) {
+        tokio::select! {
+            _ = self.seeds.changed() => {}
+            _ = self.key_ids.changed() => {}
+        }
+    }
+}
+
 /// Keeps this node's keyring in sync with the stored seeds. Failures are retried.
 pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
-    let mut seeds = node.core.replica().seeds_changed();
-    let mut keys = node.sealing.monitor().key_ids();
+    let mut changes = Changes::of(&node);
     let mut retired = BTreeMap::new();
-    let mut pause = None;
-    let mut logged_trouble = None;
-    let mut logged_concern = None;
+    let mut logged = None;
     loop {
-        seeds.mark_unchanged();
-        keys.mark_unchanged();
-
         let trouble = open(&node, &mut retired).await.err().map(|trouble| trouble.to_string());
-        let (wait, concern) = match lead(&node, &mut pause).await {
-            Ok(_) if trouble.is_some() => (RETRY_AFTER, None),
-            Ok(wait) => (wait, None),
-            Err(why) => (RETRY_AFTER, Some(why.to_string())),
-        };
-
-        // A failure repeats in every iteration, so log only changes.
-        if trouble != logged_trouble {
-            match &trouble {
-                Some(trouble) => {
-                    tracing::warn!(%trouble, "cannot decrypt some of the region's encryption seeds")
-                }
-                None => tracing::info!("decrypted all of the region's encryption seeds"),
-            }
+        match &trouble {
+            _ if trouble == logged => {}
+            Some(trouble) => tracing::warn!(%trouble, "cannot decrypt some of the region's encryption seeds"),
+            None => tracing::info!("decrypted all of the region's encryption seeds"),
         }
-        if concern != logged_concern {
-            node.sealing.set_leader_error(concern.clone());
-            if let Some(concern) = &concern {
-                tracing::warn!(
-                    %concern,
-                    "the leader cannot create or update the region's encryption seed"
-                );
-            }
-        }
-        logged_trouble = trouble;
-        logged_concern = concern;
-
-        tokio::select! {
-            () = tokio::time::sleep(wait) => {}
-            _ = seeds.changed() => {}
-            _ = keys.changed() => {}
-        }
+        logged = trouble;
+        _ = tokio::time::timeout(IDLE, changes.next()).await;
     }
 }
 
@@ -181,28 +167,57 @@ async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<()
     trouble.map_or(Ok(()), Err)
 }
 
-/// On the leader, creates the first seed or rewraps seeds. Returns the pause until the next call.
-async fn lead(node: &Keys, pause: &mut Option<Pause>) -> Result<Duration, Error> {
-    let stored = node.stored()?;
-    let leads = node.core.leads();
-    let monitor = node.sealing.monitor();
+/// Creates the first seed, and rewraps seeds.
+pub(crate) struct Wrapper {
+    node: Arc<Keys>,
+    changes: Changes,
+    pause: Option<Pause>,
+}
 
-    // A new region needs its first seed.
+impl Wrapper {
+    pub(crate) fn new(node: Arc<Keys>) -> Self {
+        Self { changes: Changes::of(&node), node, pause: None }
+    }
+}
+
+impl Duty for Wrapper {
+    const PURPOSE: &str = "create or update the region's encryption seed";
+
+    fn period(&self) -> Duration {
+        if self.node.stored().is_ok_and(|stored| stored.active.is_none()) { CHECK_EVERY } else { IDLE }
+    }
+
+    async fn changed(&mut self) {
+        self.changes.next().await;
+    }
+
+    async fn lead(&mut self) -> Result<Next, Failure> {
+        let cause = match wrap(&self.node, &mut self.pause).await {
+            Err(Error::Region(failure)) => return Err(failure),
+            wrapped => wrapped.err().map(|error| error.to_string()),
+        };
+        self.node.sealing.set_leader_error(cause.clone());
+        cause.map_or(Ok(Next::Period), |cause| Err(Failure::SealUnavailable { cause }))
+    }
+
+    fn follow(&mut self) -> Result<Next, Failure> {
+        self.node.sealing.set_leader_error(None);
+        Ok(Next::Period)
+    }
+}
+
+async fn wrap(node: &Keys, pause: &mut Option<Pause>) -> Result<(), Error> {
+    let stored = node.stored()?;
+    let monitor = node.sealing.monitor();
+    if monitor.may_write().is_err() {
+        return Ok(());
+    }
     if stored.active.is_none() {
-        if !leads || monitor.may_write().is_err() {
-            return Ok(CHECK_EVERY);
-        }
-        let put = node.new_seed(SeedId::NONE).await?;
-        return Ok(propose(node, put).await);
+        return propose(node, node.new_seed(SeedId::NONE).await?).await;
     }
 
     // Rewrap each seed that is not under the KMS's current key.
-    let polled = monitor.key_ids().borrow().clone();
-    let Some(polled) = polled else { return Ok(IDLE) };
-    if !leads || monitor.may_write().is_err() {
-        return Ok(IDLE);
-    }
-
+    let Some(polled) = monitor.key_ids().borrow().clone() else { return Ok(()) };
     let mut trouble = None;
     for seed in &stored.seeds {
         if decode(seed)?.key_id == polled {
@@ -217,8 +232,9 @@ async fn lead(node: &Keys, pause: &mut Option<Pause>) -> Result<Duration, Error>
         }
     }
 
-    let Some(trouble) = trouble else { return Ok(IDLE) };
+    let Some(trouble) = trouble else { return Ok(()) };
     let interval = match trouble {
+        Error::Region(_) => return Err(trouble),
         Error::KeysDiffer { .. } => monitor.windows().poll,
         _ => monitor.windows().poll_failing,
     };
@@ -256,8 +272,7 @@ async fn rewrap(node: &Keys, seed: &Seed) -> Result<(), Error> {
     );
     // If the seed was retired meanwhile, `expect_active` makes the state machine refuse this.
     let wrapped = wrapped::encode(rewrapped);
-    propose(node, CommandKind::PutSeed { seed_id: seed.id, wrapped, expect_active: seed.id }).await;
-    Ok(())
+    propose(node, CommandKind::PutSeed { seed_id: seed.id, wrapped, expect_active: seed.id }).await
 }
 
 fn decode(seed: &Seed) -> Result<WrappedSeed, Error> {
@@ -268,30 +283,21 @@ async fn unwrap(node: &Keys, seed: &Seed) -> Result<pi_seal::Seed, Error> {
     Ok(kms::unwrap_seed(node.sealing.monitor().kms(), &decode(seed)?).await?)
 }
 
-async fn propose(node: &Keys, put: CommandKind) -> Duration {
-    match node.core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
-        Ok(Outcome::SeedPut { active }) => {
-            tracing::info!(
-                seed = %active,
-                "stored an encryption seed (the log field \"seed\" is the ID of the active seed)"
-            );
-            Duration::ZERO
-        }
-        Ok(Outcome::Rejected(Reject::SeedMoved { active })) => {
-            tracing::info!(
-                seed = %active,
-                "skipped storing an encryption seed: another operation changed the region's seed first"
-            );
-            CHECK_EVERY
-        }
-        Ok(outcome) => {
+async fn propose(node: &Keys, put: CommandKind) -> Result<(), Error> {
+    let proposed = node.core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await;
+    match proposed.map_err(Failure::from)? {
+        Outcome::SeedPut { active } => tracing::info!(
+            seed = %active,
+            "stored an encryption seed (the log field \"seed\" is the ID of the active seed)"
+        ),
+        Outcome::Rejected(Reject::SeedMoved { active }) => tracing::info!(
+            seed = %active,
+            "skipped storing an encryption seed: another operation changed the region's seed first"
+        ),
+        outcome => {
             tracing::warn!(?outcome, "the region refused to store an encryption seed");
-            RETRY_AFTER
-        }
-        Err(ProposeError::NotLeader { .. }) => CHECK_EVERY,
-        Err(error) => {
-            tracing::debug!(%error, "cannot store an encryption seed; retrying");
-            RETRY_AFTER
+            return Err(Failure::UnexpectedOutcome.into());
         }
     }
+    Ok(())
 }

@@ -18,15 +18,14 @@ use pi_state::query::{ResealBatch, SecretPlace, Seeds, VersionId};
 use pi_state::{CommandKind, Fatal, Outcome, RESEALS_ADD_SUMMARIES, Read, Reject, SealedPayload, query};
 use pi_types::SeedId;
 use pi_types::docker_config::Summary;
-use tokio::time::timeout;
+use tokio::sync::watch;
 
 use super::Keys;
+use crate::core::duty::{Duty, Next};
 use crate::operations::history::drop_version;
 use crate::sealing::Error;
 use crate::{Failure, Result};
 
-/// How often the leader checks for work. A change of the seeds wakes the task immediately.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a pass without progress, unless the state changes. An operator must intervene.
 const UNREADABLE_AFTER: Duration = Duration::from_secs(60);
 /// Payloads scanned per view of the state.
@@ -62,56 +61,69 @@ enum Attempt {
     SeedNotOpen(String),
 }
 
-/// Reseals payloads and retires seeds whenever this node leads. Failures are retried.
-pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
-    let mut seeds = node.core.replica().seeds_changed();
-    let mut stuck = None;
-    loop {
-        seeds.mark_unchanged();
-        let wait = node.core.stop_if_fatal(step(&node, &mut stuck).await).unwrap_or_else(|failure| {
-            tracing::debug!(%failure, "re-encryption was interrupted; retrying");
-            CHECK_EVERY
-        });
-        _ = timeout(wait, seeds.changed()).await;
+/// Reseals payloads and retires seeds.
+pub(crate) struct Resealer {
+    node: Arc<Keys>,
+    seeds: watch::Receiver<u64>,
+    stuck: Option<StalledPass>,
+}
+
+impl Resealer {
+    pub(crate) fn new(node: Arc<Keys>) -> Self {
+        Self { seeds: node.core.replica().seeds_changed(), node, stuck: None }
     }
 }
 
-/// Reseals the secrets that have no summary, once this node leads and the upgrade is finalized.
-pub(crate) async fn add_summaries(node: Arc<Keys>) -> anyhow::Result<()> {
-    // Every new payload has a summary, so the work ends. The second pass finds a write that was in
-    // flight when the upgrade was finalized.
-    let mut complete_passes = 0;
-    while complete_passes < 2 {
-        tokio::time::sleep(CHECK_EVERY).await;
-        let may_write = node.core.leads() && node.adds_summaries() && node.disk.full().is_none();
-        if !may_write {
-            continue;
-        }
+impl Duty for Resealer {
+    const PURPOSE: &str = "re-encrypt secrets";
 
-        let Some(active) = node.sealing.keyring().active() else { continue };
+    async fn changed(&mut self) {
+        _ = self.seeds.changed().await;
+    }
+
+    async fn lead(&mut self) -> Result<Next> {
+        step(&self.node, &mut self.stuck).await
+    }
+}
+
+/// Reseals the secrets that have no summary, once the upgrade is finalized.
+pub(crate) struct Summaries {
+    node: Arc<Keys>,
+    /// Every new payload has a summary, so the work ends. A second pass finds a write that was in
+    /// flight when the upgrade was finalized.
+    had_complete_pass: bool,
+}
+
+impl Summaries {
+    pub(crate) fn new(node: Arc<Keys>) -> Self {
+        Self { node, had_complete_pass: false }
+    }
+}
+
+impl Duty for Summaries {
+    const PURPOSE: &str = "add registries and expiry times to secrets that an older release created";
+
+    async fn lead(&mut self) -> Result<Next> {
+        let node = &*self.node;
+        let may_write = node.adds_summaries() && node.disk.full().is_none();
+        let Some(active) = node.sealing.keyring().active().filter(|_| may_write) else {
+            return Ok(Next::Period);
+        };
 
         let scan = |state: &dyn Read, after: Option<&SecretPlace>| {
             query::payloads_without_summary(state, after, BATCH)
         };
-        match node.core.stop_if_fatal(pass(&node, active, scan, IfUnreadable::Keep).await) {
-            Ok(Pass { resealed: 0, unreadable: 0, .. }) => complete_passes += 1,
-            Ok(Pass { resealed: 0, .. }) => tokio::time::sleep(UNREADABLE_AFTER).await,
-            Ok(Pass { resealed, .. }) => {
-                tracing::info!(
-                    secrets = resealed,
-                    "added metadata (registries and expiry times) to secrets that an older release created"
-                );
-            }
-            Err(failure) => {
-                tracing::debug!(
-                    %failure,
-                    "cannot add metadata (registries and expiry times) to secrets that an older release \
-                     created; retrying"
-                )
-            }
+        match pass(node, active, scan, IfUnreadable::Keep).await? {
+            Pass { resealed: 0, unreadable: 0, .. } if self.had_complete_pass => return Ok(Next::Never),
+            Pass { resealed: 0, unreadable: 0, .. } => self.had_complete_pass = true,
+            Pass { resealed: 0, .. } => return Ok(Next::After(UNREADABLE_AFTER)),
+            Pass { resealed, .. } => tracing::info!(
+                secrets = resealed,
+                "added metadata (registries and expiry times) to secrets that an older release created"
+            ),
         }
+        Ok(Next::Period)
     }
-    std::future::pending().await
 }
 
 impl Keys {
@@ -144,14 +156,11 @@ impl StalledPass {
     }
 }
 
-/// Retires unused seeds and runs one pass. Returns the pause until the next step.
-async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> {
-    if !node.core.leads() {
-        return Ok(CHECK_EVERY);
-    }
+/// Retires unused seeds and runs one pass.
+async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Next> {
     let seeds = node.stored()?;
     let Some(active) = seeds.active.filter(|active| node.sealing.keyring().active() == Some(*active)) else {
-        return Ok(CHECK_EVERY);
+        return Ok(Next::Period);
     };
 
     // A seed whose payloads do not open must not keep the others from being retired.
@@ -164,13 +173,13 @@ async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> 
         && left > 0
         && !before.is_repaired(&*node.core.replica().read_stale())?
     {
-        return Ok(CHECK_EVERY);
+        return Ok(Next::Period);
     }
     *stuck = None;
     if left > 0 {
         // Resealing writes every payload again.
         if node.disk.full().is_some() {
-            return Ok(CHECK_EVERY);
+            return Ok(Next::Period);
         }
         tracing::info!(
             payloads = left,
@@ -192,11 +201,11 @@ async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> 
         }
         if pass.resealed == 0 && pass.unreadable > 0 {
             *stuck = Some(StalledPass { since: Instant::now(), active, left, blocker: pass.blocker });
-            return Ok(CHECK_EVERY);
+            return Ok(Next::Period);
         }
-        return Ok(Duration::ZERO);
+        return Ok(Next::After(Duration::ZERO));
     }
-    Ok(CHECK_EVERY)
+    Ok(Next::Period)
 }
 
 /// Retires the inactive seeds that no payload uses.
