@@ -20,8 +20,9 @@ use crate::{Client, Credential, Error, Inner};
 
 /// Long enough for an election (0.3 to 0.6 s) and several retries.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
-/// Idle time after which a ping checks that the connection is alive.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Idle time after which a ping checks that the connection is alive. With the timeout, it lets a
+/// watch resume within 10 s after its gateway's machine dies.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See [`Client::builder`].
