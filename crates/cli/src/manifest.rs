@@ -3,6 +3,7 @@
 //! a password or a key.
 
 pub mod access;
+mod field;
 pub mod import;
 mod scalar;
 mod secret;
@@ -16,6 +17,7 @@ use pi_types::pod::Manifest;
 use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
 use self::access::Declaration;
+use self::field::Field;
 use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
@@ -62,6 +64,8 @@ pub(crate) struct Header {
     pub namespace: Option<Namespace>,
     /// The region that the object was read from, if `pi get` wrote the document.
     pub region: Option<String>,
+    /// The revision that the object had in that region.
+    pub revision: Option<u64>,
 }
 
 pub(crate) enum Content {
@@ -118,11 +122,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
     let mut yaml_warnings = Vec::new();
     let documents = objects(&sources, &read_object, &mut yaml_warnings);
 
-    // A warning can explain an error: `on` and `yes` are the same key.
     yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| cx.warn(warning));
-    if yaml_warnings.len() > MESSAGES_MAX {
-        cx.warn(&format!("{} more YAML warnings are not shown", yaml_warnings.len() - MESSAGES_MAX));
-    }
 
     let documents =
         documents.map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
@@ -210,30 +210,14 @@ fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<V
         other => return Err(format!("{place}: expected an object, found {}", other.kind())),
     }
 
-    let kind = match required_string(document, "kind", "kind").map_err(refused)? {
+    let kind = match Field::root(document).required("kind").map_err(refused)? {
         "Secret" => Kind::Secret,
         "Pod" => Kind::Pod,
         kind @ (access::CREDENTIAL | access::QUOTA) => {
             let declaration = access::read(document, kind, place).map_err(refused)?;
             return Ok(vec![Item::Access(Box::new(declaration))]);
         }
-        list @ ("List" | "SecretList" | "PodList") => {
-            let items = match document.get("items") {
-                Some(Node::Seq(items)) => items.as_slice(),
-                Some(Node::Null) | None => &[],
-                Some(other) => {
-                    return Err(format!("{place}: items: expected a list, found {}", other.kind()));
-                }
-            };
-            return all(items.iter().enumerate().map(|(index, item)| {
-                let completed = completed_item(item, list);
-                read_document(
-                    completed.as_ref().unwrap_or(item),
-                    &format!("{place}, item {}", index + 1),
-                    read,
-                )
-            }));
-        }
+        list @ ("List" | "SecretList" | "PodList") => return read_list(document, list, place, read),
         other => {
             let reason = format!("{other:?} is not supported; pi accepts Secret, Pod, Credential and Quota");
             return Err(refused(Invalid::new("kind", reason)));
@@ -241,6 +225,28 @@ fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<V
     };
 
     read(document, kind, place).map(|object| vec![Item::Object(object)])
+}
+
+fn read_list<T>(list: &Node, kind: &str, place: &str, read: Read<'_, T>) -> Result<Vec<Item<T>>, String> {
+    let refused = |invalid: Invalid| refusal(place, &invalid);
+    let list = Field::root(list);
+    let items = match list.get("items").node {
+        Node::Seq(items) => items.as_slice(),
+        Node::Null => &[],
+        _ => return Err(refused(list.get("items").expected("a list"))),
+    };
+
+    let items = all(items.iter().enumerate().map(|(index, item)| {
+        let completed = completed_item(item, kind);
+        read_document(completed.as_ref().unwrap_or(item), &format!("{place}, item {}", index + 1), read)
+    }))?;
+
+    // An unknown field may be a misspelt `items`, or a restriction that was appended to an export.
+    if !items.iter().any(|item| matches!(item, Item::Object(_))) {
+        list.allow_only(&["apiVersion", "kind", "metadata", "items"]).map_err(refused)?;
+        list.get("metadata").allow_only(&["resourceVersion", "selfLink", "continue"]).map_err(refused)?;
+    }
+    Ok(items)
 }
 
 /// Kubernetes' API leaves `kind` and `apiVersion` out of the items of a `SecretList` or `PodList`.
@@ -261,19 +267,18 @@ fn completed_item(item: &Node, list_kind: &str) -> Option<Node> {
 }
 
 fn read_header(document: &Node, kind: Kind, place: &str) -> Result<Header, Invalid> {
-    let metadata = document.get("metadata").unwrap_or(&Node::Null);
-    let name = required_string(metadata, "name", "metadata.name")?.to_owned();
-    kind.check_name(&name).map_err(|invalid| Invalid::new("metadata.name", invalid.reason))?;
-    let namespace = optional_string(metadata, "namespace", "metadata.namespace")?
-        .filter(|namespace| !namespace.is_empty());
-    let namespace = namespace.map(str::parse::<Namespace>).transpose();
-    let namespace = namespace.map_err(|invalid| Invalid::new("metadata.namespace", invalid.reason))?;
-    Ok(Header { place: place.to_owned(), kind, name, namespace, region: read_region(document) })
-}
+    let metadata = Field::root(document).get("metadata");
+    let name = metadata.required("name")?.to_owned();
+    kind.check_name(&name).map_err(|invalid| metadata.get("name").invalid(invalid.reason))?;
+    let namespace = match metadata.get("namespace").string()? {
+        None | Some("") => None,
+        Some(_) => Some(metadata.parse("namespace")?),
+    };
 
-fn read_region(document: &Node) -> Option<String> {
-    let Node::String(region) = document.get("metadata")?.get("region")? else { return None };
-    (!region.is_empty()).then(|| region.to_string())
+    let exported = |key| metadata.get(key).string().ok().flatten().filter(|text| !text.is_empty());
+    let region = exported("region").map(str::to_owned);
+    let revision = exported("resourceVersion").and_then(|text| text.parse().ok());
+    Ok(Header { place: place.to_owned(), kind, name, namespace, region, revision })
 }
 
 /// Reads a pod. The error has a line for each validation failure.
@@ -290,43 +295,11 @@ fn read_pod(document: &Node, place: &str) -> Result<Document, String> {
         lines.join("\n")
     })?;
 
-    let name = manifest.name().to_string();
-    let namespace = manifest.namespace().cloned();
     Ok(Document {
-        header: Header {
-            place: place.into(),
-            kind: Kind::Pod,
-            name,
-            namespace,
-            region: read_region(document),
-        },
+        header: read_header(document, Kind::Pod, place).map_err(|invalid| refusal(place, &invalid))?,
         warnings: manifest.warnings().to_vec(),
         content: Content::Pod(Box::new(manifest)),
     })
-}
-
-fn required_string<'a>(node: &'a Node, key: &str, field: &str) -> Result<&'a str, Invalid> {
-    optional_string(node, key, field)?.ok_or_else(|| {
-        let other = node.keys().find(|other| other.eq_ignore_ascii_case(key) && *other != key);
-        let hint = other.map_or(String::new(), |other| {
-            format!("; field names are case-sensitive, so change {other:?} to {key:?}")
-        });
-        Invalid::new(field, format!("Required value{hint}"))
-    })
-}
-
-fn optional_string<'a>(node: &'a Node, key: &str, field: &str) -> Result<Option<&'a str>, Invalid> {
-    string_or_null(node.get(key).unwrap_or(&Node::Null), field)
-}
-
-fn string_or_null<'a>(node: &'a Node, field: &str) -> Result<Option<&'a str>, Invalid> {
-    match node {
-        Node::Null => Ok(None),
-        Node::String(text) => Ok(Some(text)),
-        other => {
-            Err(Invalid::new(field, format!("expected a string, found {}: put it in quotes", other.kind())))
-        }
-    }
 }
 
 #[cfg(test)]

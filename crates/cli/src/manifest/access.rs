@@ -15,7 +15,7 @@ use pi_types::limits::{PODS_QUOTA_MAX, SECRETS_QUOTA_MAX};
 use pi_types::{Invalid, TenantId};
 use serde_json::{Value, json};
 
-use super::{optional_string, required_string};
+use super::Field;
 use crate::output;
 
 /// The `apiVersion` of Pi's own kinds.
@@ -25,8 +25,6 @@ pub(super) const QUOTA: &str = "Quota";
 
 /// Fields of `metadata` that Helm and kustomize add. A region does not store them.
 const NOT_STORED: [&str; 2] = ["labels", "annotations"];
-/// Maximum edit distance between an unknown field and a suggested one.
-const EDIT_DISTANCE_MAX: usize = 2;
 
 /// A validated credential or quota, and where it was found.
 #[derive(Clone, Debug)]
@@ -132,19 +130,20 @@ pub(super) fn check_unique(declarations: &[Declaration]) -> Result<(), String> {
 
 /// Reads a document whose kind is [`CREDENTIAL`] or [`QUOTA`]. Stops at the first error.
 pub(super) fn read(document: &Node, kind: &str, place: &str) -> Result<Declaration, Invalid> {
-    if document.get("access-key").is_some() {
+    let document = Field::root(document);
+    if document.has("access-key") {
         let reason = "this is a credential file, not a manifest. To register it in the regions that lack it: \
                       `pi credential create --resume FILE`";
         return Err(Invalid::new("", reason));
     }
-    if optional_string(document, "apiVersion", "apiVersion")? != Some(API_VERSION) {
+    if document.get("apiVersion").string()? != Some(API_VERSION) {
         return Err(Invalid::new("apiVersion", format!("must be {API_VERSION:?} for a {kind}")));
     }
-    check_fields(document, "", &["apiVersion", "kind", "metadata", "spec", "status"])?;
+    document.allow_only(&["apiVersion", "kind", "metadata", "spec", "status"])?;
 
-    let metadata = object(document, "metadata")?;
-    let spec = object(document, "spec")?;
-    if metadata.get("namespace").is_some() {
+    let metadata = &document.get("metadata");
+    let spec = &document.get("spec");
+    if metadata.has("namespace") {
         let reason = match kind {
             CREDENTIAL => {
                 "not supported. To limit the credential to namespaces, list them in spec.namespaces"
@@ -158,27 +157,38 @@ pub(super) fn read(document: &Node, kind: &str, place: &str) -> Result<Declarati
         CREDENTIAL => Declared::Credential(read_credential(metadata, spec)?),
         _ => Declared::Quota(read_quota(metadata, spec)?),
     };
-    let not_stored = NOT_STORED.into_iter().filter(|field| metadata.get(field).is_some());
-    let disabled = document.get("status").and_then(|status| status.get("disabled"));
+    let not_stored = NOT_STORED.into_iter().filter(|field| metadata.has(field));
     Ok(Declaration {
         place: place.to_owned(),
         declared,
-        was_disabled: matches!(disabled, Some(Node::Bool(true))),
+        was_disabled: read_status(&document.get("status"), kind)?,
         warnings: not_stored.map(|field| format!("metadata.{field} is not stored for a {kind}")).collect(),
     })
 }
 
-fn read_credential(metadata: &Node, spec: &Node) -> Result<Credential, Invalid> {
-    check_fields(metadata, "metadata.", &[["name", "tenant"], NOT_STORED].concat())?;
-    let tenant = read_tenant(metadata, "tenant")?;
-    let name = DeclaredName::new(tenant.clone(), required_string(metadata, "name", "metadata.name")?);
+/// Returns `disabled`. An export ends with its status, so an appended restriction lands here.
+fn read_status(status: &Field<'_>, kind: &str) -> Result<bool, Invalid> {
+    let known: &[&str] = match kind {
+        CREDENTIAL => &["accessKey", "audience", "disabled", "regions"],
+        _ => &["regions"],
+    };
+    status.allow_only(known).map_err(|Invalid { field, reason }| {
+        Invalid::new(field, format!("{reason}. Settings belong under spec"))
+    })?;
+
+    optional(status, "accessKey", string)?;
+    optional(status, "audience", string)?;
+    optional(status, "regions", strings)?;
+    Ok(optional(status, "disabled", boolean)?.unwrap_or_default())
+}
+
+fn read_credential(metadata: &Field<'_>, spec: &Field<'_>) -> Result<Credential, Invalid> {
+    metadata.allow_ignoring(&["name", "tenant"], &NOT_STORED)?;
+    let tenant: TenantId = metadata.parse("tenant")?;
+    let name = DeclaredName::new(tenant.clone(), metadata.required("name")?);
     let name = name.map_err(|invalid| Invalid::new("metadata.name", invalid.reason))?;
 
-    check_fields(
-        spec,
-        "spec.",
-        &["roles", "namespaces", "namespaceFromToken", "expires", "issuer", "claims"],
-    )?;
+    spec.allow_only(&["roles", "namespaces", "namespaceFromToken", "expires", "issuer", "claims"])?;
     let Some(issuer) = optional(spec, "issuer", string)? else {
         let reason = "Required value: a manifest holds no secret key, so its credential logs in with an \
                       issuer's tokens. To list the issuers: `pi get issuers`";
@@ -200,114 +210,68 @@ fn read_credential(metadata: &Node, spec: &Node) -> Result<Credential, Invalid> 
     Ok(Credential { name, grant })
 }
 
-fn read_quota(metadata: &Node, spec: &Node) -> Result<Quota, Invalid> {
-    check_fields(metadata, "metadata.", &[&["name"], &NOT_STORED[..]].concat())?;
-    let tenant = read_tenant(metadata, "name")?;
+fn read_quota(metadata: &Field<'_>, spec: &Field<'_>) -> Result<Quota, Invalid> {
+    metadata.allow_ignoring(&["name"], &NOT_STORED)?;
+    let tenant: TenantId = metadata.parse("name")?;
 
-    check_fields(spec, "spec.", &["secrets", "pods"])?;
-    let secrets = optional(spec, "secrets", |node| count(node, SECRETS_QUOTA_MAX))?;
-    let pods = optional(spec, "pods", |node| count(node, PODS_QUOTA_MAX))?;
+    spec.allow_only(&["secrets", "pods"])?;
+    let secrets = optional(spec, "secrets", |field| count(field, SECRETS_QUOTA_MAX))?;
+    let pods = optional(spec, "pods", |field| count(field, PODS_QUOTA_MAX))?;
     if secrets.or(pods).is_none() {
         return Err(Invalid::new("spec", "Required value: set secrets, pods or both"));
     }
     Ok(Quota { tenant, secrets, pods })
 }
 
-fn read_tenant(metadata: &Node, key: &str) -> Result<TenantId, Invalid> {
-    let field = format!("metadata.{key}");
-    let name = required_string(metadata, key, &field)?;
-    name.parse().map_err(|invalid: Invalid| Invalid::new(field, invalid.reason))
-}
-
-fn object<'a>(document: &'a Node, key: &str) -> Result<&'a Node, Invalid> {
-    match document.get(key) {
-        Some(object @ Node::Map(_)) => Ok(object),
-        None | Some(Node::Null) => Err(Invalid::new(key, "Required value")),
-        Some(other) => Err(Invalid::new(key, expected("an object", other))),
-    }
-}
-
-/// Refuses an unknown field. `path` is that of `object`, with a final dot.
-fn check_fields(object: &Node, path: &str, known: &[&str]) -> Result<(), Invalid> {
-    let Some(unknown) = object.keys().find(|key| !known.contains(key)) else { return Ok(()) };
-
-    // Any other text could be a misplaced key, or very long.
-    let is_word =
-        unknown.len() <= 32 && unknown.bytes().all(|it| it.is_ascii_alphabetic() || b"-_".contains(&it));
-    let shown = if is_word { unknown } else { "…" };
-
-    let is_similar = |field: &&&str| {
-        strsim::osa_distance(&shown.to_lowercase(), &field.to_lowercase()) <= EDIT_DISTANCE_MAX
-    };
-    let reason = match known.iter().find(is_similar) {
-        Some(field) => format!("unknown field: did you mean {field:?}?"),
-        None => format!("unknown field. The fields here are {}", known.join(", ")),
-    };
-    Err(Invalid::new(format!("{path}{shown}"), reason))
-}
-
-/// Reads a field of `spec`. The field may be absent, but not empty.
+/// Reads a field that may be absent, but not empty.
 fn optional<T>(
-    spec: &Node,
+    object: &Field<'_>,
     key: &str,
-    read: impl Fn(&Node) -> Result<T, String>,
+    read: impl Fn(&Field<'_>) -> Result<T, Invalid>,
 ) -> Result<Option<T>, Invalid> {
-    let read = |node: &Node| match node {
-        Node::Null => Err("has no value. Add one, or remove the field".to_owned()),
-        Node::Seq(items) if items.is_empty() => {
-            Err("is an empty list. Add a value, or remove the field".to_owned())
-        }
-        _ => read(node),
+    let field = object.get(key);
+    let fault = match object.node.get(key) {
+        None => return Ok(None),
+        Some(Node::Null) => "has no value",
+        Some(Node::Seq(items)) if items.is_empty() => "is an empty list",
+        Some(Node::Map(entries)) if entries.is_empty() => "is an empty object",
+        Some(_) => return read(&field).map(Some),
     };
-    spec.get(key).map(read).transpose().map_err(|reason| Invalid::new(format!("spec.{key}"), reason))
+    Err(field.invalid(format!("{fault}. Add a value, or remove the field")))
 }
 
-fn expected(what: &str, found: &Node) -> String {
-    format!("expected {what}, found {}", found.kind())
+fn string(field: &Field<'_>) -> Result<String, Invalid> {
+    field.string()?.map(str::to_owned).ok_or_else(|| field.expected("a string"))
 }
 
-/// A number is not converted, because YAML reads `0123` as 83, which is another owner's id.
-fn string(node: &Node) -> Result<String, String> {
-    match node {
-        Node::String(text) => Ok(text.to_string()),
-        Node::Number(_) | Node::Bool(_) => Err(format!("{}: put it in quotes", expected("a string", node))),
-        _ => Err(expected("a string", node)),
-    }
+fn strings(field: &Field<'_>) -> Result<Vec<String>, Invalid> {
+    let Node::Seq(items) = field.node else { return Err(field.expected("a list such as [a, b]")) };
+    items.iter().map(|node| string(&Field { node, path: field.path.clone() })).collect()
 }
 
-fn strings(node: &Node) -> Result<Vec<String>, String> {
-    let Node::Seq(items) = node else { return Err(expected("a list such as [a, b]", node)) };
-    items.iter().map(string).collect()
+fn boolean(field: &Field<'_>) -> Result<bool, Invalid> {
+    if let Node::Bool(value) = field.node { Ok(*value) } else { Err(field.expected("true or false")) }
 }
 
-fn boolean(node: &Node) -> Result<bool, String> {
-    if let Node::Bool(value) = node { Ok(*value) } else { Err(expected("true or false", node)) }
-}
-
-fn roles(node: &Node) -> Result<Roles, String> {
+fn roles(field: &Field<'_>) -> Result<Roles, Invalid> {
     let role = |name: &String| Role::ALL.into_iter().find(|role| role.as_str() == name);
-    let roles: Option<Roles> = strings(node)?.iter().map(role).collect();
-    roles.ok_or_else(|| "unknown role. The roles are admin, write, read, access and pull".to_owned())
+    let roles: Option<Roles> = strings(field)?.iter().map(role).collect();
+    roles.ok_or_else(|| field.invalid("unknown role. The roles are admin, write, read, access and pull"))
 }
 
-fn time_ms(node: &Node) -> Result<i64, String> {
-    let time = string(node).ok().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+fn time_ms(field: &Field<'_>) -> Result<i64, Invalid> {
+    let time = string(field).ok().and_then(|text| text.parse::<jiff::Timestamp>().ok());
     let reason = "expected a time such as 2027-03-01T12:00:00Z. A duration would change with each apply";
-    time.map(jiff::Timestamp::as_millisecond).ok_or_else(|| reason.to_owned())
+    time.map(jiff::Timestamp::as_millisecond).ok_or_else(|| field.invalid(reason))
 }
 
-fn claims(node: &Node) -> Result<BTreeMap<String, String>, String> {
-    let Node::Map(entries) = node else { return Err(expected("an object of names and values", node)) };
-    let claim = |(name, value): &(pi_types::document::Text, Node)| match string(value) {
-        Ok(value) => Ok((name.to_string(), value)),
-        Err(reason) => Err(format!("{:.40}: {reason}", name.as_str())),
-    };
-    entries.iter().map(claim).collect()
+fn claims(field: &Field<'_>) -> Result<BTreeMap<String, String>, Invalid> {
+    field.entries()?.into_iter().map(|(name, value)| Ok((name.to_owned(), string(&value)?))).collect()
 }
 
-fn count(node: &Node, max: u32) -> Result<u32, String> {
+fn count(field: &Field<'_>, max: u32) -> Result<u32, Invalid> {
     let range = format!("a whole number from 0 to {max}");
-    let Node::Number(number) = node else { return Err(expected(&range, node)) };
+    let Node::Number(number) = field.node else { return Err(field.expected(&range)) };
     let count = number.as_u64().and_then(|count| u32::try_from(count).ok()).filter(|count| *count <= max);
-    count.ok_or_else(|| format!("expected {range}, found {number}"))
+    count.ok_or_else(|| field.invalid(format!("expected {range}, found {number}")))
 }

@@ -27,30 +27,6 @@ pub(super) fn key(text: &str) -> Result<String, &'static str> {
     })
 }
 
-/// Returns a warning if only YAML 1.1 gives an unquoted value its meaning. The warning does not
-/// quote the value, which may be a password.
-pub(super) fn value_warning(text: &str) -> Option<&'static str> {
-    let unsigned = text.trim_start_matches(['+', '-']);
-    let has_leading_zero = matches!(unsigned.as_bytes(), [b'0', b'0'..=b'9' | b'_', ..]);
-    let is_spelt_out = text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
-
-    match read(text).ok()? {
-        Scalar::Bool(_) if !is_spelt_out => Some(
-            "this value is read as a boolean, as in kubectl. Quote it if it is a string, or write true or \
-             false",
-        ),
-        Scalar::Integer(_) if has_leading_zero => Some(
-            "this value starts with 0 and is read as an octal number, as in kubectl. Quote it if it is a \
-             string, or remove the leading 0",
-        ),
-        Scalar::Integer(_) | Scalar::Float(_) if has_leading_zero || text.contains('_') => Some(
-            "this value is read as a number, as in kubectl, so underscores and leading zeros are dropped. \
-             Quote it if it is a string",
-        ),
-        _ => None,
-    }
-}
-
 /// Normalizes JSON numbers as kubectl does: `1.0` and `1e3` become integers.
 pub(super) fn normalize_numbers(node: &mut Node) {
     match node {

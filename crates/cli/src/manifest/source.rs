@@ -147,17 +147,12 @@ impl ManifestFile {
                 continue;
             }
 
-            let message = |line: usize, column: usize, what: &str| {
-                format!(
-                    "{}: document {index}: line {}, column {column}: {what}",
-                    self.name,
-                    line + first_line
-                )
+            let message = |yaml::Problem { line, column, what }| {
+                let line = line + first_line;
+                format!("{}: document {index}: line {line}, column {column}: {what}", self.name)
             };
-            let parsed = yaml::read(document, &mut budget)
-                .map_err(|error| message(error.line, error.column, error.what))?;
-            warnings
-                .extend(parsed.warnings.iter().map(|found| message(found.line, found.column, &found.what)));
+            let parsed = yaml::read(document, &mut budget).map_err(message)?;
+            warnings.extend(parsed.warnings.into_iter().map(message));
             documents.extend(parsed.documents);
         }
         Ok(documents)

@@ -304,13 +304,10 @@ fn refusals_name_file_document_and_field() {
             manifest("  name: a\n  labels:\n    x: true", &data),
             "f.yaml: document 1: metadata.labels[x]: expected a string, found a boolean",
         ),
-        (
-            manifest("  name: a\n  x: y", &data),
-            "f.yaml: document 1: metadata.x: not supported: remove the field",
-        ),
+        (manifest("  name: a\n  x: y", &data), "f.yaml: document 1: metadata.x: unknown field"),
         (
             manifest("  Name: a", &data),
-            "f.yaml: document 1: metadata.Name: not supported: did you mean \"name\"",
+            "f.yaml: document 1: metadata.Name: unknown field: did you mean \"name\"",
         ),
         (
             good("a").replace("kind", "Kind"),
@@ -318,7 +315,7 @@ fn refusals_name_file_document_and_field() {
         ),
         (
             good("a").replace("data", "Data"),
-            "f.yaml: document 1: metaData: unknown field of Secret: did you mean \"metadata\"",
+            "f.yaml: document 1: metaData: unknown field: did you mean \"metadata\"",
         ),
         (manifest("  name: a", ""), "f.yaml: document 1: data[.dockerconfigjson]: Required value"),
         (
@@ -337,10 +334,7 @@ fn refusals_name_file_document_and_field() {
             manifest("  name: a", &format!("{data}\nimmutable: true")),
             "f.yaml: document 1: immutable: immutable secrets are not supported",
         ),
-        (
-            manifest("  name: a", &format!("{data}\nspec: {{}}")),
-            "f.yaml: document 1: spec: unknown field of Secret",
-        ),
+        (manifest("  name: a", &format!("{data}\nspec: {{}}")), "f.yaml: document 1: spec: unknown field"),
     ];
     for (text, expected) in cases {
         let reason = refusal(&text);

@@ -1,6 +1,6 @@
 //! Builds a [`Node`] tree from YAML parser events, with kubectl's rules for aliases, merge keys and
-//! tags. [`super::scalar`] resolves unquoted values. Warns where such a rule changes what the
-//! author probably meant.
+//! tags. [`super::scalar`] resolves unquoted values. Warns where a merge overwrites a value,
+//! because that can remove a credential's restriction.
 //!
 //! Time and memory are linear in the text plus a fixed [`Budget`], which pays for every copy.
 
@@ -34,40 +34,30 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    fn spend(&mut self, bytes: usize, span: Span) -> Result<(), ParseError> {
+    fn spend(&mut self, bytes: usize, span: Span) -> Result<(), Problem> {
         self.copied_bytes += bytes;
         if self.copied_bytes > COPIED_BYTES_MAX {
-            return Err(error_at(span, "the anchors and aliases of this file expand to more than 32 MiB"));
+            return Err(problem_at(span, "the anchors and aliases of this file expand to more than 32 MiB"));
         }
         Ok(())
     }
 }
 
-/// A YAML error. Line and column start at 1.
-pub(super) struct ParseError {
+/// An error or a warning. Line and column start at 1.
+pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: &'static str,
 }
 
-/// Fields of a pod that hold file permissions, for which octal numbers are usual.
-const OCTAL_FIELDS: [&str; 2] = ["mode", "defaultMode"];
-
-/// A place where one of kubectl's rules changed a key or a value. Line and column start at 1.
-pub(super) struct Warning {
-    pub(super) line: usize,
-    pub(super) column: usize,
-    pub(super) what: String,
-}
-
 /// The documents of a text, and the warnings about them.
 pub(super) struct Parsed {
     pub(super) documents: Vec<Node>,
-    pub(super) warnings: Vec<Warning>,
+    pub(super) warnings: Vec<Problem>,
 }
 
 /// Parses all documents in `text`.
-pub(super) fn read(text: &str, budget: &mut Budget) -> Result<Parsed, ParseError> {
+pub(super) fn read(text: &str, budget: &mut Budget) -> Result<Parsed, Problem> {
     let mut options = Options::default();
     options.set_emit_comments(false);
     let parser = Parser::new_from_str_with_options(text, options);
@@ -104,7 +94,7 @@ struct Reader<'t> {
     depth: usize,
     /// The deepest level within the current node so far.
     deepest: usize,
-    warnings: Vec<Warning>,
+    warnings: Vec<Problem>,
 }
 
 struct Anchored {
@@ -161,23 +151,15 @@ impl Entries {
 }
 
 impl<'t> Reader<'t> {
-    fn next(&mut self) -> Result<(Event<'t>, Span), ParseError> {
+    fn next(&mut self) -> Result<(Event<'t>, Span), Problem> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => Err(self.explained(&error)),
-            None => Err(ParseError { line: 1, column: 1, what: "not valid YAML" }),
+            None => Err(Problem { line: 1, column: 1, what: "not valid YAML" }),
         }
     }
 
-    fn warn(&mut self, span: Span, what: impl Into<String>) {
-        self.warnings.push(Warning {
-            line: span.start.line(),
-            column: span.start.col() + 1,
-            what: what.into(),
-        });
-    }
-
-    fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, ParseError> {
+    fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, Problem> {
         if let Event::Alias(anchor) = event {
             return self.alias(anchor, span);
         }
@@ -202,26 +184,22 @@ impl<'t> Reader<'t> {
         Ok(node)
     }
 
-    fn reach(&mut self, depth: usize, span: Span) -> Result<(), ParseError> {
+    fn reach(&mut self, depth: usize, span: Span) -> Result<(), Problem> {
         self.deepest = self.deepest.max(depth);
         if depth > DEPTH_MAX {
-            Err(error_at(span, "the document is nested more than 128 levels deep"))
+            Err(problem_at(span, "the document is nested more than 128 levels deep"))
         } else {
             Ok(())
         }
     }
 
     /// Reads a node other than an alias. Returns it with its anchor, or with 0.
-    fn content(&mut self, event: Event<'t>, span: Span) -> Result<(Node, usize), ParseError> {
+    fn content(&mut self, event: Event<'t>, span: Span) -> Result<(Node, usize), Problem> {
         self.built_bytes += NODE_BYTES;
         Ok(match event {
             Event::Scalar(text, style, anchor, tag) => {
                 self.built_bytes += text.len();
-                let is_bare = style == ScalarStyle::Plain && tag.is_none();
-                if is_bare && let Some(what) = scalar::value_warning(&text) {
-                    self.warn(span, what);
-                }
-                (scalar_node(text, style, tag.as_deref()).map_err(|what| error_at(span, what))?, anchor)
+                (scalar_node(text, style, tag.as_deref()).map_err(|what| problem_at(span, what))?, anchor)
             }
             Event::SequenceStart(_, anchor, _) => {
                 let mut items = Vec::new();
@@ -234,13 +212,13 @@ impl<'t> Reader<'t> {
                 (Node::Seq(items), anchor)
             }
             Event::MappingStart(_, anchor, _) => (self.mapping()?, anchor),
-            _ => return Err(error_at(span, "not valid YAML")),
+            _ => return Err(problem_at(span, "not valid YAML")),
         })
     }
 
-    fn alias(&mut self, anchor: usize, span: Span) -> Result<Node, ParseError> {
+    fn alias(&mut self, anchor: usize, span: Span) -> Result<Node, Problem> {
         let Some(&Anchored { bytes, levels, .. }) = self.anchors.get(&anchor) else {
-            return Err(error_at(span, "recursive YAML aliases are not supported"));
+            return Err(problem_at(span, "recursive YAML aliases are not supported"));
         };
         self.budget.spend(bytes, span)?;
         self.reach(self.depth + levels, span)?;
@@ -248,28 +226,32 @@ impl<'t> Reader<'t> {
         Ok(self.anchors[&anchor].node.clone())
     }
 
-    fn mapping(&mut self) -> Result<Node, ParseError> {
+    fn mapping(&mut self) -> Result<Node, Problem> {
         let mut entries = Entries::default();
         loop {
             let (event, span) = self.next()?;
             let key = match event {
                 Event::MappingEnd => break,
                 _ if entries.list.len() >= KEYS_MAX => {
-                    return Err(error_at(span, "an object must not have more than 50,000 keys"));
+                    return Err(problem_at(span, "an object must not have more than 50,000 keys"));
                 }
                 Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => {
                     self.merge_next(&mut entries, span)?;
                     continue;
                 }
-                Event::Scalar(text, ScalarStyle::Plain, 0, None) => self.plain_key(&text, span)?,
+                Event::Scalar(text, ScalarStyle::Plain, 0, None) => {
+                    scalar::key(&text).map_err(|what| problem_at(span, what))?
+                }
                 event => match self.node(event, span)? {
                     Node::String(text) => text.to_string(),
                     Node::Bool(value) => value.to_string(),
                     Node::Number(number) => number.to_string(),
-                    _ => return Err(error_at(span, "a YAML key must be a string")),
+                    _ => return Err(problem_at(span, "a YAML key must be a string")),
                 },
             };
-            let value = self.value_of(&key)?;
+
+            let (event, span) = self.next()?;
+            let value = self.node(event, span)?;
             self.built_bytes += NODE_BYTES + key.len();
             entries.add_own(Zeroizing::new(key), value);
         }
@@ -277,36 +259,10 @@ impl<'t> Reader<'t> {
         Ok(Node::Map(entries.list.into_iter().map(|entry| (entry.key, entry.value)).collect()))
     }
 
-    fn plain_key(&mut self, text: &str, span: Span) -> Result<String, ParseError> {
-        let key = scalar::key(text).map_err(|what| error_at(span, what))?;
-        if key != text {
-            self.warn(
-                span,
-                format!(
-                    "the YAML key {text} is read as {key}, as in kubectl. To prevent this, quote it: \
-                     {text:?}"
-                ),
-            );
-        }
-        Ok(key)
-    }
-
-    /// Reads the value that follows `key`.
-    fn value_of(&mut self, key: &str) -> Result<Node, ParseError> {
-        let (event, span) = self.next()?;
-        let earlier_warnings = self.warnings.len();
-        let value = self.node(event, span)?;
-
-        if OCTAL_FIELDS.contains(&key) && matches!(value, Node::Number(_)) {
-            self.warnings.truncate(earlier_warnings);
-        }
-        Ok(value)
-    }
-
     /// Reads the value of the merge key (`<<`) at `key_span`, and merges it into `entries`. As in
     /// kubectl, merged entries override earlier keys, and later keys override merged entries. In a
     /// list of mappings, the first one wins.
-    fn merge_next(&mut self, entries: &mut Entries, key_span: Span) -> Result<(), ParseError> {
+    fn merge_next(&mut self, entries: &mut Entries, key_span: Span) -> Result<(), Problem> {
         let (event, span) = self.next()?;
         let mappings = match self.node(event, span)? {
             Node::Seq(items) => items,
@@ -316,7 +272,7 @@ impl<'t> Reader<'t> {
         let mut overrides_own = false;
         for mapping in mappings.into_iter().rev() {
             let Node::Map(merged) = mapping else {
-                return Err(error_at(
+                return Err(problem_at(
                     span,
                     "the value of the YAML merge key '<<' must be an object or a list of objects",
                 ));
@@ -329,18 +285,18 @@ impl<'t> Reader<'t> {
         }
 
         if overrides_own {
-            self.warn(
+            self.warnings.push(problem_at(
                 key_span,
                 "the YAML merge key '<<' overwrites an earlier value, as in kubectl. To keep that value, \
                  move '<<' to the top of the object",
-            );
+            ));
         }
         Ok(())
     }
 
     /// Converts a parser error, with hints for common copy-and-paste mistakes. Never quotes the
     /// input, which may contain credentials.
-    fn explained(&self, error: &ScanError) -> ParseError {
+    fn explained(&self, error: &ScanError) -> Problem {
         let line = error.marker().line();
         let column = error.marker().col() + 1;
         let near = self.text.lines().skip(line.saturating_sub(2)).take(2);
@@ -359,12 +315,12 @@ impl<'t> Reader<'t> {
             _ => "not valid YAML",
         };
 
-        ParseError { line, column, what }
+        Problem { line, column, what }
     }
 }
 
-fn error_at(span: Span, what: &'static str) -> ParseError {
-    ParseError { line: span.start.line(), column: span.start.col() + 1, what }
+fn problem_at(span: Span, what: &'static str) -> Problem {
+    Problem { line: span.start.line(), column: span.start.col() + 1, what }
 }
 
 fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Node, &'static str> {

@@ -86,7 +86,7 @@ fn slips_in_manifests_are_explained() {
     let moved = run(&home, "apply -f -", &moved);
     assert!(moved.err.contains("login for r.io was removed") && moved.err.contains(UNDO), "{moved:?}");
 
-    run(&home, "apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "indent it under metadata");
+    run(&home, "apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "namespace: unknown field");
     let export = run(&home, "secret get db -o yaml", "").out;
     run(&home, "apply -f -", &export).fails(1, "`pi secret rollback db`");
 }

@@ -219,6 +219,9 @@ async fn apply_never_enables_what_an_operator_disabled() {
     }
 
     site.run("credential enable ci", 0).await;
+    for command in ["apply", "diff"] {
+        assert_has(&site.with(command, &exported, 1).await, &["credential disable zeta:ci"]);
+    }
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
     assert_has(&site.run("credential delete ci", 0).await, &["creates it again, enabled"]);
 }

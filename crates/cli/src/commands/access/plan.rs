@@ -109,6 +109,13 @@ impl Survey {
                     "credential {} already exists. To update it: `pi apply -f FILE -r {region}`",
                     wanted.name
                 ))),
+                Some((_, false)) if declaration.was_disabled => {
+                    let key = &wanted.name;
+                    Err(Failure::local(format!(
+                        "credential {key} is enabled, and status.disabled in a manifest cannot disable it. Remove \
+                     that field, or run `pi credential disable {key} -r {region}`"
+                    )))
+                }
                 Some((stored, is_disabled)) => plan_change(verb, region, wanted, stored, is_disabled),
             },
         }

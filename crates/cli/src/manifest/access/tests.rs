@@ -49,14 +49,20 @@ fn no_mistake_widens_a_credential() {
         ("[test, dev]", "", "spec.namespaces: has no value"),
         ("[test, dev]", "dev", "spec.namespaces: expected a list"),
         ("[test, dev]", "['*']", "spec.namespaces: Invalid value"),
+        ("[test, dev]", "['']", "spec.namespaces: "),
+        ("issuer: github", "issuer: ''", "spec.issuer: "),
+        ("spec:", "status: {namespaces: [dev]}\nspec:", "status.namespaces: unknown field"),
+        ("spec:", "status: {regions: [a, expires: x]}\nspec:", "status.regions: expected a string"),
+        ("spec:", "status: {disabled: 'true'}\nspec:", "status.disabled: expected true or false"),
+        ("spec:", "status: disabled\nspec:", "status: expected an object"),
         ("tenant: acme", "tenant: acme, namespace: dev", "list them in spec.namespaces"),
         ("2030-01-01T01:00:00+01:00", "", "spec.expires: has no value"),
         ("2030-01-01T01:00:00+01:00", "90d", "spec.expires: expected a time"),
         ("2030-01-01T01", "1960-01-01T01", "spec.expires: must be between"),
-        ("'007'", "007", "spec.claims: repository_id: expected a string, found a number: put it in quotes"),
-        ("'true'", "", "spec.claims: ref_protected: expected a string, found null"),
+        ("'007'", "007", "spec.claims[repository_id]: expected a string, found a number: put it in quotes"),
+        ("'true'", "", "spec.claims[ref_protected]: expected a string, found null"),
         ("'true'", "''", "spec.claims: Invalid value"),
-        ("{repository_id: '007', ref_protected: 'true'}", "{}", "spec.claims: Required value"),
+        ("{repository_id: '007', ref_protected: 'true'}", "{}", "spec.claims: is an empty object"),
         ("  issuer: github\n", "", "spec.issuer: Required value"),
         ("[pull, read]", "[pull, owner]", "spec.roles: unknown role"),
         ("[pull, read]", "[admin]", "spec.roles: if a credential is limited to namespaces"),
@@ -68,6 +74,19 @@ fn no_mistake_widens_a_credential() {
         assert!(CI.contains(written), "{written}");
         let refusal = declared(&CI.replace(written, mistake)).unwrap_err();
         assert!(refusal.starts_with("f: document 1: ") && refusal.contains(error), "{mistake}: {refusal}");
+    }
+}
+
+#[test]
+fn a_line_that_is_appended_to_an_export_is_not_ignored() {
+    let list = format!("kind: List\nitems: [{}]\nmetadata:\n", declared(CI).unwrap()[0].value());
+    for (text, field) in [
+        (format!("{list}  namespaces: [dev]"), "metadata.namespaces"),
+        (format!("{list}expires: x"), "expires"),
+        (list.replace("items", "itmes"), "itmes"),
+        (format!("{LIMITS}status:\n  pods: 0"), "status.pods"),
+    ] {
+        assert!(declared(&text).unwrap_err().contains(&format!("{field}: unknown field")), "{text}");
     }
 }
 
