@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use pi_runtime::files::read_bounded;
 use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
@@ -136,7 +137,7 @@ impl Context {
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, so your input is visible. Press Ctrl-D to finish");
         }
-        read_bounded(&mut self.streams.borrow_mut().stdin, bytes_max, "standard input")
+        read_bounded(&mut self.streams.borrow_mut().stdin, bytes_max).map_err(unreadable("standard input"))
     }
 
     pub(crate) fn has_read_stdin(&self) -> bool {
@@ -219,21 +220,11 @@ impl Context {
     }
 }
 
-/// Reads to the end, and fails after `bytes_max` bytes. `what` names the source in errors.
-fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Zeroizing<Vec<u8>>> {
-    // Preallocate enough for a credential, because growing leaves unwiped copies in freed memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
-    from.take(bytes_max + 1).read_to_end(&mut bytes).map_err(unreadable(what))?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(Failure::local(format!("{what} exceeds the limit of {bytes_max} bytes")));
-    }
-    Ok(bytes)
-}
-
 /// Reads a whole file of at most `bytes_max` bytes.
 pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
-    let shown = path.display().to_string();
-    read_bounded(&mut std::fs::File::open(path).map_err(unreadable(&shown))?, bytes_max, &shown)
+    std::fs::File::open(path)
+        .and_then(|file| read_bounded(file, bytes_max))
+        .map_err(unreadable(path.display()))
 }
 
 /// Makes the error for a file or stream that cannot be read.

@@ -4,6 +4,7 @@
 
 mod cause;
 mod config;
+mod exchange;
 mod helper;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,9 @@ use crate::failure::{Failure, Result};
 
 use config::Auth;
 pub(crate) use config::DockerConfig;
-use helper::{HelperAnswer, HelperFailure, Helpers};
+pub(crate) use exchange::Exchange;
+pub(crate) use helper::HelperAnswer;
+use helper::{HelperFailure, Helpers};
 
 /// The environment variable that takes precedence over `config.json`.
 const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
@@ -71,9 +74,7 @@ pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Cred
         )));
     }
 
-    let helpers = Helpers::new(cx);
-    let left_out = LeftOut::default();
-    let mut sources = Sources { variable: variable.unwrap_or_default(), config, helpers, notes, left_out };
+    let mut sources = Sources { variable: variable.unwrap_or_default(), config, notes, ..Sources::default() };
     let lookups = match server {
         Some(server) => vec![sources.lookup_for(server)],
         None => sources.all_lookups().await?,
@@ -112,7 +113,7 @@ pub(crate) fn config_path(cx: &Context) -> Result<PathBuf> {
 }
 
 /// Returns the path and content of Docker's configuration. A missing file counts as empty.
-fn read_config(cx: &Context) -> Result<(PathBuf, DockerConfig)> {
+pub(crate) fn read_config(cx: &Context) -> Result<(PathBuf, DockerConfig)> {
     let path = config_path(cx)?;
     if !path.exists() {
         return Ok((path, DockerConfig::default()));
@@ -141,6 +142,7 @@ enum Search {
 }
 
 /// All sources of Docker credentials.
+#[derive(Default)]
 struct Sources {
     variable: Vec<(String, Auth)>,
     config: DockerConfig,
@@ -419,8 +421,7 @@ mod tests {
 
     fn sources(text: &str) -> Sources {
         let config = DockerConfig::parse(text).unwrap_or_else(|why| panic!("{why}"));
-        let helpers = Helpers::default();
-        Sources { variable: Vec::new(), config, helpers, notes: Vec::new(), left_out: LeftOut::default() }
+        Sources { config, ..Sources::default() }
     }
 
     #[test]

@@ -25,6 +25,11 @@ pub fn is_about_a_login(warning: &str) -> bool {
     warning.starts_with("payload.auths[")
 }
 
+/// The registry and the cause in a warning of `docker-credential-pi list` before 0.5.0.
+pub fn left_out_registry(warning: &str) -> Option<(String, String)> {
+    warning.split_once(" is left out: ").map(|(registry, cause)| (registry.to_owned(), cause.to_owned()))
+}
+
 /// Fills in the placeholder of the audience that a region expects in an issuer's token.
 pub(crate) fn with_credential_name(text: &str, name: &str) -> String {
     text.replace("/ACCESS_KEY", &format!("/{name}"))

@@ -1,71 +1,13 @@
-//! Finds out why a cloud's credential helper failed. In a renewal job, no person can repeat the
-//! helper's call, and its files end with the pod.
+//! Quotes the error of a cloud's credential helper. No person can repeat a renewal job's call.
 
-use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom};
-use std::path::PathBuf;
-
-use zeroize::Zeroizing;
-
-use crate::context::Context;
-
-/// Reports every error as "not found", and writes the cause to [`EcrLog`].
+/// Reports every error as "not found", and writes the cause to its log.
 pub(super) const ECR_HELPER: &str = "ecr-login";
 /// The helpers whose errors may be quoted: their only secrets are tokens, which [`quote`] removes.
 pub(super) const CLOUD_HELPERS: [&str; 4] = [ECR_HELPER, "gcr", "gcloud", "acr-env"];
 
 const QUOTE_CHARS_MAX: usize = 1_000;
-/// How much of the end of a log is searched.
-const LOG_BYTES_MAX: u64 = 64 * 1024;
 /// A word of this length may be a token. AWS's secret keys, the shortest ones, have 40 characters.
 const TOKEN_CHARS_MIN: usize = 32;
-
-/// The log of `ecr-login`, from the start of one call on.
-pub(super) struct EcrLog {
-    path: PathBuf,
-    start: u64,
-}
-
-impl EcrLog {
-    pub(super) fn path(cx: &Context) -> Option<PathBuf> {
-        let directory = cx.var("AWS_ECR_CACHE_DIR").unwrap_or("~/.ecr");
-        let directory = match directory.strip_prefix("~/") {
-            Some(below) => cx.home()?.join(below),
-            None => PathBuf::from(directory),
-        };
-        Some(directory.join("log/ecr-login.log"))
-    }
-
-    /// Call it before the helper starts, so that no earlier error is quoted.
-    pub(super) fn mark_end(path: PathBuf) -> Self {
-        Self { start: path.metadata().map_or(0, |metadata| metadata.len()), path }
-    }
-
-    /// A sentence with the log's path, and the error that the helper has added to it.
-    pub(super) fn describe(&self) -> String {
-        let path = self.path.display();
-        let added = self.added().unwrap_or_default();
-        let added = Zeroizing::new(String::from_utf8_lossy(&added).into_owned());
-
-        let lines = || added.lines().rev().filter(|line| !line.trim().is_empty());
-        match lines().find(|line| line.contains("level=error")).or_else(|| lines().next()) {
-            Some(line) => format!("Its log {path} has the cause: {}", quote(line)),
-            None => format!("It writes the cause of an error to {path}"),
-        }
-    }
-
-    fn added(&self) -> std::io::Result<Zeroizing<Vec<u8>>> {
-        // Opening a named pipe would block.
-        let length = self.path.metadata()?.len();
-        let mut bytes = Zeroizing::new(Vec::new());
-        if length > self.start {
-            let mut file = File::open(&self.path)?;
-            file.seek(SeekFrom::Start(self.start.max(length.saturating_sub(LOG_BYTES_MAX))))?;
-            file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-        }
-        Ok(bytes)
-    }
-}
 
 /// A helper's error on one line, without anything that looks like a token.
 pub(super) fn quote(text: &str) -> String {

@@ -2,26 +2,25 @@
 //! `config.json`. Data passes through stdin and stdout, so no secret appears on a command line.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use pi_client::Hidden;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
 use zeroize::Zeroizing;
 
 use self::HelperFailure::{Broken, NotFound};
-use super::cause::{self, EcrLog};
-use crate::context::{Context, SECRET_INPUT_BYTES_MAX};
+use super::{Exchange, cause};
 
 /// Long enough for the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
+const ECR_LOG: &str = ". It writes the cause of an error to ~/.ecr/log/ecr-login.log";
 
 /// A helper's response to `get`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct HelperAnswer {
+pub(crate) struct HelperAnswer {
     pub username: String,
     pub secret: Hidden,
 }
@@ -36,19 +35,11 @@ pub(super) enum HelperFailure {
 /// The credential helpers of this machine.
 #[derive(Default)]
 pub(super) struct Helpers {
-    /// The `PATH` to search for helpers.
-    path: Option<String>,
-    /// The log file of the helper `ecr-login`.
-    ecr_log: Option<PathBuf>,
     /// Whether a cloud's helper has failed. `docker login` does not fix that.
     pub has_cloud_failed: bool,
 }
 
 impl Helpers {
-    pub(super) fn new(cx: &Context) -> Self {
-        Self { path: cx.var("PATH").map(str::to_owned), ecr_log: EcrLog::path(cx), has_cloud_failed: false }
-    }
-
     /// Fetches the credential for `server` from the helper `name`.
     pub(super) async fn get(&mut self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
         let answer = self.run(name, "get", server).await?;
@@ -79,35 +70,11 @@ impl Helpers {
         }
 
         let program = format!("docker-credential-{name}");
-        let log = if name == cause::ECR_HELPER { self.ecr_log.clone().map(EcrLog::mark_end) } else { None };
-        let mut command = tokio::process::Command::new(&program);
-        command.arg(verb).envs(self.path.iter().map(|path| ("PATH", path))).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
-        let mut child = command.spawn().map_err(|cause| {
-            let cause = pi_client::plain(&cause);
-            Broken(format!("cannot run credential helper {program} ({cause}). Is it in PATH?"))
+        let ended = Exchange::run(Command::new(&program).arg(verb), input, HELPER_TIMEOUT).await;
+        let Exchange { status, out: output, .. } = ended.map_err(|cause| {
+            let hint = if cause.kind() == ErrorKind::NotFound { ". Is it in PATH?" } else { "" };
+            Broken(format!("cannot run credential helper {program} ({}){hint}", pi_client::plain(&cause)))
         })?;
-
-        let stdin = child.stdin.take();
-        let stdout = child.stdout.take();
-        let exchange = async {
-            if let Some(mut stdin) = stdin {
-                // The helper may exit without reading stdin. Only its result matters.
-                let _ = stdin.write_all(input.as_bytes()).await;
-            }
-            let mut output = Zeroizing::new(Vec::with_capacity(16 * 1024));
-            if let Some(stdout) = stdout {
-                stdout.take(SECRET_INPUT_BYTES_MAX).read_to_end(&mut output).await?;
-            }
-            Ok::<_, std::io::Error>((child.wait().await?, output))
-        };
-
-        let timed_out =
-            |_| format!("`{program} {verb}` did not respond within {} s", HELPER_TIMEOUT.as_secs());
-        let finished =
-            tokio::time::timeout(HELPER_TIMEOUT, exchange).await.map_err(timed_out).map_err(Broken)?;
-        let (status, output) =
-            finished.map_err(|cause| Broken(format!("{program} {verb} failed: {cause}")))?;
         if status.success() {
             return Ok(output);
         }
@@ -117,7 +84,7 @@ impl Helpers {
         self.has_cloud_failed |= is_cloud;
         match String::from_utf8_lossy(&output).trim() {
             known @ "credentials not found in native keychain" => {
-                let logged = log.map(|log| format!(". {}", log.describe())).unwrap_or_default();
+                let logged = if name == cause::ECR_HELPER { ECR_LOG } else { "" };
                 Err(NotFound(format!("{program} reported: {known}{logged}")))
             }
             known @ ("no credentials server URL" | "no credentials username") => {

@@ -209,7 +209,6 @@ fn an_identity_token_of_azure_becomes_a_password() {
 fn the_error_of_a_clouds_helper_is_shown_without_tokens() {
     let fails = |helper: &str, script: &str| {
         let home = home(&format!(r#"{{"credHelpers":{{"r.io":"{helper}"}}}}"#));
-        home.file(".ecr/log/ecr-login.log", "level=error msg=yesterday\n", 0o600);
         home.file(
             &format!("bin/docker-credential-{helper}"),
             &format!("#!/bin/sh\n{script}\nexit 1\n"),
@@ -217,11 +216,7 @@ fn the_error_of_a_clouds_helper_is_shown_without_tokens() {
         );
         let ran = create(&home, None);
         assert_eq!(ran.code, 1);
-        assert!(
-            ["canary", "yesterday", "docker login"].iter().all(|it| !ran.err.contains(it)),
-            "{}",
-            ran.err
-        );
+        assert!(["canary", "docker login"].iter().all(|it| !ran.err.contains(it)), "{}", ran.err);
         ran
     };
 
@@ -232,8 +227,5 @@ fn the_error_of_a_clouds_helper_is_shown_without_tokens() {
     );
 
     let not_found = "echo credentials not found in native keychain";
-    let log = format!("level=error msg=AccessDeniedException {token}\\nlevel=debug msg=done\\n");
-    fails("ecr-login", &format!("printf '{log}' >>~/.ecr/log/ecr-login.log; {not_found}"))
-        .fails(1, "/.ecr/log/ecr-login.log has the cause: level=error msg=AccessDeniedException [redacted]");
-    fails("ecr-login", not_found).fails(1, "It writes the cause of an error to /");
+    fails("ecr-login", not_found).fails(1, "It writes the cause of an error to ~/.ecr/log/");
 }

@@ -138,3 +138,46 @@ fn concurrent_writes_lose_no_entry() {
     }
     assert_eq!(content(&home, DOCKER)["credHelpers"].as_object().unwrap().len(), 12);
 }
+
+#[test]
+fn write_warns_of_every_login_that_it_hides() {
+    let login = |key: &str| json!({"auths": {key: {"auth": "Ym9iOnB3"}}});
+    for (program, registry, before, is_hidden) in [
+        ("docker", "r.io", json!({"credsStore": "mock"}), true),
+        ("docker", "r.io", login("https://r.io/v1/"), true),
+        ("docker", "docker.io", login("index.docker.io"), true),
+        ("podman", "r.io", login("r.io/team"), true),
+        ("docker", "r.io", login("r.io:5000"), false),
+        ("docker", "r.io", json!({"credsStore": "pi"}), false),
+    ] {
+        let home = Home::new();
+        home.file(DOCKER, &before.to_string(), 0o600);
+        assert_eq!(write(&home, program, registry).err.contains("from Pi instead"), is_hidden, "{before}");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn write_keeps_the_files_acl_and_inherits_none() {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+    // The version, then tag, permissions and id for: owner, user 1234, group, mask and others.
+    let words = [2, 0x6_0001, -1, 0x4_0002, 1234, 0x4, -1, 0x4_0010, -1, 0x20, -1];
+    let acl = words.map(i32::to_le_bytes).concat();
+
+    for (holder, attribute) in [(DOCKER, "system.posix_acl_access"), (".docker", "system.posix_acl_default")]
+    {
+        let home = Home::new();
+        let file = home.file(DOCKER, "{}", 0o640);
+        setxattr(home.path(holder), attribute, &acl, XattrFlags::empty()).unwrap();
+        let access = || {
+            let mut bytes = [0_u8; 64];
+            let length = getxattr(&file, "system.posix_acl_access", &mut bytes[..]);
+            (length, bytes, fs::metadata(&file).unwrap().mode())
+        };
+
+        let before = access();
+        assert_eq!(write(&home, "docker", "r.io").code, 0);
+        assert_eq!(access(), before, "{attribute}");
+    }
+}

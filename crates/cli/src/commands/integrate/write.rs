@@ -1,15 +1,16 @@
 //! `pi integrate docker|podman --write`: adds entries to `credHelpers` in the program's own file.
 //!
 //! **Invariant:** the file is replaced in one step or not at all. It keeps its other content, its
-//! mode and its owner, and symbolic links to it stay links.
+//! mode, its owner and its ACL, and symbolic links to it stay links.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use pi_runtime::files::parent_dir;
 use pi_runtime::partial::Partial;
+use pi_types::docker_config::same_registry;
 use pi_types::document::Node;
 use serde::Serialize as _;
 use serde_json::json;
@@ -17,7 +18,7 @@ use serde_json::ser::{PrettyFormatter, Serializer};
 use zeroize::Zeroizing;
 
 use super::check::{helper_in_path, helper_of, parse, read_text};
-use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, how_to_verify};
+use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, host_of, how_to_verify};
 use crate::context::Context;
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
@@ -37,10 +38,18 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
 
     let before = merge(&path, &keys).map_err(|why| Failure::local(format!("{why}. Nothing was changed")))?;
     let added: Vec<&String> = keys.iter().filter(|key| !uses_pi(&before, key)).collect();
-    for key in &added {
-        if let Some(former) = former_source(&before, key) {
-            cx.warn(&format!("{key} gets its login from Pi instead of {former}"));
-        }
+    if !added.is_empty() {
+        cx.changes.record();
+    }
+
+    warn_of_hidden_logins(&added, &path, &before, cx);
+    // Podman falls back to Docker's file, but does not use its credential store.
+    if matches!(args.puller, Puller::Podman)
+        && cx.var("REGISTRY_AUTH_FILE").is_none()
+        && let Ok((path, mut fallback)) = docker_login::read_config(cx)
+    {
+        fallback.store.clear();
+        warn_of_hidden_logins(&added, &path, &fallback, cx);
     }
     if let Err(why) = helper_in_path(HELPER, cx) {
         cx.warn(&why);
@@ -80,14 +89,22 @@ fn uses_pi(config: &DockerConfig, key: &str) -> bool {
     helper_of(config, key) == Some(HELPER)
 }
 
-/// Where the file sent the program for this registry's credential, if anywhere.
-fn former_source(config: &DockerConfig, key: &str) -> Option<String> {
-    match helper_of(config, key) {
-        Some(helper) if !helper.is_empty() => Some(format!("the helper {helper:?}")),
-        _ if config.keys_with_login().any(|other| other == key) => {
-            Some("its login in `auths`, which stays in the file".to_owned())
+/// Warns of each source in `config` that the program stops using for the registries `keys`.
+fn warn_of_hidden_logins(keys: &[&String], file: &Path, config: &DockerConfig, cx: &Context) {
+    for key in keys {
+        let warn = |former: String| cx.warn(&format!("{key} gets its login from Pi instead of {former}"));
+        match (helper_of(config, key), config.store.as_str()) {
+            (Some(HELPER), _) | (None, HELPER) => continue,
+            (Some(""), _) | (None, "") => {}
+            (Some(helper), _) => warn(format!("the helper {helper:?}")),
+            // Asking the store whether it has a login could open a keychain's dialog.
+            (None, store) => warn(format!("any login in the credential store {store:?}")),
         }
-        _ => None,
+
+        // A key may have a scheme or a path. It is not shown, because it may also have a password.
+        if config.keys_with_login().any(|other| same_registry(host_of(other), key)) {
+            warn(format!("its login in `auths`, which stays in {}", file.display()));
+        }
     }
 }
 
@@ -101,15 +118,14 @@ fn merge(path: &Path, keys: &[String]) -> Result<DockerConfig, String> {
     // Concurrent runs must not lose each other's entries. Some file systems have no locks.
     let _lock = File::open(directory).and_then(|directory| directory.lock().map(|()| directory));
 
-    let existing = fs::metadata(&target).ok();
-    if existing.as_ref().is_some_and(|metadata| !metadata.is_file()) {
+    if fs::metadata(&target).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(format!("{} is not a regular file", path.display()));
     }
     let text = read_text(&target)?.unwrap_or_default();
     let before = parse(path, &text)?;
 
     if !keys.iter().all(|key| uses_pi(&before, key)) {
-        replace(&target, existing.as_ref(), &with_entries(&text, keys)).map_err(failed)?;
+        replace(&target, &with_entries(&text, keys)).map_err(failed)?;
     }
     Ok(before)
 }
@@ -165,16 +181,18 @@ fn indentation(text: &str) -> &str {
     if (1..=8).contains(&width) { &line[..width] } else { "\t" }
 }
 
-/// Replaces the file at `path` with one that has the same owner and mode.
-fn replace(path: &Path, existing: Option<&Metadata>, content: &[u8]) -> io::Result<()> {
+/// Replaces the file at `path` with one that the same users can access.
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut partial = Partial::create(path)?;
-    if let Some(existing) = existing {
+    if path.try_exists()? {
         // A rename would also replace a file that is write-protected.
-        OpenOptions::new().write(true).open(path)?;
-        fchown(&partial.file, Some(existing.uid()), Some(existing.gid())).map_err(|cause| {
-            io::Error::other(format!("its owner and group cannot be kept ({})", pi_client::plain(&cause)))
+        let original = OpenOptions::new().write(true).open(path)?;
+        partial.copy_access(&original).map_err(|cause| {
+            io::Error::other(format!(
+                "its owner and permissions cannot be kept ({})",
+                pi_client::plain(&cause)
+            ))
         })?;
-        partial.file.set_permissions(existing.permissions())?;
     }
     partial.file.write_all(content)?;
     partial.persist()

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pi_client::Hidden;
-use serde::Deserialize;
+use pi_client::causes::left_out_registry;
 
 use super::super::HELPER;
 use super::docker::Docker;
@@ -15,6 +14,7 @@ use super::podman::Podman;
 use super::{Check, PullSource, helper_in_path};
 use crate::commands::integrate::Puller;
 use crate::context::Context;
+use crate::docker_login::HelperAnswer;
 
 /// A program that uses credential helpers.
 enum Program {
@@ -100,8 +100,8 @@ async fn list(helper: &Path, checks: &mut Vec<Check>) -> Result<Vec<String>, Str
         .map_err(|_| failed("the credential helper's response is not a list of registries"))?;
 
     // The helper must not fail a `list`, so it reports problems on standard error only.
-    let left_out: Vec<_> =
-        answer.warnings.iter().filter_map(|warning| warning.split_once(" is left out: ")).collect();
+    let in_words = || answer.warnings.iter().filter_map(|warning| left_out_registry(warning)).collect();
+    let left_out = answer.explanation.left_out.unwrap_or_else(in_words);
     checks.extend(left_out.iter().map(|(registry, why)| Check::failed(registry, why)));
 
     match (listed.is_empty() && left_out.is_empty(), answer.warnings.is_empty()) {
@@ -144,15 +144,8 @@ async fn login(
 }
 
 async fn get(helper: &Path, server: &str) -> Result<Login, String> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Credential {
-        username: String,
-        secret: Hidden,
-    }
-
     let answer = Plugin::helper(helper, "get").run(server).await?;
-    let Credential { username, secret } = serde_json::from_slice(&answer.out)
+    let HelperAnswer { username, secret } = serde_json::from_slice(&answer.out)
         .map_err(|_| "the credential helper's response is not a valid login")?;
     Ok(Login { username, password: secret, explanation: answer.explanation, warnings: answer.warnings })
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use pi_types::terminal::shell_word;
 use serde::Deserialize;
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use zeroize::Zeroizing;
+
+use crate::docker_login::Exchange;
 
 /// Longer than the plugins' own 5 s timeout, so that they can report their error.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -56,6 +57,8 @@ pub(super) struct Explanation {
     pub expire_time_ms: Option<i64>,
     /// If the plugin found no credential and may list secrets: the registries that have one.
     pub registries: Option<Vec<String>>,
+    /// The registries that a `list` has skipped, each with its cause. Absent before 0.5.0.
+    pub left_out: Option<Vec<(String, String)>>,
     /// The answer to [`Plugin::setup`].
     pub setup: Option<Setup>,
 }
@@ -105,27 +108,17 @@ impl Plugin {
     }
 
     async fn run_explaining(&self, subject: &str, input: &str) -> Result<Answer, String> {
-        let exchange = async {
-            let mut child = self.command()?.env(EXPLAIN, subject).spawn()?;
-            if let Some(mut stdin) = child.stdin.take() {
-                // The plugin may exit without reading stdin. Only its result matters.
-                _ = stdin.write_all(input.as_bytes()).await;
-            }
-            child.wait_with_output().await
-        };
-
         let path = self.path.display();
-        let ended = tokio::time::timeout(PLUGIN_TIMEOUT, exchange).await;
-        let ended =
-            ended.map_err(|_| format!("{path} did not exit within {} s", PLUGIN_TIMEOUT.as_secs()))?;
-        let output = ended.map_err(|cause| format!("{path} cannot be run: {}", pi_client::plain(&cause)))?;
+        let failed = |cause| format!("{path} cannot be run: {}", pi_client::plain(&cause));
+        let mut command = self.command().map_err(failed)?;
+        let ended = Exchange::run(command.env(EXPLAIN, subject), input, PLUGIN_TIMEOUT).await;
+        let Exchange { status, out, err } = ended.map_err(failed)?;
 
-        let out = Zeroizing::new(output.stdout);
-        let (warnings, explanation) = parse_stderr(&String::from_utf8_lossy(&output.stderr));
-        if output.status.success() {
+        let (warnings, explanation) = parse_stderr(&String::from_utf8_lossy(&err));
+        if status.success() {
             Ok(Answer { out, warnings, explanation })
         } else if warnings.is_empty() {
-            Err(format!("{path} failed without a message ({})", output.status))
+            Err(format!("{path} failed without a message ({status})"))
         } else {
             Err(warnings.join(" "))
         }
@@ -133,8 +126,7 @@ impl Plugin {
 
     fn command(&self) -> std::io::Result<Command> {
         let mut command = Command::new(std::path::absolute(&self.path)?);
-        command.args(&self.args).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(&self.args).stderr(Stdio::piped());
 
         if let Environment::Service(variables) = &self.environment {
             let names = std::env::vars_os().map(|(name, _)| name);
