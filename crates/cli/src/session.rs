@@ -9,6 +9,7 @@
 mod change;
 mod objects;
 mod requests;
+mod trial;
 
 use std::cell::Cell;
 use std::fmt;
@@ -29,6 +30,7 @@ use crate::fanout::{self, Targets, labelled};
 
 pub(crate) use change::{Completion, ObjectOrigin};
 pub(crate) use objects::Filter;
+pub(crate) use trial::Trial;
 
 /// The maximum page size, which minimizes the number of list requests.
 pub(crate) const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;

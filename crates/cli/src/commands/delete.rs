@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pi_client::{Client, pods, secrets};
+use serde_json::Value;
 
 use super::input::{self, Names};
 use super::{access, apply, history, slips};
@@ -12,9 +13,9 @@ use crate::args::{DryRun, Format, IgnoredInDeletions, SelectArgs, formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::{self, Header, Manifests};
-use crate::object::{Id, Kind, Resource};
+use crate::object::{Id, Kind, Object};
 use crate::runner::Done;
-use crate::session::{Completion, Region, Session, required};
+use crate::session::{Completion, Region, Session, Trial};
 
 /// Options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
@@ -144,33 +145,55 @@ async fn delete_named(ids: &[Id], options: &DeleteOptions, session: &Session) ->
 }
 
 async fn delete_if_found(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result<Option<Done>> {
-    match delete(region, id, options).await {
-        Err(failure) if options.ignore_not_found && failure.is(id.kind.not_found()) => Ok(None),
-        deleted => deleted.map(Some),
+    let deleted = if region.cx().dry_run.is_set() {
+        preview(region, id, options).await
+    } else {
+        delete(region, id, options).await
+    };
+
+    let Id { kind, name, .. } = id;
+    let object = Some(Object { reference: format!("{kind}/{name}"), value: Value::Null });
+    match deleted {
+        Err(failure) if options.ignore_not_found && failure.is(kind.not_found()) => Ok(None),
+        deleted => deleted.map(|()| Some(Done { object, ..Done::line(format!("{kind} {name:?} deleted")) })),
     }
 }
 
-/// Deletes an object. A dry run only checks that it exists.
-async fn delete(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result<Done> {
-    let Id { kind, namespace, name } = id.clone();
-    let line = format!("{kind} {name:?} deleted");
-    let completion = Completion::WithId(format!("pi {kind} delete {name} -n {namespace}"));
-    let deleted = match kind {
-        Kind::Secret if options.purge => Resource::Secret(history::delete_and_purge(region, id).await?, None),
-        _ if region.cx().dry_run.is_set() => region.get(id, false).await?,
-        Kind::Secret => {
-            let request =
-                secrets::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-            let answer = region.change(completion, Client::delete, request).await?;
-            Resource::Secret(required(answer.secret, "secret")?, None)
+async fn delete(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result {
+    let Id { kind, namespace, name } = id;
+    let retry = |option| Completion::WithId(format!("pi {kind} delete {name}{option} -n {namespace}"));
+    match kind {
+        Kind::Secret if options.purge => {
+            region.change(retry(" --purge"), Client::delete_and_purge, of_secret(region, id)).await.map(drop)
         }
-        Kind::Pod => {
-            let request =
-                pods::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-            let answer = region.change(completion, Client::delete_pod, request).await?;
-            Resource::Pod(required(answer.pod, "pod")?)
-        }
-    };
+        Kind::Secret => region.change(retry(""), Client::delete, of_secret(region, id)).await.map(drop),
+        Kind::Pod => region.change(retry(""), Client::delete_pod, of_pod(region, id)).await.map(drop),
+    }
+}
 
-    Ok(Done { object: Some(deleted.object()?), ..Done::line(line) })
+/// A client's dry run, or one in an older region, only checks that there is something to delete.
+async fn preview(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result {
+    let trial = match id.kind {
+        Kind::Secret if options.purge => Trial::Purge(of_secret(region, id)),
+        Kind::Secret => Trial::DeleteSecret(of_secret(region, id)),
+        Kind::Pod => Trial::DeletePod(of_pod(region, id)),
+    };
+    if region.cx().dry_run == DryRun::Server && region.try_out(trial).await? {
+        return Ok(());
+    }
+
+    match id.kind {
+        Kind::Secret if options.purge => history::versions(region, id).await.map(drop),
+        _ => region.get(id, false).await.map(drop),
+    }
+}
+
+fn of_secret(region: Region<'_>, id: &Id) -> secrets::DeleteRequest {
+    let Id { namespace, name, .. } = id.clone();
+    secrets::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() }
+}
+
+fn of_pod(region: Region<'_>, id: &Id) -> pods::DeleteRequest {
+    let Id { namespace, name, .. } = id.clone();
+    pods::DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() }
 }

@@ -6,14 +6,13 @@ use clap::Args;
 use pi_client::Client;
 use pi_client::secrets::version::State;
 use pi_client::secrets::{
-    DeleteRequest, ListVersionsRequest, ListVersionsResponse, RollbackRequest, Secret, UpdateRequest,
-    UpdateResponse, Version,
+    ListVersionsRequest, ListVersionsResponse, RollbackRequest, UpdateRequest, UpdateResponse, Version,
 };
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::input;
-use crate::args::{ChangeOutput, DataOutput, DryRun};
+use crate::args::{ChangeOutput, DataOutput};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::hint::Audience;
@@ -21,7 +20,7 @@ use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
 use crate::print::{Envelope, Report};
 use crate::runner::Done;
-use crate::session::{Completion, Region, Session, required};
+use crate::session::{Completion, Region, Session};
 
 /// The note after an update with `--purge`.
 const PURGED: &str = "the secret's history was erased, but backups still contain the old data. \
@@ -207,17 +206,4 @@ pub(super) async fn update_and_purge(
     let request = region.addressed(id, change);
     let completion = region.session.completion(id);
     region.change(completion, Client::update_and_purge, request).await
-}
-
-/// Deletes a secret with all its payloads. A dry run only checks that there are any.
-pub(super) async fn delete_and_purge(region: Region<'_>, id: &Id) -> Result<Secret> {
-    let Id { namespace, name, .. } = id.clone();
-    let secret = if region.cx().dry_run == DryRun::None {
-        let completion = Completion::WithId(format!("pi secret delete {name} --purge -n {namespace}"));
-        let request = DeleteRequest { region: region.to_string(), namespace, name, ..Default::default() };
-        region.change(completion, Client::delete_and_purge, request).await.map(|response| response.secret)
-    } else {
-        versions(region, id).await.map(|mut history| history.versions.pop()?.secret)
-    };
-    required(secret?, "secret")
 }

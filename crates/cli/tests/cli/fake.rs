@@ -86,13 +86,19 @@ impl Fake {
             runtime.block_on(async move {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
-                let server = tonic::transport::Server::builder()
+                let routes = tonic::service::Routes::default()
                     .add_service(SecretsServer::new(served.clone()))
                     .add_service(CredentialsServer::new(served.clone()))
                     .add_service(pi_proto::admin::v1::tenants_server::TenantsServer::new(served.clone()))
                     .add_service(AdminServer::new(served.clone()))
                     .add_service(MembersServer::new(served.clone()))
                     .add_service(RegionsServer::new(served));
+
+                // Like a region of an older release, the fake has no service for dry runs.
+                let unknown =
+                    || async { pi_proto::methods::unknown_method("").into_http::<tonic::body::Body>() };
+                let routes = routes.into_axum_router().fallback(unknown).into();
+                let server = tonic::transport::Server::builder().add_routes(routes);
                 server.serve_with_incoming(incoming).await.unwrap();
             });
         });

@@ -273,3 +273,38 @@ async fn a_printed_token_logs_in_to_its_region_only() {
     }
     assert_has(&run(&pi, "auth token --all-regions", 2).await, &["one region"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diff_and_a_dry_run_refuse_what_the_real_command_refuses() {
+    let Some(site) = Site::start("access-dry-run").await else { return };
+    let user = async |name: &str, roles: &str| {
+        let file = site.cluster.dir().join(name).display().to_string();
+        let options = format!("--tenant zeta --role {roles} --expires 30d -r {US} --output {file}");
+        site.run(&format!("credential create {name} {options}"), 0).await;
+        Pi::with_config(file)
+    };
+    let (manager, viewer) = (user("boss", "pull,read,manage").await, user("viewer", "admin").await);
+    let (credential, quota) = ACCESS.split_once("---\n").unwrap();
+
+    for (text, cause) in [
+        (credential, "must not outlive"),
+        (&credential.replace("pull", "write"), "cannot grant the role write"),
+        (&credential.replace("zeta", "other"), "only for tenant zeta"),
+        (quota, "cannot set quotas"),
+    ] {
+        let file = site.file("beyond.yaml", text);
+        for command in ["diff", "apply --dry-run=server", "create --dry-run=server", "apply"] {
+            assert_has(&run(&manager, &format!("{command} -f {}", file.display()), 1).await, &[cause]);
+        }
+    }
+
+    site.with("apply", credential, 0).await;
+    let delete = format!("delete --dry-run=server -f {}", site.file("ci.yaml", credential).display());
+    run(&viewer, &delete, 1).await;
+    run(&manager, &delete, 0).await;
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+
+    run(&viewer, "secret create db --docker-server=127.0.0.1:1 --docker-username=u --docker-password=p", 0)
+        .await;
+    assert_has(&run(&manager, "secret delete db --dry-run=server", 1).await, &["permission denied"]);
+}

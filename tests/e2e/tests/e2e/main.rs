@@ -11,6 +11,7 @@ mod command_lines;
 mod compat;
 mod credentials;
 mod deploy;
+mod dry_runs;
 mod durable_files;
 mod faults;
 mod fitness;

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use pi_auth::oidc;
 use pi_client::Client;
-use pi_client::admin::SetQuotaRequest;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
@@ -14,7 +13,7 @@ use crate::args::{DryRun, Format};
 use crate::commands::verb::Verb;
 use crate::context::Context;
 use crate::failure::Result;
-use crate::manifest::access::{Declaration, Declared, Quota};
+use crate::manifest::access::{Declaration, Declared};
 use crate::output::timestamp;
 use crate::runner::{Done, print_unsent};
 use crate::session::Region;
@@ -79,13 +78,8 @@ async fn send(region: Region<'_>, declared: &Declared, step: Step, cx: &Context)
             let request = plan::request(region.name, wanted, step);
             region.change(completion(cx), Client::apply_credential, request).await.map(drop)
         }
-        Declared::Quota(Quota { tenant, secrets, pods }) => {
-            let request = SetQuotaRequest {
-                region: region.to_string(),
-                tenant: tenant.to_string(),
-                secrets_max: *secrets,
-                pods_max: *pods,
-            };
+        Declared::Quota(wanted) => {
+            let request = plan::quota_request(region.name, wanted);
             region.change(completion(cx), Client::set_quota, request).await.map(drop)
         }
     }

@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
 use crate::runner::Done;
-use crate::session::Region;
+use crate::session::{Region, Trial};
 
 pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, cx: &Context) -> Result {
     if options.purge {
@@ -24,14 +24,17 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
 
     let delete = async |region: Region<'_>, declared: &Declared| -> Result<&'static str> {
         let Declared::Credential(wanted) = declared else { return Ok("kept: a quota cannot be deleted") };
+        let access_key_id = wanted.name.access_key().to_string();
+        let request = DeleteCredentialRequest { region: region.to_string(), access_key_id, force: false };
+
         match (survey.credential(region.name, wanted)?, cx.dry_run) {
             (None, _) if options.ignore_not_found => Ok("was not there"),
             (None, _) => Err(Failure::local(format!("credential {} not found in {region}", wanted.name))),
-            (Some(_), DryRun::Client | DryRun::Server) => Ok("deleted"),
+            (Some(_), DryRun::Client) => Ok("deleted"),
+            (Some(_), DryRun::Server) => {
+                region.try_out(Trial::DeleteCredential(request)).await.map(|_| "deleted")
+            }
             (Some(_), DryRun::None) => {
-                let access_key_id = wanted.name.access_key().to_string();
-                let request =
-                    DeleteCredentialRequest { region: region.to_string(), access_key_id, force: false };
                 region.change(completion(cx), Client::delete_credential, request).await?;
                 Ok("deleted")
             }

@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use pi_auth::Role;
 use pi_client::reason;
 use pi_types::RegionName;
 
@@ -29,9 +30,11 @@ pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
     let check = async |region: Region<'_>, declaration: &Declaration| -> Result<Plan> {
         let plan = survey.plan(Verb::Replace, region.name, declaration)?;
         match plan::validate(region, &declaration.declared, plan.step).await {
-            // A caller that can only list credentials still gets the diff.
-            Err(failure) if !failure.is(reason::PERMISSION_DENIED) => Err(failure),
-            _ => Ok(plan),
+            Err(failure) if failure.is(reason::PERMISSION_DENIED) && can_only_list(region).await => {
+                cx.warn_once("the changes were not checked, because applying them needs the role \"manage\"");
+                Ok(plan)
+            }
+            checked => checked.map(|()| plan),
         }
     };
     let check_all = async |region: Region<'_>| {
@@ -57,6 +60,12 @@ pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
 
     tally.with_failures_of(lookups).outcome()?;
     if plans.iter().all(|(.., plan)| plan.step == Step::Keep) { Ok(()) } else { Err(Failure::Differs) }
+}
+
+/// A job that detects drift needs no right to apply anything, and still gets the diff.
+async fn can_only_list(region: Region<'_>) -> bool {
+    let caller = region.describe(false).await;
+    caller.is_ok_and(|caller| !caller.roles.iter().any(|role| role == Role::Manager.as_str()))
 }
 
 fn difference(region: &RegionName, declaration: &Declaration, current: Option<&Declared>) -> Result<String> {

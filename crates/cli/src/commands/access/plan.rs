@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use pi_client::Client;
-use pi_client::admin::{self, ApplyCredentialRequest, RestrictedGrant, Tenant, TenantGrant};
+use pi_client::admin::{self, ApplyCredentialRequest, RestrictedGrant, SetQuotaRequest, Tenant, TenantGrant};
 use pi_types::{RegionName, TenantId};
 
 use crate::commands::api_credential::tenants::{self, NewTenant};
@@ -14,7 +14,7 @@ use crate::commands::api_credential::{declared, fetch, list, wire_roles};
 use crate::commands::verb::Verb;
 use crate::failure::{Failure, Result, Tally};
 use crate::manifest::access::{Credential, Declaration, Declared, Quota};
-use crate::session::{Region, Session};
+use crate::session::{Region, Session, Trial};
 
 /// What the regions that answered store about the tenants of the manifests.
 pub(super) struct Survey(BTreeMap<RegionName, Stored>);
@@ -226,12 +226,24 @@ pub(super) fn request(
     }
 }
 
+pub(super) fn quota_request(region: &RegionName, wanted: &Quota) -> SetQuotaRequest {
+    SetQuotaRequest {
+        region: region.to_string(),
+        tenant: wanted.tenant.to_string(),
+        secrets_max: wanted.secrets,
+        pods_max: wanted.pods,
+    }
+}
+
 /// Lets the region check a change without making it.
 pub(super) async fn validate(region: Region<'_>, declared: &Declared, step: Step) -> Result {
-    if let Declared::Credential(wanted) = declared
-        && step != Step::Keep
-    {
-        region.validate(Client::apply_credential, request(region.name, wanted, step)).await?;
+    match declared {
+        _ if step == Step::Keep => Ok(()),
+        Declared::Credential(wanted) => {
+            region.validate(Client::apply_credential, request(region.name, wanted, step)).await.map(drop)
+        }
+        Declared::Quota(wanted) => {
+            region.try_out(Trial::SetQuota(quota_request(region.name, wanted))).await.map(drop)
+        }
     }
-    Ok(())
 }

@@ -7,7 +7,7 @@ use pi_client::{Client, reason};
 
 use crate::failure::{Failure, Result};
 use crate::runner::Done;
-use crate::session::{Completion, Region, Session};
+use crate::session::{Completion, Region, Session, Trial};
 
 /// A region that refuses the caller, or is too old to have a history, erases nothing.
 const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
@@ -48,11 +48,12 @@ pub(super) async fn run(args: &ClusterHistoryArgs, session: &Session) -> Result 
     }
 
     let set = async |region: Region<'_>| {
+        let request = SetHistoryRequest { region: region.to_string(), enabled: Some(enabled) };
         if args.dry_run {
+            region.try_out(Trial::SetHistory(request)).await?;
             return Ok(Done::line(preview(&read(region).await?, wanted)));
         }
 
-        let request = SetHistoryRequest { region: region.to_string(), enabled: Some(enabled) };
         region.change(Completion::Typed, Client::set_history, request).await?;
         Ok(Done::line(format!("history is {}", word(enabled))))
     };
