@@ -6,6 +6,7 @@ mod api_credential;
 mod apply;
 mod batch;
 mod cluster;
+mod compare;
 mod config;
 mod create;
 mod delete;

@@ -92,6 +92,11 @@ impl Context {
         Context { global, ..self.clone() }
     }
 
+    /// Whether the user chose the regions of this run, so that they do not come from the context.
+    pub(crate) fn has_chosen_regions(&self) -> bool {
+        !self.global.region.is_empty() || self.global.all_regions || self.var("PI_REGION").is_some()
+    }
+
     /// Returns an environment variable. An empty value counts as unset.
     pub(crate) fn var(&self, name: &str) -> Option<&str> {
         self.vars.get(name).map(String::as_str).filter(|value| !value.is_empty())

@@ -19,7 +19,7 @@ pub(crate) const EXIT_ALARMED: u8 = 4;
 pub(crate) const EXIT_UNKNOWN: u8 = 5;
 /// Regions have alarms, but only warnings.
 pub(crate) const EXIT_WARNED: u8 = 6;
-/// `pi diff` found differences. kubectl uses 1 for that, which means an error here.
+/// A comparison found differences. kubectl uses 1 for that, which means an error here.
 pub(crate) const EXIT_DIFFERS: u8 = 7;
 
 /// The error for every request that a region is too old to know.
@@ -78,8 +78,8 @@ pub(crate) enum Failure {
     /// `pi cluster status` printed warnings only.
     #[error("a region has a warning")]
     Warned,
-    /// `pi diff` printed differences.
-    #[error("a region differs from the manifests")]
+    /// A comparison printed differences.
+    #[error("there are differences")]
     Differs,
 }
 

@@ -7,6 +7,7 @@
 //! reads and changes. So every change passes `change`, which sends no real one in a dry run.
 
 mod change;
+mod elsewhere;
 mod objects;
 mod requests;
 mod trial;
@@ -29,6 +30,7 @@ use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets, labelled};
 
 pub(crate) use change::{Completion, ObjectOrigin};
+pub(crate) use elsewhere::with_advice;
 pub(crate) use objects::Filter;
 pub(crate) use trial::Trial;
 

@@ -33,7 +33,7 @@ async fn open(cx: &Context) -> Result<Session> {
     if cx.global.namespace.is_some() {
         cx.warn("-n is ignored here. To limit a credential to namespaces, list them in spec.namespaces");
     }
-    if cx.global.region.is_empty() && !cx.global.all_regions && cx.var("PI_REGION").is_none() {
+    if !cx.has_chosen_regions() {
         note_other_regions(&session).await;
     }
     Ok(session)

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use pi_client::secrets::UpdateRequest;
+use pi_client::secrets::{Secret, UpdateRequest};
 use pi_client::{causes, reason};
+use pi_types::RegionName;
 use pi_types::docker_config::same_registry;
 
 use super::batch::{Batch, Usage};
@@ -21,8 +22,9 @@ use crate::credential;
 use crate::failure::{Failure, Result};
 use crate::manifest::{self, Content, Document, Header, Manifests, NewSecret};
 use crate::object::{self, Id, Kind};
+use crate::output::timestamp;
 use crate::runner::{Done, print_unsent};
-use crate::session::{ObjectOrigin, Region, Session};
+use crate::session::{ObjectOrigin, Region, Session, with_advice};
 
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
@@ -114,7 +116,7 @@ pub(super) async fn run(
                 "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
                 id.kind, id.name
             ))),
-            (Content::Secret(secret), _) => write_secret(verb, region, id, secret, &batch).await,
+            (Content::Secret(secret), _) => write_secret(verb, region, id, header, secret, &batch).await,
             (Content::Pod(manifest), Verb::Create) => pod::send(region, id, manifest, &batch).await,
             (Content::Pod(manifest), _) => pod::apply(region, id, manifest, &batch).await,
         };
@@ -122,7 +124,9 @@ pub(super) async fn run(
         if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }
     };
 
-    session.change_each(&objects, output, change).await.outcome()
+    let ids = Vec::from_iter(objects.iter().map(|(id, _)| id.clone()));
+    let changes = session.change_each(&objects, output, change);
+    session.noting_other_regions(&ids, changes).await.outcome()
 }
 
 fn new_payloads(documents: &[Document]) -> Vec<NewPayload<'_>> {
@@ -174,11 +178,8 @@ fn warn_of_copies(documents: &[Document], session: &Session) {
 /// the user did not choose with `-r`, `--all-regions` or `PI_REGION`.
 pub(super) fn other_region<'a>(header: &'a Header, session: &Session) -> Option<&'a str> {
     let own = header.region.as_deref()?;
-    let is_explicit = !session.cx.global.region.is_empty()
-        || session.cx.global.all_regions
-        || session.cx.var("PI_REGION").is_some();
     let differs = session.targets.regions.iter().any(|region| region.as_str() != own);
-    (differs && !is_explicit).then_some(own)
+    (differs && !session.cx.has_chosen_regions()).then_some(own)
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.
@@ -205,13 +206,14 @@ async fn write_secret(
     verb: Verb,
     region: Region<'_>,
     id: &Id,
+    header: &Header,
     secret: &NewSecret,
     batch: &Batch,
 ) -> Result<Done> {
     let mut attempts = 1;
     let mut done = loop {
         if verb == Verb::Apply {
-            match update(region, id, secret).await {
+            match update(region, id, header, secret).await {
                 Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => {}
                 updated => break updated?,
             }
@@ -239,33 +241,23 @@ async fn write_secret(
     Ok(done)
 }
 
-async fn update(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done> {
+async fn update(region: Region<'_>, id: &Id, header: &Header, secret: &NewSecret) -> Result<Done> {
     let labels = secret.labels.as_ref().map(|labels| labels.as_map());
     let annotations = secret.annotations.as_ref().map(|annotations| annotations.as_map());
-    let mut warnings = Vec::new();
-    let mut removes_login = false;
 
-    // Unlike in Kubernetes, the manifest also replaces labels that other clients set, so warn.
-    if labels.or(annotations).is_some()
+    // The stored secret is read only for warnings. Its labels need the role `read`.
+    let old = if labels.is_some()
         && let Ok(old) = region.get_secret(id, false).await
     {
-        let summary = secret.payload.summary();
-        let is_kept = |old: &str| summary.registries().iter().any(|new| same_registry(old, new));
-        for registry in old.registries.iter().filter(|old| !is_kept(old)) {
-            removes_login = true;
-            warnings.push(format!(
-                "{}: the login for {registry} was removed, because it is not in the manifest",
-                id.name
-            ));
+        old
+    } else {
+        match region.get_as_writer(id).await {
+            Err(failure) if failure.is(reason::SECRET_NOT_FOUND) || failure.retryable() => {
+                return Err(failure);
+            }
+            old => old.unwrap_or_default(),
         }
-
-        for (kind, old, new) in [("label", old.labels, labels), ("annotation", old.annotations, annotations)]
-        {
-            let warning =
-                |key| format!("{}: {kind} {key} was removed, because it is not in the manifest", id.name);
-            warnings.extend(removed_keys(&old, new).map(warning));
-        }
-    }
+    };
 
     let request = UpdateRequest {
         payload: Some(secret.payload.expose().to_vec()),
@@ -274,13 +266,53 @@ async fn update(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done>
         ..UpdateRequest::default()
     };
 
-    let updated = region.update(id, request).await?;
+    let (updated, is_outdated) =
+        with_advice(region.update(id, request), is_outdated(header, &old, region, id)).await;
+    let updated = updated?;
+
+    let removed =
+        |what: String| format!("{}: {what} was removed, because it is not in the manifest", id.name);
+    let summary = secret.payload.summary();
+    let is_lost = |old: &&String| !summary.registries().iter().any(|new| same_registry(old, new));
+    let lost = old.registries.iter().filter(is_lost);
+    let mut warnings = Vec::from_iter(lost.map(|registry| removed(format!("the login for {registry}"))));
+    if updated.changed && is_outdated == Some(true) {
+        warnings.push(format!(
+            "{}: the manifest is an export that is older than the stored secret, so it overwrites the \
+             change of {}",
+            id.name,
+            timestamp(old.update_time_ms)
+        ));
+    }
+    let is_doubtful = !warnings.is_empty() || credential::looks_wrong(&secret.payload);
+
+    // Unlike in Kubernetes, the manifest also replaces labels that other clients set.
+    for (kind, old, new) in [("label", &old.labels, labels), ("annotation", &old.annotations, annotations)] {
+        warnings.extend(removed_keys(old, new).map(|key| removed(format!("{kind} {key}"))));
+    }
     warnings.extend(new_warnings(id, updated.warnings));
+
     let verb = if updated.changed { "configured" } else { "unchanged" };
-    let is_doubtful = removes_login || credential::looks_wrong(&secret.payload);
-    let note = (is_doubtful && updated.changed && !region.cx().dry_run.is_set())
+    let has_new_payload = updated.secret.as_ref().is_some_and(|new| new.generation != old.generation);
+    let note = (is_doubtful && has_new_payload && !region.cx().dry_run.is_set())
         .then(|| history::undo_note(region, id));
     Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb)? })
+}
+
+/// Whether the manifest was exported from an earlier state than `stored`.
+async fn is_outdated(header: &Header, stored: &Secret, region: Region<'_>, id: &Id) -> bool {
+    let origin: Option<RegionName> = header.region.as_ref().and_then(|name| name.parse().ok());
+    let (Some(origin), Some(revision)) = (origin, header.revision) else { return false };
+    if *region.name == origin {
+        return revision < stored.revision;
+    }
+
+    // Revisions of two regions cannot be compared, so the original has to tell its time. A
+    // later revision there counts too, unless this command may have just written it.
+    let original = region.session.region(&origin).get_secret(id, false).await;
+    let is_untouched = !region.session.targets.regions.contains(&origin);
+    original
+        .is_ok_and(|it| it.update_time_ms < stored.update_time_ms || (is_untouched && revision < it.revision))
 }
 
 /// A region's warnings, except those about the payload's fields: [`manifest::read`] has already

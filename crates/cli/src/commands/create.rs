@@ -166,7 +166,8 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let secret = NewSecret { name, labels, annotations, payload };
 
     let work = async |region: Region<'_>| create(region, &secret).await;
-    session.change_once(args.change.output.format, work).await.outcome()
+    let changes = session.change_once(args.change.output.format, work);
+    session.noting_other_regions(&[session.id(Kind::Secret, &secret.name)], changes).await.outcome()
 }
 
 async fn create(region: Region<'_>, secret: &NewSecret) -> Result<Done> {

@@ -1,6 +1,7 @@
 //! `pi delete`, `pi secret delete` and `pi pod delete`: delete objects by name, by label selector
 //! or by manifest.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -122,6 +123,7 @@ async fn delete_selected(kinds: &[Names], options: &DeleteOptions, session: &Ses
         }
     }
 
+    let selected = RefCell::new(Vec::new());
     let find = async |region: Region<'_>| {
         let mut ids = Vec::new();
         for Names { kind, .. } in kinds {
@@ -130,18 +132,21 @@ async fn delete_selected(kinds: &[Names], options: &DeleteOptions, session: &Ses
                 Err(failure) => ids.push(Err(failure)),
             }
         }
+        selected.borrow_mut().extend(ids.iter().flatten().cloned());
         ids
     };
 
     // Another client may delete an object after it was listed.
     let options = &DeleteOptions { ignore_not_found: true, ..options.clone() };
     let change = async |region: Region<'_>, id: Id| delete_if_found(region, &id, options).await;
-    session.change_found(find, options.output, change).await.outcome()
+    let tally = session.change_found(find, options.output, change).await;
+    session.noting_other_regions(&selected.take(), async { tally }).await.outcome()
 }
 
 async fn delete_named(ids: &[Id], options: &DeleteOptions, session: &Session) -> Result {
     let change = async |region: Region<'_>, id: &Id| delete_if_found(region, id, options).await;
-    session.change_each(ids, options.output, change).await.outcome()
+    let changes = session.change_each(ids, options.output, change);
+    session.noting_other_regions(ids, changes).await.outcome()
 }
 
 async fn delete_if_found(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result<Option<Done>> {

@@ -194,7 +194,8 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
         Ok(Done { warnings: Vec::from_iter(warning), note, ..Done::from_secret(answer.secret, &verb)? })
     };
 
-    session.change_once(args.output.format, roll_back).await.outcome()
+    let changes = session.change_once(args.output.format, roll_back);
+    session.noting_other_regions(&[session.id(Kind::Secret, &name)], changes).await.outcome()
 }
 
 /// Sends the update of `pi secret update --purge`.

@@ -63,7 +63,9 @@ pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
         let stored = store(region, id, secret).await;
         stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
     };
-    let outcome = session.change_each(&secrets, None, store).await.outcome();
+    let ids = Vec::from_iter(secrets.iter().map(|(id, _)| id.clone()));
+    let outcome =
+        session.noting_other_regions(&ids, session.change_each(&secrets, None, store)).await.outcome();
     if secrets.len() < total {
         cx.note(&format!(
             "note: skipped {} of {total} objects. The warnings name them",

@@ -64,7 +64,9 @@ pub(super) async fn run(args: &LabelArgs, cx: &Context) -> Result {
     let change =
         async |region: Region<'_>, name: &String| retry_on_conflict(|| edit.apply(region, name)).await;
 
-    session.change_each(names, args.output.format, change).await.outcome()
+    let ids = Vec::from_iter(names.iter().map(|name| session.id(Kind::Secret, name)));
+    let changes = session.change_each(names, args.output.format, change);
+    session.noting_other_regions(&ids, changes).await.outcome()
 }
 
 impl Edit {

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::compare::SecretCompareArgs;
 use super::create::SecretCreateArgs;
 use super::delete::DeleteOptions;
 use super::history::{SecretHistoryArgs, SecretRollbackArgs};
@@ -12,7 +13,7 @@ use super::readers::SecretReadersArgs;
 use super::update::SecretUpdateArgs;
 use super::verify::SecretVerifyArgs;
 use super::watch::WatchArgs;
-use super::{create, delete, history, import, read, readers, update, verify, watch};
+use super::{compare, create, delete, history, import, read, readers, update, verify, watch};
 use crate::args::SelectArgs;
 use crate::context::Context;
 use crate::failure::Result;
@@ -71,8 +72,16 @@ pub(crate) enum SecretCommand {
     /// Test a secret's logins against their registries
     ///
     /// The test runs from this machine. The exit code is 0 if all logins work, 3 if some work,
-    /// and 1 if none work.
+    /// and 1 if none work or none could be tested.
     Verify(SecretVerifyArgs),
+    /// Show which regions and namespaces have equal logins
+    ///
+    /// Covers all regions and namespaces, unless -r or -n name some. Equal logins for a registry
+    /// have the same letter, and A is that of the secret that was updated last. No password is
+    /// printed. The exit code is 7 if logins differ, or if a region lacks one.
+    ///
+    /// Requires the "access" role, and "read" unless you give a name and -n. The reads are audited.
+    Compare(SecretCompareArgs),
     /// Show which clients fetched a secret, when, and which payload they got
     ///
     /// Requires the "admin" role. Nodes keep this list only in memory, so older reads may be
@@ -106,6 +115,7 @@ pub(super) async fn run(command: SecretCommand, cx: &Context) -> Result {
         SecretCommand::History(args) => history::list(&args, cx).await,
         SecretCommand::Rollback(args) => history::roll_back(&args, cx).await,
         SecretCommand::Verify(args) => verify::run(&args, cx).await,
+        SecretCommand::Compare(args) => compare::run(&args, cx).await,
         SecretCommand::Readers(args) => readers::run(&args, cx).await,
         SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, cx).await,
     }

@@ -175,7 +175,8 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
     }
 
     let work = async |region: Region<'_>| retry_on_conflict(|| update.attempt(region)).await;
-    session.change_once(args.output.format, work).await.outcome()
+    let changes = session.change_once(args.output.format, work);
+    session.noting_other_regions(std::slice::from_ref(&update.id), changes).await.outcome()
 }
 
 impl Update<'_> {

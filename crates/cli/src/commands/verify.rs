@@ -17,7 +17,7 @@ use pi_types::docker_config::{self, Entry, Keyring};
 use super::input;
 use crate::context::{self, Context};
 use crate::failure::{Failure, Result, Tally};
-use crate::fanout::{self, labelled};
+use crate::fanout;
 use crate::object::{Id, Kind};
 use crate::output;
 use crate::session::Session;
@@ -94,23 +94,35 @@ pub(super) async fn run(args: &SecretVerifyArgs, cx: &Context) -> Result {
     let verifier = Verifier::new(&args.registries, args.image.as_deref(), "--image", cx)?;
     let session = Session::open(cx).await?;
     let secret = session.id(Kind::Secret, &name);
-    let targets = &session.targets;
-    let (payloads, accessed) = session.read_each(async |region| region.access(&secret).await).await;
+    let checks = verify_all(&session, &secret, &verifier);
+    session.noting_other_regions(std::slice::from_ref(&secret), checks).await.outcome()
+}
 
-    // Only the checks count as successes, but a failed read counts as a failure.
+async fn verify_all(session: &Session, secret: &Id, verifier: &Verifier) -> Tally {
+    let cx = &session.cx;
+    let (payloads, accessed) = session.read_each(async |region| region.access(secret).await).await;
+
+    // Only a tested login counts as a success, but a failed read counts as a failure.
     let mut tally = Tally { done: 0, ..accessed };
-    for (region, (_, payload)) in payloads {
-        for line in verifier.untested(&payload) {
-            cx.note(&format!("note: {}", labelled(targets.label(&region), &line)));
-        }
-        let checks = verifier.verify_stored(&payload, &secret, &region, cx.now_ms());
+    for (name, (_, payload)) in &payloads {
+        let region = session.region(name);
+        verifier.untested(payload).iter().for_each(|line| region.note(line));
+
+        let before = tally;
+        let checks = verifier.verify_stored(payload, secret, name, cx.now_ms());
         for checked in fanout::wait_for(cx, "the registries", checks).await {
-            if let Some(verified) = tally.record(cx, targets.label(&region), checked) {
-                cx.line(labelled(targets.label(&region), &verified.line));
+            match checked {
+                Ok(Verified { line, was_tried: false }) => region.line(&line),
+                tried => _ = tally.record(cx, region.label(), tried.map(|it| region.line(&it.line))),
             }
         }
+
+        if tally == before {
+            let untested = Failure::local(format!("no login of secret \"{}\" could be tested", secret.name));
+            tally.record::<()>(cx, region.label(), Err(untested));
+        }
     }
-    tally.outcome()
+    tally
 }
 
 fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {

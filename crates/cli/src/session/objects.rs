@@ -111,6 +111,12 @@ impl Region<'_> {
         self.validate(Client::update, self.addressed(id, change)).await
     }
 
+    /// A secret's metadata without its labels, for a caller that may have only the role `write`.
+    pub(crate) async fn get_as_writer(self, id: &Id) -> Result<Secret> {
+        let change = UpdateRequest { labels: Some(Default::default()), ..UpdateRequest::default() };
+        required(self.validate_update(id, change).await?.secret, "secret")
+    }
+
     pub(crate) fn addressed(self, id: &Id, change: UpdateRequest) -> UpdateRequest {
         let Id { namespace, name, .. } = id.clone();
         UpdateRequest { region: self.to_string(), namespace, name, ..change }

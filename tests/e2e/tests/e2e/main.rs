@@ -8,6 +8,7 @@ mod bad_days;
 mod canary;
 mod cluster_apply;
 mod command_lines;
+mod compare;
 mod compat;
 mod credentials;
 mod deploy;

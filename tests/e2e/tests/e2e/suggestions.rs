@@ -51,6 +51,8 @@ const ONLY_PARSED: &[&str] = &[
     // These need a login command.
     "pi auth whoami",
     "pi config import --allow-exec",
+    // `compare.rs` runs this one, which exits with 7 after the mistake.
+    "pi secret compare",
     // These need a registry.
     "pi create secret --verify",
     "pi secret describe",
@@ -120,6 +122,7 @@ fn follow(mistake: &Mistake, shell: &Shell) -> Result<Vec<String>, String> {
     }
 
     let mut commands = Vec::from_iter(source::quoted(&output).map(|command| mistake.fill(command)));
+    commands.retain(|command| !command.contains(" secret compare "));
     commands.dedup();
     if commands.is_empty() {
         return Err(format!("it suggests no command:\n{output}"));

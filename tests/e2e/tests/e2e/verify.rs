@@ -221,7 +221,7 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
 
         let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
         with_input(&pi, &["secret", "create", "token", "--from-file=-"], token.as_bytes()).await;
-        assert!(secret("verify token".to_owned(), 0).await.contains("the login was not tested"));
+        assert!(secret("verify token".to_owned(), 1).await.contains("the login was not tested"));
     };
     tokio::select! {
         () = uses => {}

@@ -10,7 +10,8 @@ use pi_client::admin::Credential;
 use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
-use super::list::{grant, user};
+use super::list::{grant, roles, user};
+use super::restrictions::login;
 use crate::failure::{Failure, Result, Tally};
 use crate::session::{Region, Session};
 
@@ -138,7 +139,9 @@ pub(crate) fn only<'a>(
             session.targets.join(", ")
         ))),
         several => {
-            let line = |it: &&Credential| format!("\n  {}   {}", it.access_key_id, grant(it));
+            let line = |it: &&Credential| {
+                format!("\n  {}   {}   {}   {}", it.access_key_id, grant(it), roles(it).join(","), login(it))
+            };
             let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
             Err(Failure::local(format!(
                 "{} credentials are named \"{name}\", so nothing was changed. Use an access key, or \

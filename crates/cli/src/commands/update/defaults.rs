@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use pi_client::Client;
 use pi_client::admin::GetCallerRequest;
-use pi_client::secrets::{StringMap, UpdateRequest, Version};
+use pi_client::secrets::{Secret, Version};
 use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
@@ -179,12 +179,8 @@ impl Update<'_> {
     /// A caller that cannot read the stored login gets kubectl's default, but only if the secret
     /// already has that registry and no other.
     async fn require_docker_hub(&self, region: Region<'_>) -> Result {
-        // The answer to a dry run has the metadata, and needs only the role `write`.
-        let labels = Some(StringMap::default());
-        let dry_run = UpdateRequest { labels, ..UpdateRequest::default() };
-        match region.validate_update(&self.id, dry_run).await {
-            Ok(answer) => {
-                let stored = required(answer.secret, "secret")?.registries;
+        match region.get_as_writer(&self.id).await {
+            Ok(Secret { registries: stored, .. }) => {
                 if stored.is_empty() || !stored.iter().all(|it| same_registry(it, DEFAULT_SERVER)) {
                     return Err(Failure::usage(format!(
                         "--docker-server is required, because without the role \"access\" an update \

@@ -44,6 +44,12 @@ pub struct Mask {
     literals: Vec<(String, &'static str)>,
 }
 
+/// Whether `pi` prints this note only if an answer is slow, or only if another region's is quick.
+fn depends_on_speed(line: &str) -> bool {
+    let is_progress = line.starts_with("waiting for ") && line.ends_with(" to respond\n");
+    is_progress || line.starts_with("note: this command left out ")
+}
+
 impl Mask {
     /// Adds a value that is replaced wherever it appears.
     pub fn add(&mut self, value: &str, placeholder: &'static str) {
@@ -60,9 +66,7 @@ impl Mask {
             text = replace_pattern(&text, pattern, replacement);
         }
 
-        // `pi` prints this note whenever an answer takes more than a second.
-        let is_progress = |line: &str| line.starts_with("waiting for ") && line.ends_with(" to respond\n");
-        let mut lines: Vec<&str> = text.split_inclusive('\n').filter(|line| !is_progress(line)).collect();
+        let mut lines: Vec<&str> = text.split_inclusive('\n').filter(|line| !depends_on_speed(line)).collect();
 
         // Regions answer in any order.
         if lines.iter().all(|line| region_of(line).is_some()) {

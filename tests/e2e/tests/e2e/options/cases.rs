@@ -16,6 +16,7 @@ pub const LINES: &[&str] = &[
     "secret history db",
     "secret rollback db",
     "secret verify db",
+    "secret compare db",
     "secret readers db",
     "secret watch",
     "pod create web --image=web",
@@ -94,6 +95,7 @@ pub const VALUES: &[(&str, &str, &str)] = &[
     ("", "--config", "other"),
     ("", "--access-key", "PIAKBAAAAAAAAAAAAAAAAAAA"),
     ("", "--region", "eu"),
+    ("", "REGISTRY", "r.example.org"),
     ("", "--server", "localhost:$PORT"),
     ("", "--request-timeout", "30m"),
     ("", "--dry-run", "client"),
@@ -173,6 +175,7 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("get pods --watch", "--ignore-not-found"),
     ("apply --filename=quota.yaml", "--force"),
     ("credential", "--all-regions"),
+    ("secret compare", "--all-regions"),
     ("version", "--all-regions"),
 ];
 

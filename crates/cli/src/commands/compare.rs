@@ -1,0 +1,197 @@
+//! `pi secret compare`: shows which regions and namespaces have equal logins.
+//!
+//! **Invariant:** the output depends on a login only by its equality with others. It has no user
+//! name either, because some registries take the token there.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use pi_client::reason;
+use pi_types::RegionName;
+use pi_types::docker_config::{Address, ImageName, OpaqueLogin};
+use pi_types::limits::SECRET_REGISTRIES_MAX;
+use serde_json::{Value, json};
+
+use super::input;
+use crate::args::DataOutput;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+use crate::object::{Id, Kind, Resource};
+use crate::output::{Table, age, timestamp};
+use crate::print::{Envelope, Report};
+use crate::session::{Filter, Region, Session};
+
+/// `pi secret compare`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretCompareArgs {
+    /// Name of the secret. Default: all secrets with a login for --registry
+    #[arg(value_name = "NAME", required_unless_present = "registry")]
+    name: Option<String>,
+    /// Compare only the logins for this registry
+    #[arg(long, value_name = "REGISTRY")]
+    registry: Option<String>,
+    #[command(flatten)]
+    output: DataOutput,
+}
+
+/// The logins to compare. `None` selects all.
+struct Selection<'a> {
+    name: Option<String>,
+    namespace: Option<&'a str>,
+    registry: Option<ImageName>,
+}
+
+/// A login of one secret in one region.
+struct Stored {
+    secret: Id,
+    login: OpaqueLogin,
+    update_time_ms: i64,
+}
+
+/// The fields are in the order of the output. `login` is `None` if the region lacks it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Row<'a> {
+    registry: String,
+    secret: &'a Id,
+    region: &'a RegionName,
+    /// Numbers the different logins of the registry, from 0.
+    login: Option<usize>,
+    update_time_ms: Option<i64>,
+}
+
+pub(super) async fn run(args: &SecretCompareArgs, cx: &Context) -> Result {
+    let registry = args.registry.as_deref().map(ImageName::from_server).transpose();
+    let selection = Selection {
+        name: args.name.as_deref().map(input::secret_name).transpose()?,
+        namespace: input::explicit_namespace(cx)?,
+        registry: registry.map_err(|_| Failure::usage("invalid --registry: expected HOST or HOST:PORT"))?,
+    };
+
+    let session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
+    let (answers, tally) = session.read_each(async |region| selection.read(region).await).await;
+    let rows = rows(&answers);
+    if rows.is_empty() {
+        return Err(Failure::local(
+            "found no login to compare. To see the secrets and their registries: `pi secret list -A`",
+        ));
+    }
+
+    let table = Table::new(&rows)
+        .column("REGISTRY", |row| &row.registry)
+        .column("NAMESPACE", |row| &row.secret.namespace)
+        .column("NAME", |row| &row.secret.name)
+        .column("REGION", |row| row.region)
+        .column("LOGIN", |row| row.login.map_or("<missing>".to_owned(), letters))
+        .column("UPDATED", |row| row.update_time_ms.map_or("<none>".to_owned(), |it| age(cx.now_ms() - it)));
+    Report::new(Envelope::Key("logins"), rows.iter().map(value))
+        .text(table.render())
+        .print(args.output.format, cx)?;
+
+    tally.outcome()?;
+    if rows.iter().all(|row| row.login == Some(0)) { Ok(()) } else { Err(Failure::Differs) }
+}
+
+impl Selection<'_> {
+    async fn read(&self, region: Region<'_>) -> Result<Vec<Stored>> {
+        let mut all = Vec::new();
+        for secret in self.secrets(region).await? {
+            let (metadata, payload) = match region.access(&secret).await {
+                Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => continue,
+                accessed => accessed?,
+            };
+
+            let invalid = |why| Failure::local(format!("secret \"{}\": {why}", secret.name));
+            for login in OpaqueLogin::all_of(&payload).map_err(invalid)? {
+                if self.covers(&login.registry()) {
+                    all.push(Stored {
+                        secret: secret.clone(),
+                        login,
+                        update_time_ms: metadata.update_time_ms,
+                    });
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// The secrets that may have a selected login. No other payload is read.
+    async fn secrets(&self, region: Region<'_>) -> Result<Vec<Id>> {
+        if let (Some(name), Some(_)) = (&self.name, self.namespace) {
+            return Ok(vec![region.session.id(Kind::Secret, name)]);
+        }
+
+        let is_selected = |listed: &&Resource| {
+            let Resource::Secret(secret, _) = listed else { return false };
+            // The metadata of an old secret has no registries, and a long list is cut off.
+            let is_complete = (1..SECRET_REGISTRIES_MAX).contains(&secret.registries.len());
+            self.name.as_ref().is_none_or(|name| *name == secret.name)
+                && (!is_complete || secret.registries.iter().any(|key| self.covers(key)))
+        };
+        let filter = Filter { namespace: self.namespace.unwrap_or_default().to_owned(), ..Filter::default() };
+        Ok(region.list(Kind::Secret, &filter).await?.iter().filter(is_selected).map(Resource::id).collect())
+    }
+
+    fn covers(&self, key: &str) -> bool {
+        self.registry.as_ref().is_none_or(|wanted| Address::parse(key).is_some_and(|it| it.covers(wanted)))
+    }
+}
+
+/// A row for each login, and for each region that has answered and lacks another region's login.
+fn rows(answers: &[(RegionName, Vec<Stored>)]) -> BTreeSet<Row<'_>> {
+    let mut all =
+        Vec::from_iter(answers.iter().flat_map(|(region, all)| all.iter().map(move |it| (region, it))));
+    all.sort_by_key(|(_, stored)| Reverse(stored.update_time_ms));
+
+    let mut rows = BTreeSet::new();
+    let mut different = BTreeMap::<String, Vec<&OpaqueLogin>>::new();
+    let mut holders = BTreeMap::<_, Vec<&RegionName>>::new();
+    for (region, Stored { secret, login, update_time_ms }) in all {
+        let registry = login.registry();
+        let known = different.entry(registry.clone()).or_default();
+        let number = known.iter().position(|other| other.same_as(login)).unwrap_or(known.len());
+        if number == known.len() {
+            known.push(login);
+        }
+
+        holders.entry((registry.clone(), secret)).or_default().push(region);
+        rows.insert(Row {
+            registry,
+            secret,
+            region,
+            login: Some(number),
+            update_time_ms: Some(*update_time_ms),
+        });
+    }
+
+    for ((registry, secret), holders) in holders {
+        for (region, _) in answers.iter().filter(|(region, _)| !holders.contains(&region)) {
+            rows.insert(Row {
+                registry: registry.clone(),
+                secret,
+                region,
+                login: None,
+                update_time_ms: None,
+            });
+        }
+    }
+    rows
+}
+
+/// A to Z, then AA, as the columns of a spreadsheet.
+fn letters(number: usize) -> String {
+    let mut text = (number / 26).checked_sub(1).map(letters).unwrap_or_default();
+    text.extend(('A'..='Z').nth(number % 26));
+    text
+}
+
+fn value(row: &Row<'_>) -> Value {
+    json!({
+        "registry": row.registry,
+        "namespace": row.secret.namespace,
+        "name": row.secret.name,
+        "region": row.region.as_str(),
+        "login": row.login.map(letters),
+        "updateTime": row.update_time_ms.map(timestamp),
+    })
+}

@@ -1,0 +1,92 @@
+//! Looks at regions that a command leaves out, so that a rotation does not miss one silently.
+//!
+//! These reads are only advice. They run beside the command's own work, and never fail it.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{Either, ready, select};
+use futures::{StreamExt as _, stream};
+
+use super::{Session, region_names};
+use crate::failure::{Result, Tally};
+use crate::object::{Id, Kind};
+
+/// How long advice may outlast the work: one round trip between continents.
+const GRACE: Duration = Duration::from_millis(300);
+/// Concurrent lookups in each region.
+const LOOKUPS_MAX: usize = 8;
+
+/// Runs both concurrently. Abandons `advice` soon after `work` has ended.
+pub(crate) async fn with_advice<T, A>(
+    work: impl Future<Output = T>,
+    advice: impl Future<Output = A>,
+) -> (T, Option<A>) {
+    match select(pin!(work), pin!(advice)).await {
+        Either::Left((done, advice)) => (done, tokio::time::timeout(GRACE, advice).await.ok()),
+        Either::Right((advice, work)) => (work.await, Some(advice)),
+    }
+}
+
+/// The secrets that other regions also have, and those regions.
+#[derive(Default)]
+struct Found<'a> {
+    secrets: BTreeSet<&'a Id>,
+    regions: BTreeSet<String>,
+}
+
+impl Session {
+    /// Runs `work`. If its region comes from the context, names the other regions that have one of
+    /// the secrets in `ids`.
+    pub(crate) async fn noting_other_regions(&self, ids: &[Id], work: impl Future<Output = Tally>) -> Tally {
+        let secrets = Vec::from_iter(ids.iter().filter(|id| id.kind == Kind::Secret));
+        if secrets.is_empty() || self.cx.has_chosen_regions() {
+            return work.await;
+        }
+
+        let mut found = Found::default();
+        let (tally, _) = with_advice(Box::pin(work), self.find_elsewhere(&secrets, &mut found)).await;
+
+        if let Some(Id { namespace, name, .. }) = found.secrets.pop_first() {
+            let regions = Vec::from_iter(found.regions).join(", ");
+            let more = match found.secrets.len() {
+                0 => String::new(),
+                count => format!(" (and {count} more)"),
+            };
+            self.cx.note(&format!(
+                "note: this command left out {regions}, where secret \"{name}\"{more} exists. To compare the \
+                 regions: `pi secret compare {name} -n {namespace}`"
+            ));
+        }
+        tally
+    }
+
+    /// Adds each answer to `found` as it arrives, so that a slow region hides no other.
+    async fn find_elsewhere<'a>(&self, secrets: &[&'a Id], found: &mut Found<'a>) -> Result {
+        let mut cluster = self.describe_cluster().await?;
+        cluster.regions.retain(|region| region.available);
+        let mut others = region_names(&cluster)?;
+        others.retain(|name| !self.targets.regions.contains(name));
+
+        let lookups = others.iter().map(|name| {
+            let look_up =
+                move |id: &'a Id| async move { (name, id, self.region(name).get_secret(id, false).await) };
+            let answers = stream::iter(secrets.iter().copied()).map(look_up).buffer_unordered(LOOKUPS_MAX);
+
+            // A region audits each refusal, so the first one ends its lookups.
+            answers.take_while(|(_, id, answer)| {
+                ready(answer.as_ref().err().is_none_or(|failure| failure.is(id.kind.not_found())))
+            })
+        });
+
+        let mut answers = stream::select_all(lookups);
+        while let Some((region, id, answer)) = answers.next().await {
+            if answer.is_ok() {
+                found.secrets.insert(id);
+                found.regions.insert(region.to_string());
+            }
+        }
+        Ok(())
+    }
+}

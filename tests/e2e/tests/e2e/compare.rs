@@ -1,0 +1,106 @@
+//! A rotation that misses a region is visible: `pi secret compare`, the note about other regions,
+//! and the warnings of `pi apply`.
+
+use pi_dev::Role;
+use pi_e2e::{EU, Pi, TestCluster, US, eventually};
+use serde_json::{Value, json};
+
+use crate::restricted::run;
+
+const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password";
+
+/// Two regions that both have the secret `db`. The context names [`US`].
+async fn start(name: &str) -> (TestCluster, Pi) {
+    let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    run(&pi, &format!("secret create db {LOGIN}=hidden-1 --all-regions"), 0).await;
+    (cluster, pi)
+}
+
+/// The letter of each row, or `-` for a missing login. [`EU`] comes before [`US`].
+async fn letters(pi: &Pi, arguments: &str, code: i32) -> String {
+    let line = format!("secret compare {arguments} -o=json");
+    let ran = pi.ends(&Vec::from_iter(line.split(' ')), code).await;
+    assert!(["hidden", "bob"].iter().all(|part| !format!("{ran:?}").contains(part)), "{ran:?}");
+
+    let all: Value = serde_json::from_str(&ran.out).unwrap();
+    all["logins"].as_array().unwrap().iter().map(|row| row["login"].as_str().unwrap_or("-")).collect()
+}
+
+fn file(cluster: &TestCluster, content: &str) -> String {
+    let path = cluster.dir().join("input");
+    std::fs::write(&path, content).unwrap();
+    path.display().to_string()
+}
+
+/// Repeats a command until it prints `advice`. `pi` does not wait long for another region.
+async fn await_advice(pi: &Pi, line: &str, code: i32, advice: &str) {
+    let is_printed = || async { run(pi, line, code).await.contains(advice).then_some(()) };
+    eventually(&format!("`pi {line}` prints {advice:?}"), is_printed).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn equal_logins_have_equal_letters() {
+    let (cluster, pi) = start("compare").await;
+    assert_eq!(letters(&pi, "db", 0).await, "AA");
+    run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
+    assert_eq!(letters(&pi, "db -n default", 7).await, "BA");
+    assert_eq!(letters(&pi, &format!("db -r {EU}"), 0).await, "A");
+
+    // Spelling and email address make no difference, but a token does.
+    for (region, token) in [(US, "hidden-3"), (EU, "hidden-4")] {
+        let payload = json!({"auths": {
+            "https://127.0.0.1:1/v1/": {"username": "bob", "password": "hidden-2", "email": region},
+            "127.0.0.1:2": {"identitytoken": token},
+        }});
+        let file = file(&cluster, &payload.to_string());
+        run(&pi, &format!("secret create web -n dev -r {region} --from-file={file}"), 0).await;
+    }
+    assert_eq!(letters(&pi, "web", 7).await, "AAAB");
+    assert_eq!(letters(&pi, "--registry=127.0.0.1:1", 7).await, "BAAA");
+    assert_eq!(letters(&pi, "--registry=127.0.0.1:1 -n dev", 0).await, "AA");
+
+    run(&pi, "secret delete db", 0).await;
+    assert_eq!(letters(&pi, "db", 7).await, "A-");
+    run(&pi, "secret compare missing", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_names_the_regions_that_its_context_leaves_out() {
+    let (mut cluster, pi) = start("left-out").await;
+    let update = format!("secret update db {LOGIN}=hidden-2");
+    for (line, code) in [
+        (update.as_str(), 0),
+        ("secret rollback db", 0),
+        ("secret delete db --dry-run", 0),
+        ("secret delete --all --dry-run", 0),
+        ("secret verify db", 1),
+    ] {
+        await_advice(&pi, line, code, &format!("left out {EU}")).await;
+        assert!(!run(&pi, &format!("{line} -r {US}"), code).await.contains("left out"));
+    }
+
+    // With this timeout, a command that waited for the region would outlast the test.
+    cluster.stop(Role::Region, EU, 1).await.unwrap();
+    await_advice(&pi, &format!("{update} --request-timeout=10m"), 0, "secret/db").await;
+    assert_eq!(letters(&pi, "db", 3).await, "A");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
+    const OUTDATED: &str = "older than the stored secret";
+    let (cluster, pi) = start("outdated").await;
+    let export =
+        async |region| pi.ok(&["secret", "get", "db", "--reveal", "-o=yaml", "-r", region]).await.out;
+    let apply =
+        |text: &str, region| format!("apply -f {} -r {region} --dry-run=server", file(&cluster, text));
+
+    let before = export(US).await;
+    run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
+    assert!(run(&pi, &apply(&before, US), 0).await.contains(OUTDATED));
+    await_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
+    assert!(!run(&pi, &apply(&export(US).await, EU), 0).await.contains(OUTDATED));
+
+    run(&pi, &format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), 0).await;
+    assert!(run(&pi, &apply(&before, US), 0).await.contains("the login for 127.0.0.1:2 was removed"));
+}
