@@ -43,6 +43,8 @@ pub enum Rule {
     Consensus,
     /// A node's state violates the state machine's invariants.
     State,
+    /// A committed change has no audit record.
+    Unaudited,
     /// A node exited without an injected fault.
     Ended,
     /// A node did not react to a fault as required.

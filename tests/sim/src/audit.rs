@@ -1,6 +1,7 @@
 //! A node's audit trail on a simulated disk: the real writer, with storage that keeps only the last
-//! record and can be slow.
+//! record and the ids of requests, and can be slow.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
@@ -21,6 +22,8 @@ use crate::{hosts, seeded};
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 
 static TRAILS: LazyLock<[Trail; seeded::CLOCKS]> = LazyLock::new(Default::default);
+/// The node and the request id of each written record.
+static RECORDED: Mutex<BTreeSet<(u64, String)>> = Mutex::new(BTreeSet::new());
 
 /// A machine's trail, which outlives the node's process.
 #[derive(Default)]
@@ -39,6 +42,12 @@ impl Trail {
 #[must_use]
 pub fn trail(machine: usize) -> &'static Trail {
     &TRAILS[machine]
+}
+
+/// Whether a node has written a record of the request.
+#[must_use]
+pub fn has_record(node: u64, request_id: &str) -> bool {
+    RECORDED.lock().contains(&(node, request_id.to_owned()))
 }
 
 /// Starts the trail of the machine that `options.dir` names, and a task that runs its writer.
@@ -75,6 +84,12 @@ impl Sink for &'static Trail {
 
     fn append(&mut self, batch: &Batch) -> io::Result<bool> {
         self.sync()?;
+        for record in serde_json::Deserializer::from_slice(&batch.lines).into_iter::<serde_json::Value>() {
+            let record = record?;
+            let request_id = record["request_id"].as_str().map(str::to_owned);
+            RECORDED.lock().extend(record["node"].as_u64().zip(request_id));
+        }
+
         let last = batch.lines.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
         let link = Link::read(last).map_err(|_| io::Error::other("a batch ends with an invalid record"))?;
         *self.head.lock() = Head { sequence: link.sequence, hash: link.hash };

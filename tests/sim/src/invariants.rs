@@ -1,6 +1,7 @@
 //! Invariants of a region, checked on the nodes' disks during a run. `pi_chaos::check` checks the
 //! responses to clients.
 
+mod audited;
 mod committed;
 mod ids;
 mod leaders;
@@ -31,6 +32,7 @@ pub struct Node {
 /// The invariant checkers of one region.
 #[derive(Default)]
 pub struct Invariants {
+    audited: audited::Audited,
     committed: committed::Committed,
     leaders: leaders::Leaders,
     replicas: replicas::Replicas,
@@ -46,8 +48,19 @@ impl Invariants {
         ids::verify(disks).map_err(violation(Rule::Consensus))?;
         votes::verify(nodes).map_err(violation(Rule::Consensus))?;
         self.leaders.verify(nodes).map_err(violation(Rule::Consensus))?;
-        self.committed.verify(nodes, disks).map_err(violation(Rule::Consensus))?;
+        self.committed.verify(nodes, disks, &mut self.audited).map_err(violation(Rule::Consensus))?;
         self.replicas.verify(nodes).map_err(violation(Rule::Replicas))
+    }
+
+    /// Notes that a node was killed, which loses the audit records that it has not written.
+    pub fn note_kill(&mut self, node: u64, vote: Option<Vote>) {
+        self.audited.note_kill(node, vote.map_or(0, |vote| vote.leader_id.term));
+    }
+
+    /// Describes a committed change that has no audit record so far.
+    #[must_use]
+    pub fn unaudited(&self) -> Option<String> {
+        self.audited.missing(&self.leaders)
     }
 
     /// The number of terms that had a leader.

@@ -3,6 +3,7 @@
 //! The run injects the seed's faults under load. After the last fault, the clients must finish and
 //! the replicas must converge. Faults that last are ended when [`crate::service`] is done.
 
+mod cancel;
 mod inject;
 mod rebootstrap;
 
@@ -375,7 +376,13 @@ impl World<'_> {
             let load = start_load(&gateway, theme, recorder, seed, shape);
             let is_healed = || progress.is_healed.load(Ordering::Relaxed);
             match theme {
-                Theme::Brief => tokio::time::sleep(time).await,
+                Theme::Brief => {
+                    if let Ok(Err(error)) =
+                        tokio::time::timeout(time, cancel::run(&first.concat(), pause * 4)).await
+                    {
+                        return Err(error.into());
+                    }
+                }
                 Theme::Restored => until(is_healed).await,
                 Theme::Lasting => progress.check_service(&tenant, &operator::client(&gateway, region)?).await,
             }
@@ -467,6 +474,11 @@ impl World<'_> {
                 }
             }
             if now > healed_at + patience {
+                for (region, invariants) in self.invariants.iter().enumerate().filter(|_| clients_done) {
+                    self.found.extend(
+                        invariants.unaudited().map(|it| Violation::of_region(Rule::Unaudited, region, it)),
+                    );
+                }
                 let what = if clients_done { "the nodes are not the same" } else { "clients are not served" };
                 let text = format!("{what}, {patience:?} after the last fault: {}", self.describe());
                 self.found.push(Violation::of_region(Rule::NotServing, 0, text));
@@ -498,6 +510,7 @@ impl World<'_> {
         // `supervise` has already handled any earlier exit.
         *site.machine.ended.lock() = None;
         self.sim.crash(machine(site.machine.address));
+        self.invariants[region].note_kill(site.machine.id(), site.machine.disk.vote());
         let end = if power { End::Power(&mut self.rng) } else { End::Process };
         if let Err(error) = site.machine.disk.unmount(end) {
             self.found.push(Violation::of_region(
@@ -606,7 +619,8 @@ impl World<'_> {
         true
     }
 
-    /// Whether all replicas have converged. Only then does it run the expensive full state check.
+    /// Whether all replicas have converged and all changes are audited. Only then does it run the
+    /// expensive full state check.
     fn converged(&self) -> Result<bool, Violation> {
         let broken = |region| {
             move |error: anyhow::Error| Violation::of_region(Rule::State, region, format!("{error:#}"))
@@ -614,7 +628,8 @@ impl World<'_> {
         for region in 0..self.sites.len() {
             let nodes = self.nodes(region);
             let all = nodes.len() == self.members(region).len();
-            if !all || !converged(&nodes).map_err(broken(region))? {
+            let is_audited = self.invariants[region].unaudited().is_none();
+            if !all || !is_audited || !converged(&nodes).map_err(broken(region))? {
                 return Ok(false);
             }
         }

@@ -9,6 +9,7 @@ use pi_raft::store::Store as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Node;
+use super::audited::Audited;
 use crate::disk::Disk;
 
 /// Number of already compared entries that each check compares again.
@@ -24,7 +25,12 @@ pub struct Committed {
 }
 
 impl Committed {
-    pub(super) fn verify(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<()> {
+    pub(super) fn verify(
+        &mut self,
+        nodes: &[Node],
+        disks: &[(u64, Arc<Disk>)],
+        audited: &mut Audited,
+    ) -> Result<()> {
         for node in nodes {
             // The applied index is a lower bound on the commit index.
             let ((Some(committed), membership), bounds) = (node.live.applied()?, node.live.log_bounds()?)
@@ -63,6 +69,7 @@ impl Committed {
                     continue;
                 }
                 self.entries.insert(index, found);
+                audited.note_commit(&record)?;
                 // Skip joint configurations, and the first entry, which has no voters yet.
                 if let [voters] = voters.as_slice() {
                     let here = disks.iter().filter(|(id, _)| voters.contains(id));

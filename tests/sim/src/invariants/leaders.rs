@@ -22,6 +22,10 @@ impl Leaders {
         Ok(())
     }
 
+    pub(super) fn of(&self, term: u64) -> Option<u64> {
+        self.0.get(&term).copied()
+    }
+
     pub(super) fn terms(&self) -> usize {
         self.0.len()
     }
