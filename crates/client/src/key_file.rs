@@ -332,18 +332,27 @@ impl KeyFile {
         text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)
     }
 
-    /// Creates the file with mode 0600. Fails if it exists. If Git would take the file, adds it to
-    /// `.gitignore`, or else warns on stderr.
+    /// Creates the file with mode 0600. Fails if it exists.
     pub fn write(&self, path: &Path) -> Result<(), KeyFileError> {
-        files::write_key(path, self.to_yaml()?.as_bytes(), Existing::Refuse).map_err(|cause| {
-            let error = KeyFileError::io("writing", path, &cause);
-            match cause.kind() {
-                io::ErrorKind::AlreadyExists => KeyFileError(format!(
-                    "{error}. It may hold the only copy of another key, so it was kept. Choose another file"
-                )),
-                _ => error,
-            }
-        })
+        let written = files::create_private(path, self.to_yaml()?.as_bytes());
+        written.map_err(|cause| Self::not_written(path, &cause))
+    }
+
+    /// Like [`Self::write`]. If Git would take the file, this adds it to `.gitignore`, or else
+    /// warns on stderr.
+    pub fn write_outside_git(&self, path: &Path) -> Result<(), KeyFileError> {
+        let written = files::write_key(path, self.to_yaml()?.as_bytes(), Existing::Refuse);
+        written.map_err(|cause| Self::not_written(path, &cause))
+    }
+
+    fn not_written(path: &Path, cause: &io::Error) -> KeyFileError {
+        let error = KeyFileError::io("writing", path, cause);
+        match cause.kind() {
+            io::ErrorKind::AlreadyExists => KeyFileError(format!(
+                "{error}. It may hold the only copy of another key, so it was kept. Choose another file"
+            )),
+            _ => error,
+        }
     }
 
     /// Reads a credential file and checks its mode.

@@ -88,7 +88,7 @@ fn read_or_make(path: &Path, grant: Grant) -> Result<Keys> {
         let dir = path.parent().unwrap_or(Path::new("."));
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
         made.with_context(|| format!("cannot create {}", dir.display()))?;
-        KeyFile::generate(PRINCIPAL.parse()?, grant)?.write(path)?;
+        KeyFile::generate(PRINCIPAL.parse()?, grant)?.write_outside_git(path)?;
     }
     read(path)
 }

@@ -119,7 +119,7 @@ impl Keys {
             pki::create_ca(&self.dir.join("ca"), cluster, SystemTime::now())?;
         }
         if !self.credential().exists() && !self.operator().exists() {
-            KeyFile::generate(OPERATOR.parse()?, Grant::Operator)?.write(&self.credential())?;
+            KeyFile::generate(OPERATOR.parse()?, Grant::Operator)?.write_outside_git(&self.credential())?;
         }
         Ok(())
     }

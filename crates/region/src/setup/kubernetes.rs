@@ -171,7 +171,7 @@ impl<'a> Release<'a> {
         let path = dir.join(Kubernetes::credential(&self.region.name));
         if !path.exists() {
             disk::create_dir(pi_runtime::files::parent_dir(&path))?;
-            KeyFile::generate(ROLLOUT.parse()?, Grant::Operator)?.write(&path)?;
+            KeyFile::generate(ROLLOUT.parse()?, Grant::Operator)?.write_outside_git(&path)?;
         }
 
         let mut credential = KeyFile::read(&path)?;

@@ -107,7 +107,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
 
     // Write the file first, so that a registered key is not lost if this process dies.
     if let Some(file) = &args.output {
-        new.write(file)?;
+        new.write_outside_git(file)?;
     }
 
     let file = args.resume.as_deref().or(args.output.as_deref());
@@ -326,7 +326,7 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resul
     }
 
     if let Some(file) = &args.output {
-        new.write(file)?;
+        new.write_outside_git(file)?;
         cx.changes.record();
     }
     if let Some(user) = &args.set_credentials {
