@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use pi_auth::oidc::{self, KeySet};
 use pi_proto::admin::v1::IssuerStatus;
 use pi_proto::reason;
+use pi_raft::Threads;
 use pi_runtime::partial::Partial;
 use pi_types::Invalid;
 use pi_types::credential::Restrictions;
@@ -34,7 +35,7 @@ use crate::{Failure, Result};
 
 /// The longest time for which a key stays valid after its issuer has withdrawn it.
 const REFRESH_EVERY: Duration = Duration::from_secs(15 * 60);
-/// The pause after a failed fetch. It is short, because a node that fails should not lead.
+/// The pause after a failed fetch. It is short, because the node may lack a new key.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// The least time from one fetch to the next, because anybody can send tokens with unknown keys. It
 /// is half of the time that a credential plugin waits for its answer.
@@ -53,6 +54,7 @@ pub(crate) struct Issuers {
     configured: watch::Sender<Vec<config::Issuer>>,
     /// Where the last good keys are stored.
     dir: PathBuf,
+    threads: Threads,
 }
 
 struct Followed {
@@ -64,6 +66,7 @@ struct Followed {
     failure: Mutex<String>,
     /// Where the last good keys are stored.
     file: PathBuf,
+    threads: Threads,
 }
 
 /// The content of [`Followed::file`].
@@ -81,6 +84,7 @@ impl Issuers {
             trusted: Arc::default(),
             configured: config.issuers.clone(),
             dir: config.plain.data_dir.join("issuers"),
+            threads: config.threads,
         };
         issuers.replace(issuers.prepare(&config.issuers.borrow()));
         issuers
@@ -132,7 +136,7 @@ impl Issuers {
         let current = self.followed.lock();
         let followed = |config: &config::Issuer| {
             let unchanged = current.iter().find(|followed| followed.config == *config).cloned();
-            unchanged.unwrap_or_else(|| Arc::new(Followed::new(config, &self.dir)))
+            unchanged.unwrap_or_else(|| Arc::new(Followed::new(config, &self.dir, self.threads)))
         };
         configured.iter().map(followed).collect()
     }
@@ -182,7 +186,7 @@ fn log_changes(old: &[Arc<Followed>], new: &[Arc<Followed>]) {
 }
 
 impl Followed {
-    fn new(config: &config::Issuer, dir: &Path) -> Self {
+    fn new(config: &config::Issuer, dir: &Path, threads: Threads) -> Self {
         let wanted = Arc::new(Notify::new());
         let notify = Arc::clone(&wanted);
         Self {
@@ -191,6 +195,7 @@ impl Followed {
             failure: Mutex::default(),
             file: dir.join(format!("{}.json", config.name)),
             config: config.clone(),
+            threads,
         }
     }
 
@@ -228,7 +233,7 @@ impl Followed {
     async fn refresh(&self, core: &Core) -> Option<Stored> {
         let issuer = &self.config.name;
         self.issuer.fetch_begins();
-        let (set, keys) = match fetch::keys(&self.config).await {
+        let (set, keys) = match fetch::keys(&self.config, self.threads).await {
             Ok(fetched) => fetched,
             Err(error) => {
                 self.issuer.fetch_failed();
@@ -250,7 +255,8 @@ impl Followed {
 
     /// Uses the stored keys until the first fetch succeeds. A damaged file counts as missing.
     async fn load(&self, now_ms: i64) {
-        let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
+        let file = self.file.clone();
+        let bytes = self.threads.blocking(|| std::fs::read(file)).await.unwrap_or_default();
         if let Ok(stored) = serde_json::from_slice::<Stored>(&bytes)
             && stored.origin == self.config.origin()
             && let Ok(set) = KeySet::parse(stored.keys.as_bytes())
@@ -267,6 +273,6 @@ impl Followed {
             partial.file.write_all(&serde_json::to_vec(&stored)?)?;
             partial.persist()
         };
-        tokio::task::spawn_blocking(replace).await?
+        self.threads.blocking(replace).await
     }
 }

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_auth::Token;
 use pi_auth::oidc::{KeySet, keys_url};
 use pi_net::https::{Get, Url};
+use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files::read_bounded;
 use zeroize::Zeroizing;
@@ -22,10 +23,11 @@ const CA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The longest host name, with a scheme and a port.
 const SERVER_CHARS_MAX: usize = 270;
 
-/// Returns the keys, and the document that lists them.
-pub(super) async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
+/// Returns the keys, and the document that lists them. `threads` reads `keys_file`, the only source
+/// that can be simulated.
+pub(super) async fn keys(issuer: &Issuer, threads: Threads) -> Result<(KeySet, String)> {
     match (&issuer.keys_file, &issuer.keys_url) {
-        (Some(file), _) => off_runtime(file, read_keys).await,
+        (Some(file), _) => off_runtime(threads, file, read_keys).await,
         (None, Some(url)) => get_keys(issuer, url).await.context("cannot fetch the signing keys at keys_url"),
         (None, None) => {
             let url = discover(issuer).await?;
@@ -86,22 +88,28 @@ async fn discover(issuer: &Issuer) -> Result<String> {
 async fn get(issuer: &Issuer, url: &str) -> Result<Vec<u8>> {
     let url = Url::parse(url)?;
     let ca = match &issuer.ca {
-        Some(file) => Some(off_runtime(file, read_ca).await?),
+        Some(file) => Some(off_runtime(Threads::Real, file, read_ca).await?),
         None => None,
     };
 
     // A discovery document must not send the token to another server.
     let configured = Url::parse(issuer.keys_url.as_ref().unwrap_or(&issuer.url))?;
     let token = match &issuer.token_file {
-        Some(file) if url.origin() == configured.origin() => Some(off_runtime(file, read_token).await?),
+        Some(file) if url.origin() == configured.origin() => {
+            Some(off_runtime(Threads::Real, file, read_token).await?)
+        }
         _ => None,
     };
     Ok(Get { url, token, ca, timeout: TIMEOUT, bytes_max: DOCUMENT_BYTES_MAX }.send().await?)
 }
 
-async fn off_runtime<T: Send + 'static>(file: &Path, read: fn(&Path) -> Result<T>) -> Result<T> {
+async fn off_runtime<T: Send + 'static>(
+    threads: Threads,
+    file: &Path,
+    read: fn(&Path) -> Result<T>,
+) -> Result<T> {
     let file = file.to_owned();
-    tokio::task::spawn_blocking(move || read(&file)).await?
+    threads.blocking(move || Ok(read(&file))).await?
 }
 
 fn read_keys(file: &Path) -> Result<(KeySet, String)> {
