@@ -19,6 +19,8 @@ const HOLD_MS: std::ops::Range<u64> = 50..2_500;
 const DETECTION_FACTOR: u32 = 4;
 /// The end of a lasting fault. The world ends it earlier, when its checks are done.
 const LASTS: Duration = Duration::from_secs(180);
+/// The time in which a healthy region has a leader after all its nodes have started.
+const ELECTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The kind of a world. The seed selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -59,6 +61,27 @@ impl Theme {
     }
 }
 
+/// What sets a few of the lasting worlds apart. The seed selects it without a random draw.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Variant {
+    /// The log is as long as the default settings keep it.
+    FullLog,
+    /// Pulls use the tokens of an issuer that fails. No single node has a fault.
+    FailingIssuer,
+}
+
+impl Variant {
+    #[must_use]
+    pub fn of(seed: u64) -> Option<Self> {
+        match seed % 128 {
+            34 | 62 | 82 | 122 => Some(Self::FullLog),
+            // The issuer fails before hand-overs begin, so these worlds must delay them.
+            42 | 50 => Some(Self::FailingIssuer),
+            _ => None,
+        }
+    }
+}
+
 /// A seed's faults, sorted by start, and its generator after these first draws. Brief faults start
 /// within `time`.
 #[must_use]
@@ -67,7 +90,14 @@ pub fn draw(seed: u64, time: Duration) -> (Vec<Fault>, SmallRng) {
     let theme = Theme::of(seed);
     let mut all = match theme {
         Theme::Brief => (0..theme.regions()).flat_map(|region| draw_brief(&mut rng, region, time)).collect(),
-        Theme::Lasting => draw_lasting(&mut rng, Theme::nodes(seed)),
+        Theme::Lasting => match Variant::of(seed) {
+            None => draw_lasting(&mut rng, Theme::nodes(seed)),
+            Some(Variant::FullLog) => draw_full_log(&mut rng, Theme::nodes(seed)),
+            Some(Variant::FailingIssuer) => {
+                let candidates = draw_slowness(&mut rng);
+                choose_lasting(&mut rng, candidates)
+            }
+        },
         Theme::Restored => draw_restored(&mut rng),
     };
     all.sort_by_key(|fault| fault.from);
@@ -182,6 +212,8 @@ pub enum FaultKind {
     MoveAll,
     /// The region begins a new group on its first machine.
     Rebootstrap(RebootstrapKind),
+    /// All nodes restart with a log of the default length.
+    FillLogs,
     /// Of the first three members, only these run.
     RunOnly([bool; 3]),
 }
@@ -231,6 +263,7 @@ impl FaultKind {
             Self::MoveAll => "move all",
             Self::Rebootstrap(RebootstrapKind::Restore) => "restore",
             Self::Rebootstrap(RebootstrapKind::Recover) => "recover",
+            Self::FillLogs => "fill logs",
             Self::RunOnly(_) => "run some",
         }
     }
@@ -334,14 +367,23 @@ fn draw_brief(rng: &mut SmallRng, region: usize, time: Duration) -> Vec<Fault> {
     all
 }
 
-/// Slowness within the bounds, and then up to one more fault of single nodes than the region
-/// tolerates.
-fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
-    let candidates = [
+/// A fault, and the probability that a world has it.
+type Candidate = (f64, FaultKind);
+
+/// Slowness of all nodes, within the bounds.
+fn draw_slowness(rng: &mut SmallRng) -> [Candidate; 4] {
+    [
         (0.2, FaultKind::SlowDisks(up_to(rng, SYNC_MAX))),
         (0.2, FaultKind::FarNodes(up_to(rng, ROUND_TRIP_MAX))),
         (0.15, FaultKind::FarGateway(up_to(rng, GATEWAY_ROUND_TRIP_MAX))),
         (0.1, FaultKind::StarveAll(STARVED_PERIOD_MAX)),
+    ]
+}
+
+/// Slowness, and then up to one more fault of single nodes than the region tolerates.
+fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
+    let slowness = draw_slowness(rng);
+    let failures = [
         (0.9, FaultKind::draw_lasting(rng, nodes)),
         (0.6, FaultKind::draw_lasting(rng, nodes)),
         (if nodes > 3 { 0.4 } else { 0.0 }, FaultKind::draw_lasting(rng, nodes)),
@@ -349,7 +391,27 @@ fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
         (0.03, FaultKind::FarNodes(millis(rng, 1_000..8_000))),
         (0.02, FaultKind::FillDisks),
     ];
+    choose_lasting(rng, slowness.into_iter().chain(failures))
+}
 
+/// A long log matters to a new leader on slow links. So half of these worlds have such links, and a
+/// leader that still serves but should hand over.
+fn draw_full_log(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
+    let mut all = if rng.random() {
+        let far = FaultKind::FarNodes(up_to(rng, ROUND_TRIP_MAX));
+        let slow = FaultKind::SlowDisk(Pick::Leader, DiskPart::Audit, millis(rng, 800..1_500));
+        choose_lasting(rng, [(1.0, far), (1.0, slow)])
+    } else {
+        draw_lasting(rng, nodes)
+    };
+
+    all.iter_mut().for_each(|fault| fault.from += ELECTED_WITHIN);
+    all.push(Fault { from: Duration::ZERO, to: Duration::ZERO, region: 0, what: FaultKind::FillLogs });
+    all
+}
+
+/// Chooses among `candidates`. The chosen faults begin one after another, and stay.
+fn choose_lasting(rng: &mut SmallRng, candidates: impl IntoIterator<Item = Candidate>) -> Vec<Fault> {
     let mut all = Vec::new();
     let mut from = Duration::ZERO;
     for (probability, what) in candidates {

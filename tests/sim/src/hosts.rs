@@ -22,6 +22,7 @@ use pi_seal::{Kms, Seed, WrappedSeed, kms};
 use pi_types::RegionName;
 
 use crate::disk::Disk;
+use crate::issuer::Issuer;
 use crate::network::Simulated;
 use crate::{audit, blocking, seeded, streams};
 
@@ -146,7 +147,7 @@ impl Machine {
         let own = format!("/nowhere/{}", self.clock);
         // Hashed names would need a key file.
         let audit = serde_json::json!({ "dir": own, "names": "clear" });
-        let config = Config {
+        let mut config = Config {
             cluster: CLUSTER.parse().context("the cluster's name")?,
             region: self.region.clone(),
             node_id: self.id(),
@@ -174,6 +175,10 @@ impl Machine {
             traces: Default::default(),
             log: Default::default(),
         };
+        if let Some(issuer) = Issuer::get() {
+            issuer.configure(&mut config)?;
+        }
+
         let checked = config.check()?;
         Ok(Checked {
             clock: seeded::clock(self.clock),

@@ -11,8 +11,10 @@ mod blocking;
 mod damage;
 mod disk;
 mod faults;
+mod full_log;
 mod hosts;
 mod invariants;
+mod issuer;
 mod network;
 mod operator;
 mod planted;
@@ -34,7 +36,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use parking_lot::Mutex;
 
-use faults::Theme;
+use faults::{Theme, Variant};
 use planted::Bug;
 use scenarios::Scenario;
 use world::{Plan, Summary};
@@ -65,6 +67,9 @@ struct Arguments {
     /// Runs only the seeds with this kind of world.
     #[arg(long)]
     theme: Option<Theme>,
+    /// Runs only the seeds with this variant of a lasting world.
+    #[arg(long, conflicts_with_all = ["theme", "planted"])]
+    variant: Option<Variant>,
     /// Simulated seconds during which brief faults are injected.
     #[arg(long, default_value_t = 8.0, value_name = "SECONDS")]
     time: f64,
@@ -236,6 +241,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
     let is_wanted = |&seed: &u64| {
         let time = Duration::from_secs_f64(arguments.time);
         theme.is_none_or(|theme| theme == Theme::of(seed))
+            && arguments.variant.is_none_or(|variant| Some(variant) == Variant::of(seed))
             && arguments.planted.is_none_or(|bug| bug.can_show(&faults::draw(seed, time).0))
     };
     let new = (0..).map(|at| first.wrapping_add(at)).filter(is_wanted).take(arguments.seeds.try_into()?);

@@ -51,6 +51,8 @@ pub enum Scenario {
     SlowDisks,
     /// How long requests take with 300 ms of round trip between the nodes.
     SlowLinks,
+    /// How long writes wait for a new leader with a full log and 300 ms between the nodes.
+    FullLog,
     /// The time until another node serves when only the leader's links are slow.
     FarLeader,
     /// How long requests take while all nodes run a fifth of the time.
@@ -85,6 +87,7 @@ impl Scenario {
             Self::HangingFollower => slow::stall_follower(stage).await,
             Self::SlowDisks => slow::kill_leaders_on_slow_disks(stage).await,
             Self::SlowLinks => slow::separate_nodes(stage).await,
+            Self::FullLog => slow::replace_leaders_of_full_log(stage).await,
             Self::FarLeader => slow::separate_leader(stage).await,
             Self::StarvedNodes => slow::starve_nodes(stage).await,
             Self::FarGateway => slow::move_gateway_away(stage).await,
@@ -101,6 +104,7 @@ impl Scenario {
                 | HangingFollower
                 | SlowDisks
                 | SlowLinks
+                | FullLog
                 | FarLeader
                 | StarvedNodes
                 | FarGateway

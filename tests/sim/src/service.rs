@@ -16,10 +16,11 @@ use pi_client::{CallOptions, Client, admin, secrets};
 use tokio::time::{Instant, sleep};
 
 use crate::damage::Damage;
+use crate::issuer::Issuer;
 use crate::{hosts, promises, streams};
 
 /// The tenant of the checks' requests.
-pub const TOKEN: &str = "insecure:probe";
+pub const TENANT: &str = "probe";
 const SECRET: &str = "probe";
 const REGISTRY: &str = "probe.example.com";
 
@@ -113,16 +114,23 @@ pub async fn check(
     let began = Instant::now();
     let mut found = Vec::new();
 
+    let mut puller = tenant.clone();
     let mut wrote_before = false;
     let mut pulled_before = false;
     if !hosts::hands_over() {
         sleep(SETTLES_WITHIN).await;
+        if let Some(issuer) = Issuer::get() {
+            match issuer.rotate_and_fail(tenant, operator).await {
+                Ok(job) => puller = job,
+                Err(error) => return vec![(Rule::Liveness, format!("{error:#}"))],
+            }
+        }
         (wrote_before, pulled_before) =
-            tokio::join!(serves(Request::Write, tenant), serves(Request::Pull, tenant));
+            tokio::join!(serves(Request::Write, tenant), serves(Request::Pull, &puller));
         hosts::set_hands_over(true);
     }
 
-    let (writes, pulls) = tokio::join!(watch(Request::Write, tenant), watch(Request::Pull, tenant));
+    let (writes, pulls) = tokio::join!(watch(Request::Write, tenant), watch(Request::Pull, &puller));
     let any_failure = pulls.late_failure.as_ref().or(writes.late_failure.as_ref());
     if let Some(failure) = any_failure
         && damage.is_tolerable()

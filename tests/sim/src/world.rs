@@ -35,9 +35,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::damage::Damage;
 use crate::disk::{Disk, End, Trap};
-use crate::faults::{self, Fault, FaultKind, Pick, Theme};
+use crate::faults::{self, Fault, FaultKind, Pick, Theme, Variant};
 use crate::hosts::{self, Machine};
 use crate::invariants::{Invariants, Node, check_states, converged, sealed};
+use crate::issuer::Issuer;
 use crate::network::{COARSE_TICK, machine};
 use crate::operator::{self, Operator};
 use crate::{seeded, service};
@@ -165,7 +166,9 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     let keys = own_directory()?;
     hosts::make_keys(keys.path())?;
     let theme = Theme::of(plan.seed);
-    let nodes = Theme::nodes(plan.seed);
+    if Variant::of(plan.seed) == Some(Variant::FailingIssuer) {
+        Issuer::start(keys.path())?;
+    }
     hosts::set_hands_over(!Theme::delays_hand_overs(plan.seed));
     let (mut faults, rng) = faults::draw(plan.seed, plan.time);
     faults.truncate(plan.faults_max);
@@ -180,7 +183,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     };
     let recorder = Arc::new(Recorder::begin(&history, plan.seed, &regions)?);
     let progress = Arc::new(Progress::default());
-    let mut world = World::build(rng, theme, nodes)?;
+    let mut world = World::build(rng, plan.seed)?;
     world.add_clients(plan, Arc::clone(&recorder), Arc::clone(&progress));
     world.live(&faults, &recorder, &progress);
     let simulated_ms = u64::try_from(world.sim.elapsed().as_millis())?;
@@ -219,7 +222,8 @@ pub fn run(plan: &Plan) -> Result<Summary> {
 /// A private directory, named after the process id. A random name could collide with a concurrent
 /// run of the same seed, and the retry would shift the random sequence.
 pub fn own_directory() -> Result<tempfile::TempDir> {
-    let name = format!("pi-sim-{}", std::process::id());
+    // The path is part of some messages, so its length must not vary.
+    let name = format!("pi-sim-{:010}", std::process::id());
     // Remove leftovers of a killed run with the same process id.
     _ = std::fs::remove_dir_all(std::env::temp_dir().join(&name));
     tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().context("cannot make a directory for keys")
@@ -277,13 +281,14 @@ impl Progress {
 
 impl World<'_> {
     /// Creates the machines, with random latency and snapshot settings.
-    fn build(mut rng: SmallRng, theme: Theme, nodes: usize) -> Result<Self> {
+    fn build(mut rng: SmallRng, seed: u64) -> Result<Self> {
+        let (theme, nodes) = (Theme::of(seed), Theme::nodes(seed));
         let latency = Duration::from_millis(rng.random_range(1..12));
-        let raft = Raft {
-            snapshot_every: rng.random_range(20..300),
-            keep_logs: rng.random_range(0..60),
-            ..Raft::default()
-        };
+        let mut raft = Raft::default();
+        if Variant::of(seed) != Some(Variant::FullLog) {
+            raft.snapshot_every = rng.random_range(20..300);
+            raft.keep_logs = rng.random_range(0..60);
+        }
         let sim = turmoil::Builder::new()
             .rng_seed(rng.random())
             .tick_duration(tick(theme))
@@ -364,7 +369,7 @@ impl World<'_> {
                 operator::bootstrap(&first, nodes).await;
             }
             let (gateway, region) = (hosts::gateway_address(GATEWAY), &first[0][0].region);
-            let tenant = operator::client_as(service::TOKEN, &gateway, region)?;
+            let tenant = operator::client_as(&format!("insecure:{}", service::TENANT), &gateway, region)?;
             if theme != Theme::Brief {
                 service::prepare(&tenant).await?;
             }

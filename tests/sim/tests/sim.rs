@@ -160,7 +160,7 @@ mod promised_times {
         check("revoked-credential", 3, ..1_000);
     }
 
-    // `docs/operating/sizing.md` states the bounds of the next seven tests.
+    // `docs/operating/sizing.md` states the bounds of the next eight tests.
 
     #[test]
     fn another_node_serves_within_5_s_when_the_leaders_disk_hangs() {
@@ -182,6 +182,12 @@ mod promised_times {
     #[test]
     fn every_request_is_served_with_300_ms_of_round_trip_between_nodes() {
         check("slow-links", 1, 240..=2_000);
+    }
+
+    /// The scenario also checks that each new leader stays.
+    #[test]
+    fn a_new_leader_with_a_full_log_serves_within_3_s_on_slow_links() {
+        check("full-log", 2, 240..=3_000);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::Times;
 use super::stage::{GATEWAY, Host, OTHER_GATEWAYS, Stage};
 use crate::blocking::HANGS;
 use crate::damage::{GATEWAY_ROUND_TRIP_MAX, ROUND_TRIP_MAX, SYNC_MAX};
+use crate::full_log;
 use crate::hosts::{self, DiskPart};
 use crate::network::machine;
 use crate::service::{self, Request};
@@ -102,9 +103,7 @@ pub async fn separate_nodes(stage: &Stage) -> Result<Times> {
     service::prepare(&stage.tenant).await?;
 
     let step = async {
-        for (at, host) in stage.hosts.iter().enumerate() {
-            stage.hosts[..at].iter().for_each(|to| stage.set_round_trip(host.ip(), to.ip(), ROUND_TRIP_MAX));
-        }
+        separate_all(stage);
         wait(10).await?;
         let term = stage.term();
         wait(15).await?;
@@ -112,6 +111,45 @@ pub async fn separate_nodes(stage: &Stage) -> Result<Times> {
         await_alarm(stage, "SLOW_LINK", None).await
     };
     Ok(vec![all_served(stage, "300 ms of round trip between the nodes", step).await?])
+}
+
+fn separate_all(stage: &Stage) {
+    for (at, host) in stage.hosts.iter().enumerate() {
+        stage.hosts[..at].iter().for_each(|to| stage.set_round_trip(host.ip(), to.ip(), ROUND_TRIP_MAX));
+    }
+}
+
+/// Transfers leadership, and then kills the leader, with a full log and the longest allowed round
+/// trip. Measures the slowest request.
+pub async fn replace_leaders_of_full_log(stage: &Stage) -> Result<Times> {
+    service::prepare(&stage.tenant).await?;
+    let store = stage.healthy_leader().await?.machine.disk.live().context("the leader is down")?;
+    stage.hosts.iter().for_each(|host| host.kill());
+    sleep(PAUSE).await;
+    full_log::write(&store, stage.hosts.iter().map(|host| &host.machine))?;
+    stage.hosts.iter().for_each(|host| host.start());
+
+    stage.healthy_leader().await?;
+    separate_all(stage);
+    wait(10).await?;
+    let term = stage.term();
+
+    let transfer = async {
+        let [successor, _] = followers(stage).await?;
+        let request = admin::TransferLeaderRequest { node_id: successor.id(), ..Default::default() };
+        stage.operator.transfer_leader(request, CallOptions::default()).await?;
+        wait(10).await
+    };
+    let transferred = all_served(stage, "transfer leadership", transfer).await?;
+
+    let kill = async {
+        stage.healthy_leader().await?.kill();
+        wait(10).await
+    };
+    let killed = all_served(stage, "kill the leader", kill).await?;
+
+    ensure!(stage.term() == term + 2, "two changes of leader took {} terms", stage.term() - term);
+    Ok(vec![transferred, killed])
 }
 
 /// Slows down only the leader's links. Measures the time until another node leads and serves.

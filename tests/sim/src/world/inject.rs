@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use anyhow::Context as _;
+use pi_chaos::check::{Rule, Violation};
 use pi_raft::StoreId;
 use pi_storage::memory::MemoryStore;
 use rand::Rng as _;
@@ -15,7 +17,7 @@ use crate::faults::{Fault, FaultKind, Pick};
 use crate::hosts::{self, DiskPart};
 use crate::network::{self, machine};
 use crate::operator::Order;
-use crate::{seeded, streams};
+use crate::{full_log, seeded, streams};
 
 /// Added to the last byte of a machine's address when it moves.
 const MOVED_BY: u8 = 100;
@@ -126,6 +128,7 @@ impl World<'_> {
             FaultKind::Wipe(node) => return self.orders.is_idle() && self.wipe(region, which(node)),
             FaultKind::Move(node) => return self.orders.is_idle() && self.relocate(region, &[which(node)]),
             FaultKind::MoveAll => return self.orders.is_idle() && self.relocate(region, &members),
+            FaultKind::FillLogs => self.fill_logs(region),
             FaultKind::Rebootstrap(how) => self.rebootstrap(region, how),
         }
         true
@@ -190,6 +193,7 @@ impl World<'_> {
             | FaultKind::Transfer
             | FaultKind::RotateKey
             | FaultKind::Replace(_)
+            | FaultKind::FillLogs
             | FaultKind::Rebootstrap(_) => {}
         }
     }
@@ -263,6 +267,18 @@ impl World<'_> {
             let worst = self.round_trips.entry(link).or_default();
             *worst = time.max(*worst);
         }
+    }
+
+    fn fill_logs(&mut self, region: usize) {
+        let leader = self.leader(region).and_then(|at| self.sites[region][at].machine.disk.live());
+        (0..self.nodes).for_each(|at| self.stop(region, at, false));
+
+        let machines = self.sites[region][..self.nodes].iter().map(|site| &site.machine);
+        let filled = leader.context("the region has no leader").and_then(|it| full_log::write(&it, machines));
+        if let Err(error) = filled {
+            self.found.push(Violation::of_region(Rule::Fault, region, format!("{error:#}")));
+        }
+        (0..self.nodes).for_each(|at| self.start(region, at));
     }
 
     /// Orders the replacement of a member. Returns false if no spare machine is left.
