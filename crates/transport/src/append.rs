@@ -196,28 +196,36 @@ pub(crate) async fn open(
     // Taken before anything can fail, because openraft backs off only where it hands out requests.
     // Otherwise a peer that refuses connections is tried thousands of times a second.
     let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
+    if let Some(answer) = peer.channels.searches.answer(peer.id, &first) {
+        return Ok(stream::iter([Ok(answer)]).boxed());
+    }
+
+    // The first piece travels with the call, which saves a round trip for each probe.
+    let mut ready = split(&first)?;
+    let Piece { request, range, bytes } = ready.pop_front().expect("a request has at least one piece");
+    let (outgoing, requests) = mpsc::channel(IN_FLIGHT_MAX);
+    _ = outgoing.try_send(pb::AppendRequest { peer: Some(peer.header()), ..request });
 
     let lease = peer.lease()?;
-    let (outgoing, requests) = mpsc::channel(IN_FLIGHT_MAX);
     let opened = peer
         .within(&lease, answer_timeout, lease.client().append_stream(ReceiverStream::new(requests)))
         .await;
     let incoming = opened.map_err(|failure| peer.error(RPCTypes::AppendEntries, failure))?;
 
-    let pipeline = Pipeline {
+    let mut pipeline = Pipeline {
         peer,
         lease,
-        input: Some(stream::iter([first]).chain(input)),
-        ready: VecDeque::new(),
+        input: Some(input),
+        ready,
         held: None,
-        sent_to: None,
+        sent_to: range.last,
         window: Window::default(),
         outgoing: Some(outgoing),
         incoming: incoming.into_inner(),
         answer_timeout,
-        deadline: Instant::now(),
-        first: true,
+        deadline: Instant::now() + answer_timeout,
     };
+    pipeline.window.push(range, bytes);
 
     // Boxed, because the state is moved for every result.
     let results = stream::try_unfold(Some(Box::new(pipeline)), |state| async move {
@@ -247,7 +255,6 @@ struct Pipeline<'a, S> {
     answer_timeout: Duration,
     /// The deadline for the next answer. Meaningless while nothing is in flight.
     deadline: Instant,
-    first: bool,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
@@ -292,7 +299,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         let held = self.held.take();
         let only_commit =
             |piece: &Piece| piece.request.entries.is_empty() && piece.range.last == self.sent_to;
-        if self.first || !pieces.front().is_some_and(only_commit) {
+        if !pieces.front().is_some_and(only_commit) {
             self.ready = pieces;
             return;
         }
@@ -314,11 +321,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
 
     fn send_ready(&mut self) {
         while let Some(outgoing) = &self.outgoing
-            && let Some(mut piece) = self.ready.pop_front_if(|piece| self.window.has_room(piece.bytes))
+            && let Some(piece) = self.ready.pop_front_if(|piece| self.window.has_room(piece.bytes))
         {
-            if std::mem::take(&mut self.first) {
-                piece.request.peer = Some(self.peer.header());
-            }
             if self.window.sent.is_empty() {
                 self.deadline = Instant::now() + self.answer_timeout;
             }

@@ -22,6 +22,7 @@ mod process;
 mod receive;
 mod recorded;
 mod routes;
+mod search;
 mod send;
 mod server;
 mod service;

@@ -196,8 +196,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let method = async |mut client: Client, request| client.vote(request).await;
         let _pending = self.peer.channels.votes.begin(self.peer.id);
         let answer = self.call(RPCTypes::Vote, request, option, method).await?;
-        convert::vote_response_from_proto(&answer)
-            .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))
+        let answer = convert::vote_response_from_proto(&answer)
+            .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))?;
+
+        self.peer.channels.searches.note_vote(self.peer.id, &rpc, &answer);
+        Ok(answer)
     }
 
     async fn pre_vote(
@@ -237,6 +240,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.peer.channels.searches.note_snapshot(self.peer.id, vote, snapshot.meta.last_log_id);
+
         let limit = option.soft_ttl();
         tokio::select! {
             biased;

@@ -45,7 +45,7 @@ impl RaftService {
 
     /// Answers requests in order. A refusal ends the stream, after the answers to earlier requests.
     ///
-    /// Does not wait for the first request: the leader sends it only when the stream is open.
+    /// Does not wait for the first request: a leader of 0.4.0 sends it only on an open stream.
     pub(crate) fn append_stream(
         self: &Arc<Self>,
         request: Request<Streaming<pb::AppendRequest>>,

@@ -1,5 +1,5 @@
 //! Shows that openraft confirms a read with a response that a follower sent before the read began.
-//! `pi-transport` must work around that.
+//! `pi-transport` must work around that. It also relies on two responses that confirm nothing.
 
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
@@ -8,15 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::common::store::TestStore;
-use crate::common::{create, members, options, soon};
+use crate::common::{Cluster, create, members, options, soon};
 use futures::stream::{self, StreamExt};
 use openraft::OptionalSend;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use pi_raft::types::{LogId, Member, NodeId, TypeConfig, Vote};
@@ -37,6 +38,8 @@ struct Followers {
     observed: mpsc::Sender<(NodeId, usize, Option<LogId>)>,
     /// The answers that the test sends for nodes 2 and 3.
     answers: [Arc<Mutex<mpsc::Receiver<Option<LogId>>>>; 2],
+    /// Answers for each follower's first probes, by the probed position. The last one comes first.
+    probe_answers: Vec<fn(LogId) -> StreamAppendResult<TypeConfig>>,
 }
 
 struct Link {
@@ -79,13 +82,17 @@ impl RaftNetworkV2<TypeConfig> for Link {
         if self.is_heartbeat {
             return Box::pin(std::future::pending());
         }
+        if let Some(answer) = self.followers.probe_answers.pop() {
+            let answers = requests.map(move |probe| Ok(answer(probe.prev_log_id.unwrap())));
+            return Box::pin(ready(Ok(answers.boxed())));
+        }
         let (to, followers) = (self.to, &self.followers);
         let immediate = requests.filter_map(move |request| {
             let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
             _ = followers.observed.try_send((to, request.entries.len(), last));
             ready(followers.auto_answer.load(Ordering::SeqCst).then_some(last))
         });
-        let later = stream::unfold(Arc::clone(&followers.answers[to as usize - 2]), |answers| async move {
+        let later = stream::unfold(Arc::clone(&followers.answers[to as usize % 2]), |answers| async move {
             let answer = answers.lock().await.recv().await?;
             Some((answer, answers))
         });
@@ -140,6 +147,7 @@ async fn openraft_confirms_a_read_with_an_older_response() {
         auto_answer: Arc::clone(&auto_answer),
         observed,
         answers: answered.try_into().expect("two followers"),
+        probe_answers: Vec::new(),
     };
     let (cluster, region) = ("test".parse().unwrap(), "here".parse().unwrap());
     let store = Arc::new(TestStore::default());
@@ -175,5 +183,39 @@ async fn openraft_confirms_a_read_with_an_older_response() {
     assert!(!read.is_finished(), "no follower has confirmed the read");
     answers[1].try_send(position).unwrap();
     assert_eq!(read.await.unwrap(), Ok(()), "openraft ignored the old response");
+    node.shutdown().await;
+}
+
+/// If this test fails, the answers of `crates/transport/src/search.rs` can cause stale reads.
+#[tokio::test]
+async fn answers_that_cover_no_entry_of_a_probe_narrow_the_search_and_confirm_no_leader() {
+    let mut cluster = Cluster::formed(options()).await;
+    for number in 0..64 {
+        cluster.write(&create("acme", &format!("s{number}"))).await;
+    }
+    let id = cluster.leader().await;
+    cluster.router.isolate(id);
+    cluster.stop_node(id).await;
+
+    let (observed, mut requests) = mpsc::channel(QUEUE);
+    let followers = Followers {
+        auto_answer: Arc::default(),
+        observed,
+        answers: [(); 2].map(|()| Arc::new(Mutex::new(mpsc::channel(1).1))),
+        probe_answers: vec![
+            |probed| Err(StreamAppendError::Conflict(LogId::new(0.into(), probed.index))),
+            |probed| Ok(Some(probed)),
+        ],
+    };
+    let (name, region, store) =
+        ("test".parse().unwrap(), "here".parse().unwrap(), cluster.stores[&id].clone());
+    let node = Replica::start(name, region, id, store, followers, options()).await.unwrap();
+    node.raft().trigger().elect(false).await.unwrap();
+
+    // The probes were after entries 31 and 47. This one has the eight entries after the first.
+    let (_, _, last) = requests.recv().await.unwrap();
+    assert_eq!(last.unwrap().index, 39);
+    node.raft().with_raft_state(|_| ()).await.unwrap();
+    assert!(node.raft().metrics().borrow_watched().last_quorum_acked.is_none());
     node.shutdown().await;
 }

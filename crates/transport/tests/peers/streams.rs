@@ -78,11 +78,13 @@ async fn requests_are_sent_without_waiting_for_answers() {
         append(index..index + 1, 10)
     });
     let mut results = client.stream_append(requests, short_option()).await.unwrap();
-    // The stream is open, but gets no answers.
+    // The stream is open, but gets no answers. Only the first request has travelled with the call.
     link.set(State::Stalled);
-    let error = results.next().await.unwrap().unwrap_err();
+    let first = results.next().await.unwrap();
+    let answered = usize::from(first.is_ok());
+    let error = if first.is_ok() { results.next().await.unwrap() } else { first }.unwrap_err();
     assert!(matches!(error, openraft::errors::RPCError::Timeout(_)), "{error}");
-    let taken = taken.load(Ordering::Relaxed);
+    let taken = taken.load(Ordering::Relaxed) - answered;
     assert!((16..=17).contains(&taken), "as many as the window holds, and one waiting: {taken}");
     assert!(results.next().await.is_none(), "a stream ends with its error");
     node.stop().await;
