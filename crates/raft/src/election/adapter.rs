@@ -11,7 +11,7 @@
 //! | answers a heartbeat only after all pending syncs | `heartbeat` |
 //! | abandons an election for a later pre-vote | `PendingVotes` |
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -66,6 +66,17 @@ pub(crate) fn configure(timing: &Timing) -> Config {
         enable_leader_restore: Some(false),
         ..Config::default()
     }
+}
+
+/// See [`Observation::replicated`].
+fn replicated(metrics: &Metrics) -> Option<LogId> {
+    let known = metrics.replication.as_ref()?;
+    let of_majority = |voters: &BTreeSet<NodeId>| {
+        let mut positions: Vec<_> = voters.iter().map(|id| known.get(id).copied().flatten()).collect();
+        positions.sort_unstable();
+        positions.into_iter().nth_back(voters.len() / 2)?
+    };
+    metrics.membership_config.membership().get_joint_config().iter().map(of_majority).min()?
 }
 
 /// The state machine behind a lock. The log store needs it before openraft has started.
@@ -223,6 +234,7 @@ impl Elections {
             voters: metrics.membership_config.voter_ids().collect(),
             last_log,
             committed: metrics.local_committed,
+            replicated: replicated(&metrics),
             majority_heard_at: metrics.last_quorum_acked.map(|at| self.to_tokio(*at)),
         }
     }
@@ -253,6 +265,8 @@ impl Elections {
 
     /// See [`Election::commit_wait`].
     pub fn commit_wait(&self) -> Duration {
+        // The last tick may be a whole heartbeat interval ago.
+        self.shared.step(Event::Observed(self.observe()));
         self.shared.machine.lock().commit_wait(Instant::now())
     }
 

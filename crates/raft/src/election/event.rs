@@ -91,6 +91,9 @@ pub struct Observation {
     pub last_log: Option<LogId>,
     /// The last entry that the node knows to be committed.
     pub committed: Option<LogId>,
+    /// The last entry that the leader knows a majority to have. It also rises while followers catch
+    /// up with earlier terms, which commits nothing.
+    pub replicated: Option<LogId>,
     /// When the leader sent the last request that a majority has answered.
     pub majority_heard_at: Option<Instant>,
 }

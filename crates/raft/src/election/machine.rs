@@ -88,7 +88,7 @@ struct Campaign {
 #[derive(Clone, Copy, Debug)]
 struct Leadership {
     next_heartbeat: Instant,
-    /// When an entry was last committed, or none was pending.
+    /// When a majority last advanced in the log, or no entry was pending.
     progressed_at: Instant,
 }
 
@@ -122,6 +122,7 @@ impl Election {
             voters: Vec::new(),
             last_log: None,
             committed: None,
+            replicated: None,
             majority_heard_at: None,
         };
         let state = State::Following(ElectionTimer::begin(now));
@@ -199,7 +200,8 @@ impl Election {
         self.timeouts.lease(now)
     }
 
-    /// How long this leader has had pending entries without committing one. Zero for other nodes.
+    /// How long this leader has had pending entries while no majority advanced in the log. Zero for
+    /// other nodes.
     pub fn commit_wait(&self, now: Instant) -> Duration {
         match self.state {
             State::Leading(leadership) if self.has_pending_entries() => now - leadership.progressed_at,
@@ -304,7 +306,9 @@ impl Election {
     fn observe(&mut self, raft: Observation, now: Instant) {
         let before = std::mem::replace(&mut self.raft, raft);
         let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
-        let has_progressed = before.committed != self.raft.committed || before.last_log <= before.committed;
+        let has_progressed = before.committed != self.raft.committed
+            || before.replicated < self.raft.replicated
+            || before.last_log <= before.committed;
 
         match &mut self.state {
             State::Voting { .. } => {}

@@ -35,6 +35,7 @@ impl Node {
             voters: vec![1, 2, 3],
             last_log: entry(10),
             committed: entry(10),
+            replicated: None,
             majority_heard_at: None,
         };
 

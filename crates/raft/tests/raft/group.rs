@@ -11,7 +11,7 @@ use crate::common::{
 };
 use futures::FutureExt;
 use futures::future::join_all;
-use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads};
+use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads, Timing};
 use pi_state::{Outcome, Read, Reject, query};
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::time::Instant;
@@ -128,6 +128,25 @@ async fn reads_beyond_the_limit_are_refused_as_overload() {
     let refused: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     assert!(!refused.is_empty(), "64 concurrent reads exceed the limit");
     assert!(refused.iter().all(|error| *error == ReadError::Overloaded), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_committed_entry_does_not_count_as_waiting_until_the_next_heartbeat() {
+    let timing = Timing {
+        heartbeat_ms: 60_000,
+        election_min_ms: 200_000,
+        election_max_ms: 300_000,
+        ..Timing::default()
+    };
+    let cluster = Cluster::formed(Options { timing, ..options() }).await;
+    let node = cluster.nodes[&cluster.leader().await].clone();
+
+    cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
+    assert!(node.propose(create("acme", "one"), soon()).now_or_never().is_none());
+    cluster.eventually("the entry waits", |_| !node.elections().commit_wait().is_zero()).await;
+
+    cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
+    cluster.eventually("no entry waits", |_| node.elections().commit_wait().is_zero()).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 //!
 //! - The node: `start ID`, `close` (its listener), `hand_over`, `late MS` (its runtime).
 //! - Time: `wait MS` with ticks, `freeze MS` without.
-//! - openraft: `raft [role=R] [voters=1,2] [log=N] [committed=N] [heard=true]`.
+//! - openraft: `raft [role=R] [voters=1,2] [log=N] [committed=N] [replicated=N] [heard=true]`.
 //! - The disk: `saving TERM NODE [won=true]`, `saved`, `heartbeat_waits`, `heartbeat_ended`.
 //! - A leader: `request`, `resigned`, `dead` and `confirms [position=N]`, each with `TERM NODE`;
 //!   `open NODE` and `closed NODE` for its streams.
@@ -92,6 +92,7 @@ impl Script {
         }
         raft.last_log = option(args, "log")?.map_or(raft.last_log, entry);
         raft.committed = option(args, "committed")?.map_or(raft.committed, entry);
+        raft.replicated = option(args, "replicated")?.map_or(raft.replicated, entry);
         if args.take_key("heard").is_some() {
             raft.majority_heard_at = Some(self.node.now);
         }
