@@ -311,7 +311,7 @@ fn check_disk(free: u64, room: Levels, id: NodeId, region: Region<'_>) -> Option
 /// Raises `UNFIT_TO_LEAD`. A drain is intended, and an issuer is rarely the node's fault. They have
 /// their own alarms.
 fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alarm> {
-    let has_own_alarm = |defect: Defect| defect == Defect::Drained || defect.is_about_keys();
+    let has_own_alarm = |defect: Defect| matches!(defect, Defect::Drained | Defect::NoKeys(_));
     if health.defects(id).into_iter().all(has_own_alarm) {
         return None;
     }

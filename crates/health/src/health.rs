@@ -49,7 +49,7 @@ pub(crate) struct NodeHealth {
     pub last_log_index: u64,
     /// How many committed entries the node lacks.
     pub behind: u64,
-    /// How long this leader has had pending entries without committing one.
+    /// How long this leader has had pending entries while no majority advanced in the log.
     pub commit_wait_ms: u64,
     pub speed: Speed,
     pub gateways: Gateways,
@@ -234,6 +234,12 @@ impl NodeHealth {
     /// Whether the node would serve pulls as leader, however slowly.
     pub(crate) fn serves_pulls(&self) -> bool {
         self.can.opens && self.can.audits && !self.has_expired_certificate && !self.gateways.all_miss()
+    }
+
+    /// Whether the node has keys of an issuer. Its last fetch does not matter: a node whose fetch
+    /// has failed may have newer keys than one that has not tried.
+    pub(crate) fn has_keys(&self, issuer: &str) -> bool {
+        self.can.issuer_keys.get(issuer).is_some_and(|keys| *keys > i32::from(IssuerKeys::Missing))
     }
 
     pub(crate) fn is_starved(&self) -> bool {

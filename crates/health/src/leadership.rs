@@ -6,7 +6,7 @@
 //! hand-over cannot be cancelled, so one that no election can finish would stop the region.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pi_proto::admin::v1::{IssuerKeys, Speed};
@@ -24,7 +24,7 @@ pub const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 const CLEAR_GAIN_MS: u64 = 600;
 /// How often a request waits for the processor of a leader that hardly runs.
 const WAITS_PER_REQUEST: u64 = 2;
-/// A leader gets no results if it commits nothing for this long, plus [`SYNCS_PER_COMMIT`].
+/// A leader gets no results if no majority advances for this long, plus [`SYNCS_PER_COMMIT`].
 const COMMIT_WAIT_MAX_MS: u64 = 3_000;
 /// A new leader's first commit waits for two votes, which take two syncs each.
 const SYNCS_PER_COMMIT: u64 = 4;
@@ -32,14 +32,14 @@ const SYNCS_PER_COMMIT: u64 = 4;
 /// How long a successor must have been better. A node that has just started may still be opening
 /// the region's seed.
 const CONFIRM_FOR: Duration = Duration::from_secs(1);
-/// The pause after a hand-over. It keeps nodes with intermittent faults from passing leadership
-/// around.
-const REST: Duration = Duration::from_secs(10);
-/// The pause after a hand-over that was in vain. It doubles with each further one.
+/// The pause after a hand-over. It doubles with each further one for the same [`Reason`], because
+/// leadership that comes back shows that the other nodes are no better.
 const BACK_OFF_MIN: Duration = Duration::from_secs(5);
 const BACK_OFF_MAX: Duration = Duration::from_secs(300);
-/// After this time without a hand-over, earlier ones no longer count.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// The longest pause of a leader whose own fault stops pulls, so that there is little to lose.
+const URGENT_BACK_OFF_MAX: Duration = Duration::from_secs(20);
+/// A hand-over no longer counts this long after the end of its pause.
+const FORGET_AFTER: Duration = Duration::from_secs(120);
 
 // Disks that stall together are probed at different times. The last one must not seem clearly
 // faster, and must be known to stall before the leader acts on its own.
@@ -53,8 +53,6 @@ const _: () = {
 /// together, so a node that serves pulls is preferred to one that serves only writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Defect {
-    /// It would refuse tokens with new keys of this many issuers, and another node would not.
-    OldKeys(usize),
     /// Another voter would be clearly faster.
     Slow,
     /// Most gateways cannot reach the node. It still serves the users of the others.
@@ -73,13 +71,6 @@ pub(crate) enum Defect {
     /// No gateway reaches the node, and some have tried.
     OutOfReach,
     Drained,
-}
-
-impl Defect {
-    /// Whether the cause is probably an issuer, and not the node.
-    pub(crate) fn is_about_keys(self) -> bool {
-        matches!(self, Self::OldKeys(_) | Self::NoKeys(_))
-    }
 }
 
 /// What each part would add to a request if a node led.
@@ -113,8 +104,7 @@ impl Health {
     pub(crate) fn defects(&self, id: NodeId) -> Vec<Defect> {
         let Some(node) = self.nodes.get(&id) else { return Vec::new() };
         let NodeHealth { can, gateways, .. } = node;
-        let old_keys = self.issuers_with(node, IssuerKeys::Old).len();
-        let no_keys = self.issuers_with(node, IssuerKeys::Missing).len();
+        let no_keys = self.missing_keys(node).len();
         let delay = self.delay(id, node);
         let is_slow = self.least_delay().is_some_and(|least| delay.is_clearly_above(least));
 
@@ -131,19 +121,23 @@ impl Health {
             (Defect::NoKeys(no_keys), no_keys > 0),
             (Defect::MostlyOutOfReach, gateways.reaching > 0 && gateways.missing > gateways.reaching),
             (Defect::Slow, is_slow && delay.total_ms() < TOO_SLOW_MS),
-            (Defect::OldKeys(old_keys), old_keys > 0),
         ];
         checks.into_iter().filter(|(_, holds)| *holds).map(|(defect, _)| defect).collect()
     }
 
-    /// The issuers of which `node` has only such `keys`, while another voter has better ones.
-    fn issuers_with<'a>(&self, node: &'a NodeHealth, keys: IssuerKeys) -> Vec<&'a str> {
-        let keys = i32::from(keys);
+    /// The issuers of which `node` has failed to get any keys, while another voter has some.
+    fn missing_keys<'a>(&self, node: &'a NodeHealth) -> Vec<&'a str> {
         let voters = || self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
-        let has_better = |name| voters().any(|(_, other)| other.can.issuer_keys.get(name) > Some(&keys));
+        let missing =
+            node.can.issuer_keys.iter().filter(|(_, keys)| **keys == i32::from(IssuerKeys::Missing));
+        let names = missing.map(|(name, _)| name.as_str());
+        names.filter(|name| voters().any(|(_, other)| other.has_keys(name))).collect()
+    }
 
-        let lacking = node.can.issuer_keys.iter().filter(|(name, own)| **own == keys && has_better(*name));
-        lacking.map(|(name, _)| name.as_str()).collect()
+    /// Whether node `id` would refuse all tokens of an issuer that the inspecting node serves.
+    fn would_lose_issuer(&self, id: NodeId) -> bool {
+        let Some(own) = self.nodes.get(&self.me) else { return false };
+        own.can.issuer_keys.keys().any(|name| own.has_keys(name) && !self.nodes[&id].has_keys(name))
     }
 
     /// Whether the inspecting leader serves no pulls, or too few.
@@ -188,8 +182,10 @@ impl Health {
     }
 
     fn fails_to_commit(&self, id: NodeId) -> bool {
+        // A node that is catching up would keep a successor waiting too.
+        let catches_up = |other| self.nodes[&other].behind > CAUGHT_UP && self.link(id, other) != Link::Down;
         let mut others = self.electors(Margin::Wide);
-        others.remove(&id);
+        others.retain(|other| *other != id && !catches_up(*other));
 
         let sync_ms =
             others.iter().filter_map(|other| self.nodes[other].speed.log_disk).map(|it| it.latest_ms);
@@ -198,12 +194,12 @@ impl Health {
             && others.iter().any(|other| self.can_elect(*other, &others, Margin::Wide))
     }
 
-    /// The members that would serve as well as any voter. A drain ends with a restart, and old keys
-    /// may only mean that the other nodes have not tried to fetch new ones, so both do not count.
+    /// The members that would serve as well as any voter. A drain ends with a restart, so it does
+    /// not count.
     pub(crate) fn best_leaders(&self) -> BTreeSet<NodeId> {
         let lasting_defects = |id: NodeId| {
             let mut defects = self.defects(id);
-            defects.retain(|defect| !matches!(defect, Defect::Drained | Defect::OldKeys(_)));
+            defects.retain(|defect| *defect != Defect::Drained);
             defects
         };
 
@@ -215,7 +211,8 @@ impl Health {
     /// Whether a learner is as healthy as the inspecting leader. An issuer that is down must not
     /// prevent the replacement of a node.
     pub(crate) fn may_promote(&self, id: NodeId) -> bool {
-        let own_defects = |id| self.defects(id).into_iter().filter(|defect| !defect.is_about_keys());
+        let own_defects =
+            |id| self.defects(id).into_iter().filter(|defect| !matches!(defect, Defect::NoKeys(_)));
         own_defects(id).le(own_defects(self.me))
     }
 
@@ -235,13 +232,14 @@ impl Health {
         })
     }
 
-    /// The best voter that could take over. Among equals, the one that is configured with most
+    /// The best voter that could take over. Among equals, the one that has the keys of most
     /// issuers, and then the one that can take over fastest.
     pub fn best_successor(&self) -> Result<NodeId, Refusal> {
         let rank = |id: &NodeId| {
-            let NodeHealth { can, last_log_index, .. } = &self.nodes[id];
+            let node = &self.nodes[id];
+            let issuers = node.can.issuer_keys.keys().filter(|name| node.has_keys(name)).count();
             let is_cut_off = self.link(self.me, *id) == Link::Down;
-            (self.defects(*id), Reverse(can.issuer_keys.len()), is_cut_off, Reverse(*last_log_index), *id)
+            (self.defects(*id), Reverse(issuers), is_cut_off, Reverse(node.last_log_index), *id)
         };
         let why = "no other voter can become leader: each is unreachable, lagging or drained, or no majority \
              could elect it because of failing disks or links. See `pi cluster status`";
@@ -295,7 +293,15 @@ impl Health {
         // A node whose disk hangs cannot save the next term, and so still takes itself for the
         // leader.
         let leads = self.leader.is_some_and(|(leader, _)| leader == self.me);
-        self.best_successor().ok().filter(|to| leads && self.defects(*to) < self.defects(self.me))
+        let successor = self.best_successor().ok().filter(|_| leads)?;
+
+        // The users of an issuer are given up only for something that weighs more than they do.
+        let mut theirs = self.defects(successor);
+        if self.would_lose_issuer(successor) {
+            theirs.push(Defect::NoKeys(usize::MAX));
+            theirs.sort_by_key(|defect| Reverse(*defect));
+        }
+        (theirs < self.defects(self.me)).then_some(successor)
     }
 
     /// Describes a node's defects for operators, with the causes that it reported.
@@ -309,17 +315,8 @@ impl Health {
         let NodeHealth { seal_cause, audit_cause, commit_wait_ms, .. } = node;
         let address = self.members.nodes.get(&id).map_or("", |member| &member.client_address);
         match defect {
-            Defect::OldKeys(_) => {
-                format!(
-                    "the node cannot update the keys of token issuer {}",
-                    self.issuers_with(node, IssuerKeys::Old).join(", ")
-                )
-            }
             Defect::NoKeys(_) => {
-                format!(
-                    "the node has no keys of token issuer {}",
-                    self.issuers_with(node, IssuerKeys::Missing).join(", ")
-                )
+                format!("the node has no keys of token issuer {}", self.missing_keys(node).join(", "))
             }
             Defect::Slow | Defect::TooSlow => {
                 format!("{}, which would delay requests", self.slowest_part(id))
@@ -377,12 +374,31 @@ impl Health {
 pub struct HandOvers {
     /// Since when there has been a better leader without interruption.
     better_since: Option<Instant>,
-    /// When this node's last hand-over ended.
-    last: Option<Instant>,
-    /// The pause after it, if it was in vain.
-    back_off: Option<Duration>,
-    /// Whether another node took over then.
-    had_new_leader: bool,
+    /// The pause after this node's last hand-over for each reason. A new fault thus does not wait
+    /// for an earlier one.
+    pauses: BTreeMap<Reason, Pause>,
+}
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reason {
+    Overload,
+    /// Its worst defect.
+    Defect(Defect),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    length: Duration,
+    ends: Instant,
+}
+
+impl Reason {
+    /// `None` if the inspecting leader has no defect.
+    fn of(health: &Health) -> Option<Self> {
+        let worst = *health.defects(health.me).first()?;
+        Some(if health.may_be_overloaded() { Self::Overload } else { Self::Defect(worst) })
+    }
 }
 
 impl HandOvers {
@@ -393,14 +409,7 @@ impl HandOvers {
             return None;
         };
         let is_confirmed = now - *self.better_since.get_or_insert(now) >= CONFIRM_FOR;
-
-        // A hand-over that was in vain only because of overload must not delay one for a new fault.
-        let pause = match self.back_off {
-            Some(back_off) if !self.had_new_leader || health.may_be_overloaded() => back_off,
-            _ if health.fails_pulls() => Duration::ZERO,
-            _ => REST,
-        };
-        let has_rested = self.last.is_none_or(|last| now - last >= pause);
+        let has_rested = self.pauses.get(&Reason::of(health)?).is_none_or(|pause| now >= pause.ends);
 
         (is_confirmed && has_rested).then_some(successor)
     }
@@ -410,16 +419,15 @@ impl HandOvers {
         self.better_since = None;
     }
 
-    /// Notes the end of a hand-over that was decided on `health`.
-    pub fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
-        let is_in_vain = !has_new_leader || health.may_be_overloaded();
+    /// Notes the end of a hand-over that was decided on `health`, whether it succeeded or not.
+    pub fn ended(&mut self, health: &Health, now: Instant) {
+        self.better_since = None;
+        self.pauses.retain(|_, pause| now < pause.ends + FORGET_AFTER);
+        let Some(reason) = Reason::of(health) else { return };
 
-        let is_recent = self.last.is_some_and(|last| now - last < FORGET_AFTER);
-        let longer = match self.back_off {
-            Some(before) if is_recent => BACK_OFF_MAX.min(2 * before),
-            _ => BACK_OFF_MIN,
-        };
-        let back_off = is_in_vain.then_some(longer);
-        *self = Self { better_since: None, last: Some(now), back_off, had_new_leader: has_new_leader };
+        let is_urgent = reason != Reason::Overload && health.fails_pulls();
+        let longest = if is_urgent { URGENT_BACK_OFF_MAX } else { BACK_OFF_MAX };
+        let length = self.pauses.get(&reason).map_or(BACK_OFF_MIN, |last| longest.min(2 * last.length));
+        self.pauses.insert(reason, Pause { length, ends: now + length });
     }
 }

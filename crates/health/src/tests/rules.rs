@@ -162,6 +162,13 @@ fn a_leader_that_commits_nothing_yields_only_to_a_majority_of_others() {
     assert_eq!(fitter(&waiting(three(), 3_000)), Some(2));
     assert_eq!(fitter(&waiting(syncs([500; 3]), 3_000)), None, "slow disks explain the wait");
 
+    // Any leader would wait for node 3, unless only this one's entries do not reach it.
+    let mut lagging = waiting(three(), 60_000);
+    status(&mut lagging, 1).committed_index = 4_000;
+    status(&mut lagging, 2).last_log_index = 4_000;
+    assert_eq!(fitter(&lagging), None);
+    assert_eq!(fitter(&cut(lagging, &[(1, 3)])), Some(2));
+
     // Then the leader is not to blame either.
     for stuck in [kill(three(), 3), cut(three(), &[(2, 3)]), syncs([2, 9_000, 9_000])] {
         let stuck = waiting(stuck, 60_000);
@@ -206,12 +213,13 @@ fn a_leader_yields_to_a_node_that_can_verify_more_issuers() {
         seen
     };
 
-    for keys_end_ms in [0, NOW_MS + DAY_MS] {
-        assert_eq!(fitter(&failing([&["a"], &["a"], &[]], keys_end_ms)), Some(3));
-        assert_eq!(fitter(&failing([&["a", "b"], &["a"], &["a"]], keys_end_ms)), Some(2));
-        assert_eq!(fitter(&failing([&["b"], &["a"], &["a"]], keys_end_ms)), None);
-        assert!(successor(&failing([&[], &["a"], &[]], keys_end_ms), Some(2)).is_err());
-    }
+    assert_eq!(fitter(&failing([&["a"], &["a"], &[]], 0)), Some(3));
+    assert_eq!(fitter(&failing([&["a", "b"], &["a"], &["a"]], 0)), Some(2));
+    assert_eq!(fitter(&failing([&["b"], &["a"], &["a"]], 0)), None);
+    assert!(successor(&failing([&[], &["a"], &[]], 0), Some(2)).is_err());
+
+    // The leader's cached keys may be the newest ones.
+    assert_eq!(fitter(&failing([&["a"], &[], &[]], NOW_MS + DAY_MS)), None);
     assert_eq!(failing([&[], &["a"], &["a"]], NOW_MS + DAY_MS).health().tolerance(), 1);
     assert_eq!(failing([&[], &["a"], &["a"]], 0).health().tolerance(), 0);
 
@@ -225,6 +233,13 @@ fn a_leader_yields_to_a_node_that_can_verify_more_issuers() {
     status(&mut half_configured, 2).issuers.remove(0);
     assert_eq!(half_configured.health().best_successor(), Ok(3));
 
+    // Only the leader knows issuer a. Its users count more than those of b, but less than all.
+    let mut only_leader = failing([&["b"], &[], &[]], 0);
+    (2..=3).for_each(|id| _ = status(&mut only_leader, id).issuers.remove(0));
+    assert_eq!(fitter(&only_leader), None);
+    status(&mut only_leader, 1).seal.as_mut().unwrap().opens = false;
+    assert_eq!(fitter(&only_leader), Some(2));
+
     // A learner cannot fetch the keys while the issuer is down.
     let mut learner = failing([&[], &[], &["a"]], 0);
     learner.members.voters.remove(&3);
@@ -233,32 +248,41 @@ fn a_leader_yields_to_a_node_that_can_verify_more_issuers() {
 }
 
 /// The seconds at which a leader with this picture tries to hand over, in ten minutes.
-fn attempts(seen: &Inspection, has_new_leader: bool) -> Vec<u64> {
+fn attempts(seen: &Inspection) -> Vec<u64> {
     let (start, health, mut hand_overs) = (Instant::now(), seen.health(), HandOvers::default());
     let mut attempts = Vec::new();
     for second in 0..600 {
         let now = start + Duration::from_secs(second);
         if hand_overs.decide(&health, now).is_some() {
             attempts.push(second);
-            hand_overs.ended(&health, has_new_leader, now);
+            hand_overs.ended(&health, now);
         }
     }
     attempts
 }
 
 #[test]
-fn a_leader_backs_off_after_failed_hand_overs() {
-    let (slow, hanging) = (syncs([1_600, 2, 2]), syncs([60_000, 2, 2]));
-    assert_eq!(attempts(&hanging, false), [1, 6, 16, 36, 76, 156, 316]);
-
-    // It rests after a success too, unless pulls fail meanwhile.
-    assert_eq!(attempts(&slow, true)[..3], [1, 11, 21]);
-    assert_eq!(attempts(&hanging, true)[..3], [1, 3, 5]);
-
-    // The load that starves a leader follows the leadership.
+fn every_hand_over_backs_off() {
     let mut overloaded = three();
-    starve(status(&mut overloaded, 1), 1_000);
-    assert_eq!(attempts(&overloaded, true), attempts(&hanging, false));
+    starve(status(&mut overloaded, 1), 2_000);
+    let mut stuck = three();
+    status(&mut stuck, 1).commit_wait_ms = 9_000;
+
+    for seen in [syncs([1_600, 2, 2]), overloaded, stuck] {
+        assert_eq!(attempts(&seen), [1, 6, 16, 36, 76, 156, 316]);
+    }
+    assert_eq!(attempts(&syncs([60_000, 2, 2]))[..6], [1, 6, 16, 36, 56, 76], "the leader serves no pulls");
+}
+
+#[test]
+fn hand_overs_are_forgotten_after_a_calm_time() {
+    let health = syncs([1_600, 2, 2]).health();
+    let (start, mut hand_overs) = (Instant::now(), HandOvers::default());
+    let at = |second| start + Duration::from_secs(second);
+    (0..10).for_each(|_| hand_overs.ended(&health, start));
+
+    hand_overs.ended(&health, at(420));
+    assert_eq!([421, 424, 425].map(|second| hand_overs.decide(&health, at(second))), [None, None, Some(2)]);
 }
 
 #[test]
@@ -266,7 +290,7 @@ fn hand_overs_under_overload_do_not_delay_one_for_a_new_fault() {
     let mut seen = three();
     starve(status(&mut seen, 1), 1_000);
     let (start, mut hand_overs) = (Instant::now(), HandOvers::default());
-    (0..10).for_each(|_| hand_overs.ended(&seen.health(), true, start));
+    (0..10).for_each(|_| hand_overs.ended(&seen.health(), start));
 
     status(&mut seen, 1).seal.as_mut().unwrap().opens = false;
     let decisions =

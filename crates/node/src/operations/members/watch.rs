@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_health::PEER_TIMEOUT;
 use pi_health::leadership::HandOvers;
 use pi_raft::Change;
 use pi_transport::StatusDetail;
@@ -50,19 +49,12 @@ async fn inspect(node: &Operations, hands_over: fn() -> bool) {
         {
             let why = health.describe_defects(health.me);
             tracing::warn!(to, why, "transferring leadership to a healthier node");
-            let has_new_leader = node.hand_over(to).await.is_ok() || peers_have_leader(node).await;
-            if !has_new_leader {
-                tracing::warn!(to, "no other node has taken over the leadership in time");
+            if node.hand_over(to).await.is_err() {
+                tracing::warn!(to, "this node has not heard of a new leader in time");
             }
-            hand_overs.ended(&health, has_new_leader, Instant::now());
+            hand_overs.ended(&health, Instant::now());
         }
     }
-}
-
-/// Whether another node leads. A node whose disk hangs does not learn that from Raft.
-async fn peers_have_leader(node: &Operations) -> bool {
-    let health = node.collect(StatusDetail::Brief, PEER_TIMEOUT).await.health();
-    health.leader.is_some_and(|(leader, _)| leader != health.me)
 }
 
 /// While this node leads, acts on a drain, finishes abandoned changes and records store ids.
