@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::StreamExt;
+use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use pi_client::{CallOptions, Client, secrets};
@@ -32,6 +33,8 @@ const SPREAD_MS: u64 = 100;
 const RETRY_AFTER: Duration = Duration::from_millis(25);
 /// A write to a peer fails if none of its attempts succeeds within this time.
 const RETRY_FOR: Duration = Duration::from_secs(30);
+/// The clients that fill the log. Each has a tenant of its own.
+const FILLERS: u64 = 64;
 
 /// What happens to the leader.
 #[derive(Clone, Copy)]
@@ -97,6 +100,23 @@ impl Group for Cluster {
         }
         caught_up(self, node).await
     }
+}
+
+/// Writes at least `entries` entries to the log, and reports its length.
+pub async fn fill_log(cluster: &Cluster, entries: u64) -> Result<()> {
+    let fill = async |filler| {
+        let client = cluster.client(&format!("filler-{filler}"), REGION).await?;
+        create(&client).await?;
+        for number in 1..entries.div_ceil(FILLERS) {
+            update(&client, number).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..FILLERS.min(entries)).map(fill)).await.context("filling the log")?;
+
+    let status = cluster.node_status(REGION, cluster.await_leader(REGION).await?).await?;
+    eprintln!("  the log has {} entries", status.last_log_index - status.purged_index);
+    Ok(())
 }
 
 /// Kills and freezes leaders, one after the other. Returns, for each step, the longest time between
@@ -183,12 +203,7 @@ struct Writes {
 impl Writer {
     /// Updates one secret. The gateway and the client find the new leader.
     async fn of_pi(client: Client) -> Result<Self> {
-        let create = secrets::CreateRequest {
-            name: SECRET.to_owned(),
-            payload: payload(0),
-            ..secrets::CreateRequest::default()
-        };
-        client.create(create, CallOptions::default()).await.context("creating the writer's secret")?;
+        create(&client).await?;
         let writes = Arc::<Mutex<Writes>>::default();
         let task = tokio::spawn(write(client, Arc::clone(&writes)));
         Ok(Self { writes, task })
@@ -237,14 +252,22 @@ impl Writer {
 
 async fn write(client: Client, writes: Arc<Mutex<Writes>>) {
     for number in 1.. {
-        let update = secrets::UpdateRequest {
-            name: SECRET.to_owned(),
-            payload: Some(payload(number)),
-            ..secrets::UpdateRequest::default()
-        };
-        let result = client.update(update, CallOptions::default()).await;
-        record(&writes, result.map(drop).map_err(Into::into)).await;
+        record(&writes, update(&client, number).await).await;
     }
+}
+
+async fn create(client: &Client) -> Result<()> {
+    let request =
+        secrets::CreateRequest { name: SECRET.to_owned(), payload: payload(0), ..Default::default() };
+    client.create(request, CallOptions::default()).await.context("creating the writer's secret")?;
+    Ok(())
+}
+
+async fn update(client: &Client, number: u64) -> Result<()> {
+    let payload = Some(payload(number));
+    let request = secrets::UpdateRequest { name: SECRET.to_owned(), payload, ..Default::default() };
+    client.update(request, CallOptions::default()).await?;
+    Ok(())
 }
 
 /// Records the result of a write, and pauses before the next one.

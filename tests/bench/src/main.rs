@@ -134,6 +134,7 @@ async fn timed(run: &Run, dir: &Path, programs: &Programs) -> Result<Vec<Timed>>
             all.push(commands::list(&pi.cluster).await?);
         }
         if failover {
+            failover::fill_log(&pi.cluster, run.log_entries).await?;
             all.extend(failover::measure(&mut pi.cluster, run.kills, run.freezes).await?);
         }
         Pi::stop(dir).await?;
