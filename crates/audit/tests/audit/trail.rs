@@ -158,12 +158,16 @@ async fn a_disk_failure_refuses_accesses_and_buffers_other_records() {
 #[tokio::test]
 async fn queue_overflow_is_counted_and_recorded() {
     let dir = tempfile::tempdir().unwrap();
-    let (audit, faults) = Faulty::start(Options { queue_records_max: 8, ..options(dir.path()) });
-    faults.slow_us.store(200_000, Ordering::SeqCst);
-    for at in 0..1_000 {
+    let (audit, faults) = Faulty::start(options(dir.path()));
+    // No record is written while the disk fails.
+    faults.open.store(true, Ordering::SeqCst);
+    faults.append.store(true, Ordering::SeqCst);
+    let sent = 3 * options(dir.path()).queue_records_max as u64;
+    for at in 0..sent {
         audit.record(body(at));
     }
-    faults.slow_us.store(0, Ordering::SeqCst);
+    faults.append.store(false, Ordering::SeqCst);
+    faults.open.store(false, Ordering::SeqCst);
     let recorded = || actions(dir.path());
     until("the loss is on record", || recorded().contains(&"audit_lost".to_owned())).await;
     audit.stop().await;
@@ -175,14 +179,14 @@ async fn queue_overflow_is_counted_and_recorded() {
         .filter(|value| value["action"] == "audit_lost")
         .map(|value| value["detail"]["records"].as_u64().unwrap())
         .sum();
-    assert_eq!(kept as u64 + lost, 1_000);
+    assert_eq!(kept as u64 + lost, sent);
     assert!(report.notes.iter().any(|note| note.contains("records were dropped")));
 }
 
 #[tokio::test]
 async fn denials_above_the_rate_limit_are_only_counted() {
     let dir = tempfile::tempdir().unwrap();
-    let audit = start(Options { denials_per_second_max: 10, ..options(dir.path()) });
+    let audit = start(options(dir.path()));
     let holder = Holder::of(&Caller::Anonymous);
     let refusal = Refusal { holder, principal: None, outcome: "UNAUTHENTICATED".to_owned() };
     for at in 0..10_000 {
@@ -192,7 +196,7 @@ async fn denials_above_the_rate_limit_are_only_counted() {
     audit.stop().await;
     let kept = lines(dir.path()).iter().filter(|line| number(line).is_some()).count();
     // The loop may straddle a second, on a slow machine a few.
-    assert!((10..=200).contains(&kept), "{kept}");
+    assert!((100..=2_000).contains(&kept), "{kept}");
 
     let counted: u64 = lines(dir.path())
         .iter()

@@ -6,18 +6,33 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::{
-    Cluster, access_key, create, disable_credential, options, put_credential, put_seed, set_quota, soon,
-    tenant,
+    Cluster, TIMEOUT, access_key, create, disable_credential, options, put_credential, put_seed, set_quota,
+    soon, tenant,
 };
 use futures::FutureExt;
 use futures::future::join_all;
+use pi_raft::codec::encode_entry;
+use pi_raft::store::{LogRecord, Store as _};
+use pi_raft::types::{Entry, EntryPayload, LogId};
 use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads, Timing};
 use pi_state::{Outcome, Read, Reject, query};
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 fn used(view: &dyn Read, owner: &str) -> u32 {
     query::usage(view, &tenant(owner)).unwrap().used
+}
+
+/// Options with which no heartbeat is due and no lease ends during a test.
+fn without_timeouts() -> Options {
+    let timing = Timing {
+        heartbeat_ms: 600_000,
+        election_min_ms: 2_000_000,
+        election_max_ms: 3_000_000,
+        ..Timing::default()
+    };
+    Options { timing, ..options() }
 }
 
 #[tokio::test]
@@ -73,7 +88,7 @@ async fn a_group_is_formed_once_by_one_of_its_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_writes_share_log_writes_and_state_commits() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(without_timeouts()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     for store in cluster.stores.values() {
@@ -121,24 +136,20 @@ async fn an_idle_leader_reads_ahead_and_followers_do_not() {
 
 #[tokio::test]
 async fn reads_beyond_the_limit_are_refused_as_overload() {
-    let cluster = Cluster::formed(Options { reads_max: 1, ..options() }).await;
+    let cluster = Cluster::formed(without_timeouts()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
-    let results = join_all((0..64).map(|_| node.read(soon()))).await;
-    assert!(results.iter().any(Result::is_ok));
-    let refused: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    assert!(!refused.is_empty(), "64 concurrent reads exceed the limit");
+    let mut reads: Vec<_> = (0..options().reads_max + 3).map(|_| node.read(soon()).boxed()).collect();
+    // No confirmation can begin meanwhile, because this task does not yield.
+    let early = reads.iter_mut().filter_map(|read| unconstrained(read).now_or_never());
+    let refused: Vec<_> = early.filter_map(Result::err).collect();
+    assert_eq!(refused.len(), 3);
+    assert!(reads.swap_remove(0).await.is_ok());
     assert!(refused.iter().all(|error| *error == ReadError::Overloaded), "{refused:?}");
 }
 
 #[tokio::test]
 async fn a_committed_entry_does_not_count_as_waiting_until_the_next_heartbeat() {
-    let timing = Timing {
-        heartbeat_ms: 60_000,
-        election_min_ms: 200_000,
-        election_max_ms: 300_000,
-        ..Timing::default()
-    };
-    let cluster = Cluster::formed(Options { timing, ..options() }).await;
+    let cluster = Cluster::formed(without_timeouts()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
 
     cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
@@ -326,6 +337,31 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
 }
 
 #[tokio::test]
+async fn a_log_of_the_default_length_is_purged_after_a_snapshot() {
+    let Options { snapshot_every, keep_logs, .. } = options();
+    let mut cluster = Cluster::start(options()).await;
+    cluster.nodes[&1].bootstrap(crate::common::members().into_iter().take(1).collect()).await.unwrap();
+    cluster.write(&create("acme", "one")).await;
+    cluster.stop_node(1).await;
+
+    // Blank entries, because so many proposals would take minutes.
+    let last = cluster.stores[&1].log_bounds().unwrap().last.unwrap();
+    let blank = |index| {
+        let entry = Entry { log_id: LogId { index, ..last }, payload: EntryPayload::Blank };
+        LogRecord { index, term: *last.leader_id, bytes: encode_entry(&entry) }
+    };
+    let blanks: Vec<_> = (last.index + 1..=last.index + snapshot_every).map(blank).collect();
+    cluster.stores[&1].append(&blanks).unwrap();
+
+    cluster.start_node(1).await;
+    let node = &cluster.nodes[&1];
+    node.raft().wait(Some(10 * TIMEOUT)).metrics(|now| now.purged.is_some(), "the purge").await.unwrap();
+    let status = node.status().unwrap();
+    assert_eq!(status.snapshot_index - status.purged_index, keep_logs);
+    assert_eq!(used(&*node.read(soon()).await.unwrap(), "acme"), 1);
+}
+
+#[tokio::test]
 async fn a_node_restarts_with_a_purged_log() {
     let mut cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs: 5, ..options() }).await;
     cluster.write(&set_quota("acme", 1_000)).await;
@@ -378,7 +414,7 @@ async fn a_failed_state_write_stops_the_node_and_is_not_acknowledged() {
 
 #[tokio::test]
 async fn excess_and_expired_proposals_are_refused_as_overload() {
-    let cluster = Cluster::formed(Options { proposals_max: 2, ..options() }).await;
+    let cluster = Cluster::formed(without_timeouts()).await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
     assert_eq!(
@@ -388,13 +424,16 @@ async fn excess_and_expired_proposals_are_refused_as_overload() {
 
     cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
     // Each proposer polls once and gives up.
-    let propose = |number| node.propose(create("acme", &format!("s{number}")), soon()).now_or_never();
-    let results: Vec<_> = (0..5).map(propose).collect();
+    let propose =
+        |number| unconstrained(node.propose(create("acme", &format!("s{number}")), soon())).now_or_never();
+    let results: Vec<_> = (0..options().proposals_max + 3).map(propose).collect();
     let overloaded = results.iter().filter(|result| **result == Some(Err(ProposeError::Overloaded))).count();
-    assert_eq!(overloaded, 3, "{results:?}");
+    assert_eq!(overloaded, 3);
     // Abandoned proposals still hold their permits.
     assert_eq!(node.propose(create("acme", "more"), soon()).await.unwrap_err(), ProposeError::Overloaded);
     cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
+    let last = options().proposals_max as u64;
+    node.raft().wait(Some(10 * TIMEOUT)).applied_index_at_least(Some(last), "the proposals").await.unwrap();
     cluster.write(&create("acme", "later")).await;
 }
 

@@ -69,6 +69,19 @@ fn the_log_shrinks_to_the_kept_records_after_each_snapshot() {
 }
 
 #[test]
+fn a_log_in_files_of_the_default_size_shrinks_too() {
+    let dir = Dir::formatted();
+    let store = dir.open();
+    let record_bytes = Options::default().log_memtable_bytes / 32;
+    (0..96).for_each(|index| store.append(&[record_of(1, index, record_bytes)]).unwrap());
+    let before = stored_records(&store);
+
+    snapshot(&store, 95, 89);
+    assert!(stored_records(&store) < before / 2);
+    assert_log(&store, 90..96);
+}
+
+#[test]
 fn a_file_stays_until_its_last_record_is_purged() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);

@@ -111,18 +111,19 @@ fn only_the_installed_state_survives_a_reopen() {
     assert_eq!(names, ["default", "log", "meta", "state-2"]);
 }
 
+/// The state also fills several memtables of the default size.
 #[test]
 fn a_large_snapshot_is_split_into_several_files() {
     let (source, target) = (Dir::formatted(), Dir::formatted());
     let sender = source.open();
-    let options = Options { snapshot_file_bytes: 10_000, ..Options::default() };
-    let store = target.open_with(&options);
-    let keys: Vec<String> = (0..1_000).map(|key| format!("{key:05}")).collect();
-    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-    commit(&sender, 1, &puts(&keys, &"x".repeat(100)));
+    let store = target.open();
+    let value = "x".repeat(512 << 10);
+    for index in 1..=Options::default().snapshot_file_bytes as u64 / value.len() as u64 + 8 {
+        commit(&sender, index, &puts(&[&format!("{index:05}")], &value));
+    }
     let received = send(&*sender.freeze().unwrap(), &store).unwrap();
     let files = fs::read_dir(received.dir.as_ref().unwrap()).unwrap().count();
-    assert!((9..=12).contains(&files), "{files} files");
+    assert_eq!(files, 2);
     store.install(received).unwrap();
     assert_eq!(store.freeze().unwrap().totals().unwrap(), sender.freeze().unwrap().totals().unwrap());
 }

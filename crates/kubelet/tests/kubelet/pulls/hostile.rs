@@ -56,13 +56,12 @@ async fn only_complete_and_verified_images_are_stored() {
         (manifest(EMPTY, 1), EMPTY, "{}", Some("larger than the manifest declares")),
         (manifest(&other, 2), other.as_str(), "{}", Some("does not match the expected digest")),
         (manifest(outside, 2), outside, "{}", Some("an invalid digest")),
-        (manifest(EMPTY, 2_000), EMPTY, "{}", Some("(limit 1000,")),
+        (manifest(EMPTY, 11 << 30), EMPTY, "{}", Some("(limit 10737418240,")),
         ("{}".to_owned(), EMPTY, "{}", Some("cannot parse the manifest")),
         ("not json".to_owned(), EMPTY, "{}", Some("cannot parse the manifest")),
     ] {
         let address = registry(answers(&manifest, config, blob), None).await;
-        let mut machine = Machine::of(&address);
-        machine.settings.image_bytes_max = 1_000;
+        let machine = Machine::of(&address);
         let (puller, dir) = (machine.puller(), &machine.dir);
         let image = format!("{address}/app:1");
         let secrets = vec![secret("a", &address)];
