@@ -9,6 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod bootstrap;
 pub(crate) mod credentials;
 pub(crate) mod disk;
+mod gateways;
 pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod members;
@@ -17,12 +18,10 @@ pub(crate) mod readers;
 pub(crate) mod speed;
 mod status;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use pi_net::Security;
 use pi_proto::admin::v1::StatusResponse;
-use pi_proto::raft::v1::GetMembersRequest;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
@@ -31,7 +30,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::backup::Backups;
-use self::members::reachability::{Gateways, Reports};
+use self::gateways::GatewayPolls;
 use self::speed::Meters;
 use crate::audit::Recorder;
 use crate::config::Checked;
@@ -48,13 +47,9 @@ pub(crate) struct Operations {
     setup: pi_health::Setup,
     /// A drained node hands over leadership whenever it has it, until a restart or an undrain.
     drained: watch::Sender<bool>,
-    gateways: Gateways,
+    pub gateways: GatewayPolls,
     meters: Meters,
     started: Instant,
-    /// One message for each gateway that has too few working seed addresses.
-    outdated_seeds: Reports<String>,
-    /// The name of each gateway whose certificate expires soon, and that time.
-    expiring_gateways: Reports<(String, i64)>,
     backups: Arc<Backups>,
 }
 
@@ -86,30 +81,11 @@ impl Operations {
             configured,
             setup: config.setup,
             drained,
-            gateways: Gateways::default(),
+            gateways: GatewayPolls::default(),
             meters: Meters::default(),
             started: Instant::now(),
-            outdated_seeds: Reports::default(),
-            expiring_gateways: Reports::default(),
             backups,
         }
-    }
-
-    /// Notes the poll of the gateway that is connected from `gateway`.
-    pub(crate) fn note_gateway_report(
-        &self,
-        gateway: Option<SocketAddr>,
-        name: String,
-        poll: &GetMembersRequest,
-        outdated_seeds: Option<String>,
-    ) {
-        self.gateways.note(gateway, name, poll);
-        self.outdated_seeds.note(outdated_seeds.as_slice());
-    }
-
-    /// Records that a certificate of the gateway `name` expires soon, at `end_ms`.
-    pub(crate) fn note_expiring_gateway(&self, name: String, end_ms: i64) {
-        self.expiring_gateways.note(&[(name, end_ms)]);
     }
 
     fn is_drained(&self) -> bool {

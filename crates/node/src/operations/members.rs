@@ -7,7 +7,7 @@ mod inspect;
 pub(crate) mod lead;
 pub(crate) mod moves;
 mod newcomer;
-pub(crate) mod reachability;
+mod reachability;
 mod service;
 mod stores;
 pub(crate) mod watch;

@@ -23,8 +23,6 @@ impl Operations {
         let speed = self.speed();
         let reach = self.gateways.reach(self.core.node_id());
         let expiry = self.local.security.expiry().unwrap_or_default();
-        // Gateways can share a name. In this order, the earliest expiry is the one that stays.
-        let expiring_gateways = self.expiring_gateways.current().into_iter().rev().collect();
         let status = StatusResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: self.core.region().to_string(),
@@ -48,7 +46,7 @@ impl Operations {
             disk_free_bytes: self.core.replica().store().free_bytes().map_err(Failure::Status)?,
             certificate_end_ms: expiry.end_ms,
             certificate_warn_ms: expiry.warn_ms,
-            gateway_certificate_end_ms: expiring_gateways,
+            gateway_certificate_end_ms: self.gateways.certificate_ends_ms(),
             drained: self.is_drained(),
             group_id: if group == GroupId::UNKNOWN { String::new() } else { group.to_string() },
             last_backup_ms: self.backups.last_ms(),
@@ -59,7 +57,7 @@ impl Operations {
             certificate_failure: self.local.security.failure().unwrap_or_default(),
             backup_failure: self.backups.failure(),
             changes_refused: self.core.refused().cause().unwrap_or_default(),
-            outdated_seeds: self.outdated_seeds.current(),
+            outdated_seeds: self.gateways.outdated_seeds(),
             speed: Some(speed),
             gateway_reach: Some(reach),
             abilities: None,
@@ -68,7 +66,7 @@ impl Operations {
             link_failures: self.meters.link_failures().into_iter().collect(),
             issuers: self.core.issuers().status(),
             loaded: Some(self.loaded()),
-            gateways: self.gateways.reports(),
+            gateways: self.gateways.loaded(),
         };
 
         let abilities = self.limits().abilities(&status, self.core.clock().now_ms());

@@ -37,13 +37,7 @@ impl Routing for RoutingService {
         // Only gateways get here: the listener requires their certificate.
         let gateway = request.extensions().get::<ConnectInfo>().and_then(|info| info.remote);
         let name = gateway_name(&request).map(ToString::to_string).unwrap_or_default();
-        self.operations.note_gateway_report(gateway, name, request.get_ref(), outdated_seeds(&request));
-        let end_ms = request.get_ref().certificate_end_ms;
-        if end_ms != 0
-            && let Some(name) = gateway_name(&request)
-        {
-            self.operations.note_expiring_gateway(name.to_string(), end_ms);
-        }
+        self.operations.gateways.note(gateway, name, request.get_ref());
 
         let members = self.core.replica().members();
         // While a node is replaced on its own machine, the address belongs to the newer one.
@@ -76,14 +70,6 @@ impl Routing for RoutingService {
             node_id: own,
         }))
     }
-}
-
-/// Formats a gateway's report of outdated seed addresses for operators.
-fn outdated_seeds(request: &Request<GetMembersRequest>) -> Option<String> {
-    let seeds = Some(request.get_ref().outdated_seeds.join(", ")).filter(|seeds| !seeds.is_empty())?;
-    let gateway = gateway_name(request).map_or("a gateway".to_owned(), |name| format!("gateway {name}"));
-    // Truncated, because the text is kept in memory and sent with every status.
-    Some(format!("{gateway} has outdated node addresses in its configuration: {seeds:.1000}"))
 }
 
 /// The name in the gateway's certificate. `None` in plaintext.
