@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pi_proto::admin::v1::{Alarm, StatusResponse};
 use pi_proto::reason;
 use pi_raft::NodeId;
+use pi_seal::health::State as ProviderState;
 use pi_transport::PeerError;
 
 use crate::advice::{Region, Setup};
@@ -13,6 +14,7 @@ use crate::disk::{Levels, full_disks};
 use crate::health::{Health, NodeHealth};
 use crate::leadership::Defect;
 use crate::quorum::majority;
+use crate::states::Reports as _;
 use crate::{Inspection, PEER_TIMEOUT, certificates, slow};
 
 /// The largest tolerated clock skew. It is more than a poll takes, and less than the leeway of
@@ -353,7 +355,7 @@ fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region
         raise(Name::AuditFails, text, remedy);
     }
 
-    if let Some(seal) = status.seal.as_ref().filter(|seal| seal.state != "healthy" || !seal.opens) {
+    if let Some(seal) = status.seal.as_ref().filter(|seal| !seal.is(ProviderState::Healthy) || !seal.opens) {
         let text = match seal.opens {
             true => format!("the key provider of node {id} is {}", seal.state),
             false => {

@@ -10,6 +10,7 @@ use pi_proto::admin::v1::{Abilities, DiskSpeed, IssuerKeys, IssuerStatus, Speed,
 use pi_raft::{Members, NodeId, Role};
 
 use crate::disk::Levels;
+use crate::states::{AuditState, Reports as _};
 
 // `deploy/prometheus/alerts.yml` repeats the next two thresholds.
 /// A disk stalls while one sync takes this long.
@@ -99,7 +100,7 @@ impl Limits {
         // Leave the time of another sync for the network, and for a disk that gets slower.
         let vote = Duration::from_millis(vote_ms(&speed)).saturating_mul(3) / 2;
         // A successor needs more space than the leader, to keep leadership from flapping.
-        let room = if status.role == Role::Leader.as_str() { self.room.floor } else { self.room.recovered() };
+        let room = if status.is(Role::Leader) { self.room.floor } else { self.room.recovered() };
 
         let keys = |issuer: &IssuerStatus| match (issuer.keys_end_ms > now_ms, issuer.failure.is_empty()) {
             (true, true) => IssuerKeys::Current,
@@ -114,7 +115,7 @@ impl Limits {
             votes_in_time: vote < self.vote_deadline,
             seals: status.seal.as_ref().is_none_or(|seal| seal.seals),
             opens: status.seal.as_ref().is_none_or(|seal| seal.opens),
-            audits: status.audit.as_ref().is_none_or(|audit| audit.state != "failing"),
+            audits: status.audit.as_ref().is_none_or(|audit| !audit.is(AuditState::Failing)),
             issuer_keys: status.issuers.iter().map(|it| (it.name.clone(), keys(it).into())).collect(),
         }
     }
@@ -149,7 +150,7 @@ impl Health {
         limits: Limits,
         now_ms: i64,
     ) -> Self {
-        let leaders = heard.iter().filter(|(_, status)| status.role == Role::Leader.as_str());
+        let leaders = heard.iter().filter(|(_, status)| status.is(Role::Leader));
         let leader = leaders.map(|(id, status)| (*id, status.term)).max_by_key(|(_, term)| *term);
         let committed = match leader {
             // The leader read its own index first. Entries committed since then must not count as

@@ -28,6 +28,7 @@ pub mod plan;
 pub mod quorum;
 mod refusal;
 mod slow;
+pub mod states;
 #[cfg(test)]
 mod tests;
 mod tolerance;

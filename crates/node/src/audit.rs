@@ -243,10 +243,6 @@ impl Recorder {
         self.0.trail.stop().await;
     }
 
-    pub(crate) fn is_failing(&self) -> bool {
-        matches!(self.0.trail.status().state, pi_audit::State::Failing { .. })
-    }
-
     /// Audits a success. Fails only for an access whose record is not synced by the deadline.
     pub(crate) async fn done(
         &self,

@@ -7,6 +7,7 @@ mod admin;
 pub(crate) mod anchor;
 pub(crate) mod backup;
 pub(crate) mod bootstrap;
+mod condition;
 pub(crate) mod credentials;
 pub(crate) mod disk;
 mod gateways;
@@ -86,10 +87,6 @@ impl Operations {
             started: Instant::now(),
             backups,
         }
-    }
-
-    fn is_drained(&self) -> bool {
-        *self.drained.borrow()
     }
 }
 

@@ -22,7 +22,8 @@ use prometheus_client::registry::Registry;
 
 use self::survey::Survey;
 use self::totals::Expiry;
-use super::{Local, Operations};
+use super::Operations;
+use super::condition::Room;
 use crate::metrics::Metrics;
 
 /// How old the proof of leadership may be. The health task renews it every half second.
@@ -94,7 +95,7 @@ impl Monitored for Monitoring {
     }
 
     fn checks(&self) -> Vec<Check> {
-        let Local { sealing, audit, disk, security } = &self.node.local;
+        let node = self.node.condition();
         let drained = "the node is drained; restart or undrain it";
         let bad_files = "cannot load the certificate files; see the node's log";
         let disk_full = "out of disk space on this node, or on most of the region's nodes \
@@ -110,22 +111,22 @@ impl Monitored for Monitoring {
              (/usr/share/doc/pi-secrets/operating/bad-days.md)";
         vec![
             Check::new("running", !self.shutdown.is_requested(), Unready("the node is stopping")),
-            Check::new("in service", !self.node.is_drained(), Unready(drained)),
+            Check::new("in service", !node.is_drained, Unready(drained)),
             Check { name: "member".to_owned(), result: self.membership() },
             Check::new(
                 "certificate",
-                !security.has_expired(),
+                !node.has_expired_certificate,
                 Unready("the certificate has expired; replace its files"),
             ),
-            Check::new("certificate files", security.failure().is_none(), Warning(bad_files)),
+            Check::new("certificate files", node.certificate_failure.is_none(), Warning(bad_files)),
             Check { name: "leader".to_owned(), result: self.leadership() },
             // With a full disk or no KMS a node still lists and deletes, and the other nodes may
             // have the same problem. It therefore stays in service.
-            Check::new("disk", !disk.is_short() && disk.full().is_none(), Warning(disk_full)),
-            Check::new("disk syncs", !has_stalled_disk(&self.node.speed()), Warning(stalls)),
-            Check::new("payloads sealed", sealing.can_seal(), Warning(cannot_seal)),
-            Check::new("payloads open", sealing.can_open(), Warning(cannot_open)),
-            Check::new("audit trail", !audit.is_failing(), Warning(cannot_audit)),
+            Check::new("disk", node.room == Room::Enough, Warning(disk_full)),
+            Check::new("disk syncs", !has_stalled_disk(&node.speed), Warning(stalls)),
+            Check::new("payloads sealed", node.seal.seals, Warning(cannot_seal)),
+            Check::new("payloads open", node.seal.opens, Warning(cannot_open)),
+            Check::new("audit trail", node.audits(), Warning(cannot_audit)),
         ]
     }
 }

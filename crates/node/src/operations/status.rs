@@ -1,8 +1,8 @@
 //! This node's status, for operators, for its peers and for metrics.
 
-use pi_audit::{Anchor, State};
-use pi_health::health::{Limits, is_stalled};
-use pi_proto::admin::v1::{AuditHead, AuditStatus, Loaded, Member as WireMember, Speed, StatusResponse};
+use pi_audit::Anchor;
+use pi_health::health::Limits;
+use pi_proto::admin::v1::{AuditHead, Loaded, Member as WireMember, StatusResponse};
 use pi_raft::codec::command_format;
 use pi_raft::{GroupId, Member, NodeId};
 use pi_runtime::time::millis;
@@ -20,7 +20,7 @@ impl Operations {
         let group = self.core.group();
         let nodes = members.nodes.iter().map(|(id, member)| wire_member(*id, member));
         let (voters, learners) = nodes.partition(|member| members.voters.contains(&member.id));
-        let speed = self.speed();
+        let condition = self.condition();
         let reach = self.gateways.reach(self.core.node_id());
         let expiry = self.local.security.expiry().unwrap_or_default();
         let status = StatusResponse {
@@ -40,25 +40,25 @@ impl Operations {
             learners,
             state_digest: status.state_digest.iter().map(|byte| format!("{byte:02x}")).collect(),
             revision: status.revision,
-            audit: Some(audit_status(self.local.audit.trail(), &speed)),
+            audit: Some(condition.audit),
             audit_heads: heads.into_iter().map(wire_head).collect(),
-            seal: Some(self.local.sealing.status()),
+            seal: Some(condition.seal),
             disk_free_bytes: self.core.replica().store().free_bytes().map_err(Failure::Status)?,
             certificate_end_ms: expiry.end_ms,
             certificate_warn_ms: expiry.warn_ms,
             gateway_certificate_end_ms: self.gateways.certificate_ends_ms(),
-            drained: self.is_drained(),
+            drained: condition.is_drained,
             group_id: if group == GroupId::UNKNOWN { String::new() } else { group.to_string() },
             last_backup_ms: self.backups.last_ms(),
             log_format: command_format(),
             region_log_format: self.core.replica().log_format(),
             clock_ms: self.core.clock().system_ms(),
             out_of_reach: reach.missing.keys().copied().collect(),
-            certificate_failure: self.local.security.failure().unwrap_or_default(),
+            certificate_failure: condition.certificate_failure.unwrap_or_default(),
             backup_failure: self.backups.failure(),
             changes_refused: self.core.refused().cause().unwrap_or_default(),
             outdated_seeds: self.gateways.outdated_seeds(),
-            speed: Some(speed),
+            speed: Some(condition.speed),
             gateway_reach: Some(reach),
             abilities: None,
             commit_wait_ms: millis(self.core.replica().elections().commit_wait()),
@@ -91,24 +91,6 @@ impl Operations {
 
 fn wire_head(Anchor { node, head, time_ms }: Anchor) -> AuditHead {
     AuditHead { node_id: node, sequence: head.sequence, hash: head.hash.to_string(), time_ms }
-}
-
-fn audit_status(trail: &pi_audit::Audit, speed: &Speed) -> AuditStatus {
-    let status = trail.status();
-    let (state, failing_since_ms, cause) = match status.state {
-        State::Off => ("off", 0, String::new()),
-        State::Working if speed.audit_disk.is_some_and(is_stalled) => ("slow", 0, String::new()),
-        State::Working => ("working", 0, String::new()),
-        State::Failing { since_ms, cause } => ("failing", since_ms, cause),
-    };
-    AuditStatus {
-        state: state.to_owned(),
-        cause,
-        failing_since_ms,
-        no_reserve: status.no_reserve.unwrap_or_default(),
-        sequence: status.head.sequence,
-        hash: status.head.hash.to_string(),
-    }
 }
 
 pub(super) fn wire_member(id: NodeId, member: &Member) -> WireMember {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use pi_health::alarms::alarms;
 use pi_health::plan::{Next, Refusal};
+use pi_health::states::Reports as _;
 use pi_health::{Inspected, Inspection, PEER_TIMEOUT, plan};
 use pi_proto::admin::v1::members_server::Members;
 use pi_proto::admin::v1::{
@@ -395,7 +396,7 @@ fn report(node: Inspected, voters: &BTreeSet<NodeId>, term: u64) -> NodeReport {
     let (status, silence) = match node.status {
         Ok(mut status) => {
             // A former leader whose disk hangs cannot save the next term, and so cannot step down.
-            if status.role == Role::Leader.as_str() && status.term < term {
+            if status.is(Role::Leader) && status.term < term {
                 Role::Follower.as_str().clone_into(&mut status.role);
             }
             let voters = Vec::new();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pi_health::alarm::Name;
 use pi_health::health;
+use pi_health::states::{AuditState, Reports as _};
 use pi_net::monitor::CheckResult;
 use pi_net::monitor::count::Labels;
 use pi_proto::admin::v1::StatusResponse;
@@ -38,7 +39,7 @@ pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     raft(&mut now, &status);
 
     // A leader that is cut off still has the role, so also require a recent confirmation.
-    let leads = status.role == Role::Leader.as_str() && core.confirmed_within(CONFIRMED_WITHIN);
+    let leads = status.is(Role::Leader) && core.confirmed_within(CONFIRMED_WITHIN);
     let help = "1 if this node is the leader and has recently heard from a majority of the nodes";
     now.register("raft_leads", help, gauge(leads));
 
@@ -86,7 +87,7 @@ fn tenants(now: &mut Registry, totals: Totals, expiry: Expiry) {
 
 fn raft(now: &mut Registry, status: &StatusResponse) {
     let roles = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Shutdown];
-    let role = family("role", roles.map(|role| (role.as_str(), status.role == role.as_str())));
+    let role = family("role", roles.map(|role| (role.as_str(), status.is(role))));
     now.register("raft_role", "1 for the node's current Raft role, 0 for the other roles", role);
     let members = family("kind", [("voter", status.voters.len()), ("learner", status.learners.len())]);
     now.register(
@@ -139,14 +140,14 @@ fn security(now: &mut Registry, status: &StatusResponse) {
     let seal = status.seal.clone().unwrap_or_default();
     let audit = status.audit.clone().unwrap_or_default();
 
-    let healthy = seal.state == pi_seal::health::State::Healthy.as_str();
+    let healthy = seal.is(pi_seal::health::State::Healthy);
     now.register("seal_healthy", "1 if the key provider is healthy", gauge(healthy));
     let help = "1 if the node can encrypt payloads";
     now.register("seal_seals", help, gauge(seal.seals));
     now.register("seal_opens", "1 if the node can decrypt payloads", gauge(seal.opens));
 
     let help = "1 if the node cannot write its audit trail and therefore refuses to return payloads";
-    now.register("audit_failing", help, gauge(audit.state == "failing"));
+    now.register("audit_failing", help, gauge(audit.is(AuditState::Failing)));
     let help = "1 if the node could not preallocate disk space for its next audit trail file";
     now.register("audit_no_reserve", help, gauge(!audit.no_reserve.is_empty()));
     let help = "Records written to the node's audit trail since it was created";

@@ -15,7 +15,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::Monitoring;
-use crate::operations::Local;
+use crate::operations::Operations;
 use crate::operations::members::lead::HANDING_OVER_MAX;
 
 const CREATE: &str = "pi.secrets.v1.Secrets/Create";
@@ -42,8 +42,11 @@ pub(crate) async fn run(
     mut reporter: HealthReporter,
     close: Shutdown,
 ) -> anyhow::Result<()> {
-    let payloads = report_payloads(&monitoring.node.local, &reporter);
-    monitoring.shutdown.run(futures::future::join(payloads, report_node(&monitoring, &reporter))).await;
+    let condition = report_condition(&monitoring.node, &reporter);
+    monitoring
+        .shutdown
+        .run(futures::future::join(condition, report_leadership(&monitoring, &reporter)))
+        .await;
     let names = [&[""], PUBLIC_SERVICES, &[CREATE, ACCESS]].concat();
     set(&reporter, &names, false).await;
     sleep(HEALTH_LEAD).await;
@@ -59,15 +62,10 @@ pub(crate) async fn run(
     Ok(())
 }
 
-async fn report_node(monitoring: &Monitoring, reporter: &HealthReporter) {
+async fn report_leadership(monitoring: &Monitoring, reporter: &HealthReporter) {
     let node = &monitoring.node;
     let mut serving = false;
-    let mut drained = false;
     loop {
-        if node.is_drained() != drained {
-            drained = !drained;
-            set(reporter, &[""], !drained).await;
-        }
         monitoring.leaders.observe(node.core.replica().leader().unwrap_or_default());
         if node.core.probe(Instant::now() + PROBE_TIMEOUT).await != serving {
             serving = !serving;
@@ -78,13 +76,14 @@ async fn report_node(monitoring: &Monitoring, reporter: &HealthReporter) {
     }
 }
 
-async fn report_payloads(Local { sealing, audit, disk, .. }: &Local, reporter: &HealthReporter) {
-    let mut last = [None; 2];
+async fn report_condition(node: &Operations, reporter: &HealthReporter) {
+    // As `service` has set them. Watchers get every status that is set, even an unchanged one.
+    let mut last = [true, false, false];
     loop {
-        let create = sealing.can_seal() && disk.full().is_none();
-        let access = sealing.can_open() && !audit.is_failing();
-        for ((name, serving), last) in [(CREATE, create), (ACCESS, access)].into_iter().zip(&mut last) {
-            if last.replace(serving) != Some(serving) {
+        let now = node.condition();
+        let states = [("", !now.is_drained), (CREATE, now.serves_creates()), (ACCESS, now.serves_accesses())];
+        for ((name, serving), last) in states.into_iter().zip(&mut last) {
+            if std::mem::replace(last, serving) != serving {
                 set(reporter, &[name], serving).await;
             }
         }
