@@ -36,6 +36,9 @@ const CONFIRM_FOR: Duration = Duration::from_secs(1);
 /// leadership that comes back shows that the other nodes are no better.
 const BACK_OFF_MIN: Duration = Duration::from_secs(5);
 const BACK_OFF_MAX: Duration = Duration::from_secs(300);
+/// The first pause for a reason that a successor may have too. It outlasts one round of hand-overs
+/// through all nodes, so that there is no second.
+const SHARED_BACK_OFF_MIN: Duration = Duration::from_secs(20);
 /// The longest pause of a leader whose own fault stops pulls, so that there is little to lose.
 const URGENT_BACK_OFF_MAX: Duration = Duration::from_secs(20);
 /// A hand-over no longer counts this long after the end of its pause.
@@ -425,9 +428,13 @@ impl HandOvers {
         self.pauses.retain(|_, pause| now < pause.ends + FORGET_AFTER);
         let Some(reason) = Reason::of(health) else { return };
 
+        let shortest = match reason {
+            Reason::Overload | Reason::Defect(Defect::Slow | Defect::DoesNotCommit) => SHARED_BACK_OFF_MIN,
+            Reason::Defect(_) => BACK_OFF_MIN,
+        };
         let is_urgent = reason != Reason::Overload && health.fails_pulls();
         let longest = if is_urgent { URGENT_BACK_OFF_MAX } else { BACK_OFF_MAX };
-        let length = self.pauses.get(&reason).map_or(BACK_OFF_MIN, |last| longest.min(2 * last.length));
+        let length = self.pauses.get(&reason).map_or(shortest, |last| longest.min(2 * last.length));
         self.pauses.insert(reason, Pause { length, ends: now + length });
     }
 }

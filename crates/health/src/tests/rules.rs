@@ -269,7 +269,7 @@ fn every_hand_over_backs_off() {
     status(&mut stuck, 1).commit_wait_ms = 9_000;
 
     for seen in [syncs([1_600, 2, 2]), overloaded, stuck] {
-        assert_eq!(attempts(&seen), [1, 6, 16, 36, 76, 156, 316]);
+        assert_eq!(attempts(&seen), [1, 21, 61, 141, 301]);
     }
     assert_eq!(attempts(&syncs([60_000, 2, 2]))[..6], [1, 6, 16, 36, 56, 76], "the leader serves no pulls");
 }
@@ -282,7 +282,7 @@ fn hand_overs_are_forgotten_after_a_calm_time() {
     (0..10).for_each(|_| hand_overs.ended(&health, start));
 
     hand_overs.ended(&health, at(420));
-    assert_eq!([421, 424, 425].map(|second| hand_overs.decide(&health, at(second))), [None, None, Some(2)]);
+    assert_eq!([421, 439, 440].map(|second| hand_overs.decide(&health, at(second))), [None, None, Some(2)]);
 }
 
 #[test]
