@@ -162,7 +162,7 @@ async fn queue_overflow_is_counted_and_recorded() {
     // No record is written while the disk fails.
     faults.open.store(true, Ordering::SeqCst);
     faults.append.store(true, Ordering::SeqCst);
-    let sent = 3 * options(dir.path()).queue_records_max as u64;
+    let sent = 3 * options(dir.path()).queue_records_max;
     for at in 0..sent {
         audit.record(body(at));
     }
@@ -179,7 +179,7 @@ async fn queue_overflow_is_counted_and_recorded() {
         .filter(|value| value["action"] == "audit_lost")
         .map(|value| value["detail"]["records"].as_u64().unwrap())
         .sum();
-    assert_eq!(kept as u64 + lost, sent);
+    assert_eq!(kept as u64 + lost, sent as u64);
     assert!(report.notes.iter().any(|note| note.contains("records were dropped")));
 }
 
