@@ -31,6 +31,8 @@ Tasks:
   test [--all] [--nocapture] [--seed N] FILTER…
                       only the tests with FILTER in their name; N replaces their recorded seeds
   search --minutes N  properties, model, fuzzing, simulation and chaos with new seeds
+  search --busy [--all] [FILTER…]
+                      beside busy loops: the quick tests three times, or all tests once
   compat              programs, .proto files and Rust API against the previous release
   compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
   verify              read-only checks: format, repository rules, lints, dependencies

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: builds the tests and runs the quick ones, those that match a filter, or all.
 
+mod busy;
 mod program;
 mod quick;
 mod runner;
@@ -51,6 +52,18 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// Installs what the tests need, and returns their profile.
+    fn set_up(&self) -> Result<Profile> {
+        if self.all {
+            setup::run(Purpose::Test)?;
+            setup::tools::kubernetes()?;
+            Ok(Profile::Optimised)
+        } else {
+            setup::run(Purpose::Demo)?;
+            Ok(Profile::Quick)
+        }
+    }
 }
 
 /// Runs the checks and tests that `args` select.
@@ -60,11 +73,7 @@ impl Options {
 pub fn run(args: &[String]) -> Result<()> {
     let begun = Instant::now();
     let options = Options::parse(args)?;
-    let profile = if options.all { Profile::Optimised } else { Profile::Quick };
-    setup::run(if options.all { Purpose::Test } else { Purpose::Demo })?;
-    if options.all {
-        setup::tools::kubernetes()?;
-    }
+    let profile = options.set_up()?;
 
     // The checks come first, because they fail sooner than the build of all tests.
     let is_whole_run = options.filters.is_empty();

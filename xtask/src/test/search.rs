@@ -1,6 +1,7 @@
 //! `cargo xtask search`: runs the tests that have a seed with new seeds, until one fails.
 //!
-//! Other runs use recorded seeds, so that a commit always has the same result.
+//! Other runs use recorded seeds, so that a commit always has the same result. The option
+//! `--busy` is in [`busy`].
 
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
@@ -10,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::program::Program;
-use super::{Options, runner, select};
+use super::{Options, busy, runner, select};
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
 use crate::summary::Summary;
 
-const USAGE: &str = "cargo xtask search --minutes N";
+const USAGE: &str = "cargo xtask search --minutes N, or cargo xtask search --busy [--all] [FILTER…]";
 
 /// The tests that have a seed, other than properties. Each runs alone.
 const SEEDED: [(&str, &str); 7] = [
@@ -36,6 +37,10 @@ const SEEDED: [(&str, &str); 7] = [
 /// # Errors
 /// The build or a test failed. The error has the command that repeats the failure.
 pub fn run(args: &[String]) -> Result<()> {
+    if let Some(position) = args.iter().position(|arg| arg == "--busy") {
+        return busy::run(&[&args[..position], &args[position + 1..]].concat());
+    }
+
     let time = parse(args)?;
     setup::run(Purpose::Test)?;
     let programs = Program::build_all(Profile::Optimised)?;
