@@ -2,7 +2,7 @@
 //! `cargo xtask chart` runs it on a cluster with a kubelet.
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,6 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, eventually, tenant};
 use serde_json::Value;
+
+use crate::released::directories::Directories;
 
 /// Relative to this package, like [`BACKUP`].
 const CHART: &str = "../../deploy/helm/pi-secrets";
@@ -76,19 +78,30 @@ impl Release {
         self.kube.get(&path).await.unwrap().unwrap_or_else(|| panic!("{path} does not exist"))
     }
 
-    /// Writes the files that a kubelet would mount for node 1, with paths below this directory.
-    async fn mount_node(&self) -> PathBuf {
-        let pod = &self.get("apis/apps/v1", "statefulsets/pi-node-1").await["spec"]["template"];
-        let config = pod["metadata"]["annotations"]["secrets.pi/config"].as_str().unwrap();
-        let config =
-            config.replace("/etc/pi-region", &self.path("files")).replace("/var/lib", &self.path("volume"));
-        let mut files = vec![("pi-region.toml".to_owned(), config.into_bytes())];
+    /// The pod template of node 1.
+    async fn first_node(&self) -> Value {
+        self.get("apis/apps/v1", "statefulsets/pi-node-1").await["spec"]["template"].take()
+    }
 
+    /// The name and content of each file that a pod gets from Secrets.
+    async fn keys_of(&self, pod: &Value) -> Vec<(String, Vec<u8>)> {
+        let mut files = Vec::new();
         let sources = pod["spec"]["volumes"][0]["projected"]["sources"].as_array().unwrap();
         for name in sources.iter().filter_map(|source| source["secret"]["name"].as_str()) {
             let secret = self.get("api/v1", &format!("secrets/{name}")).await;
             files.extend(decoded(&secret));
         }
+        files
+    }
+
+    /// Writes the files that a kubelet would mount for node 1, with paths below this directory.
+    async fn mount_node(&self) -> PathBuf {
+        let pod = self.first_node().await;
+        let config = pod["metadata"]["annotations"]["secrets.pi/config"].as_str().unwrap();
+        let config =
+            config.replace("/etc/pi-region", &self.path("files")).replace("/var/lib", &self.path("volume"));
+        let mut files = vec![("pi-region.toml".to_owned(), config.into_bytes())];
+        files.extend(self.keys_of(&pod).await);
 
         let dir = PathBuf::from(self.path("files"));
         fs::create_dir(&dir).unwrap();
@@ -160,6 +173,28 @@ async fn gateways_can_stay_on_the_old_image_while_the_nodes_are_upgraded() {
         let pod = &release.get("apis/apps/v1", name).await["spec"]["template"];
         assert_eq!(pod["spec"]["containers"][0]["image"], image);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_values_of_0_4_0_install_and_an_upgrade_changes_no_key() {
+    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    kube.create_namespace("released", &[]).await.unwrap();
+    let release = Release { kube, namespace: "released".to_owned(), dir: tempfile::tempdir().unwrap() };
+    let released = Directories::of("0.4.0");
+    symlink(released.path("kubernetes/us-central1"), release.path("us-central1")).unwrap();
+
+    let roll_out = async |verb| {
+        release.apply(&release.path("us-central1/secrets.yaml"), "--dry-run=none").await;
+        // Hooks need a kubelet.
+        succeeded(release.helm(verb, &["--no-hooks"]).await);
+        release.keys_of(&release.first_node().await).await
+    };
+    let before = roll_out("install").await;
+    let seal_keys = fs::read(released.path("kubernetes/keys/regions/us-central1/seal.keys")).unwrap();
+    assert!(before.contains(&("seal.keys".to_owned(), seal_keys)));
+
+    released.generate("kubernetes");
+    assert!(roll_out("upgrade").await == before, "the node's keys have changed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

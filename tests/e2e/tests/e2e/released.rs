@@ -3,6 +3,7 @@
 //! The expected values are what each release's own programs printed for its data. The files are in
 //! `tests/e2e/fixtures`, whose README explains how to add a release.
 
+pub mod directories;
 mod fixture;
 
 use std::collections::BTreeSet;
@@ -48,7 +49,17 @@ async fn the_data_and_the_backup_of_0_2_0_open_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_and_the_backup_of_0_3_0_open_whole() {
-    let fixture = Fixture::of("0.3.0");
+    check_release_with_history("0.3.0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_and_the_backup_of_0_4_0_open_whole() {
+    check_release_with_history("0.4.0").await;
+}
+
+/// Checks a release whose fixture has history, a purged log and a credential without a key.
+async fn check_release_with_history(version: &str) {
+    let fixture = Fixture::of(version);
     if fixture.reruns_at_its_time() {
         return;
     }

@@ -48,11 +48,8 @@ impl Fixture {
             return false;
         }
 
-        let written: i64 = fs::read_to_string(self.dir.join("time")).unwrap().trim().parse().unwrap();
-        let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let shift = format!("-DSHIFT={}", written + AGE_S - now);
-        let library = compile(dir.path(), "clock", include_str!("clock.c"), &[shift]);
+        let library = self.compile_clock(dir.path());
 
         // The harness names each test's thread after the test.
         let mut test = Command::new(std::env::current_exe().unwrap());
@@ -65,6 +62,15 @@ impl Fixture {
             String::from_utf8_lossy(&output.stderr)
         );
         true
+    }
+
+    /// Writes a library for `LD_PRELOAD` into `dir`, which sets the clock to just after the
+    /// fixture's time. Returns its path.
+    pub fn compile_clock(&self, dir: &Path) -> PathBuf {
+        let written: i64 = fs::read_to_string(self.dir.join("time")).unwrap().trim().parse().unwrap();
+        let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+        let shift = format!("-DSHIFT={}", written + AGE_S - now);
+        compile(dir, "clock", include_str!("clock.c"), &[shift])
     }
 
     /// The backup of `us-central1`.
@@ -90,6 +96,11 @@ impl Fixture {
     pub fn unpack(&self, to: &Path) {
         // Files get the current time (-m), because an old audit segment would be rotated.
         run(Command::new("tar").arg("-xzmf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to));
+    }
+
+    /// Unpacks what the release's `pi-region generate` and `pi-region install` wrote.
+    pub fn unpack_generated(&self, to: &Path) {
+        run(Command::new("tar").arg("-xzf").arg(self.dir.join("generated.tar.gz")).arg("-C").arg(to));
     }
 
     /// Starts the nodes and the gateway. Kubelets would change the pods, so none is started.
