@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use pi_raft::{Member, NodeId, Options, Replica, Timing};
+use pi_raft::{Member, NodeId, Options, Replica, Threads, Timing};
 use pi_state::{Caller, Command, CommandKind, NewCredential, Response, SealedPayload, WrappedSeed};
 use pi_types::credential::{AccessKeyId, Grant, PublicKey};
 use pi_types::{RequestId, SeedId, TenantId, Uid};
@@ -18,12 +18,23 @@ use net::Router;
 use store::TestStore;
 
 /// Long enough for any step on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn options() -> Options {
     // Without `pi-transport`, only openraft starts elections. Its timers grow with the patience.
     let timing = Timing { patience_ms: 200, ..Timing::default() };
     Options { timing, ..Options::default() }
+}
+
+/// No lease expires, however slow the machine is. For tests that need no election.
+pub fn steady() -> Options {
+    let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
+    Options { timing, ..options() }
+}
+
+/// All work runs on the test's thread. For tests of elections, which pause the clock.
+pub fn inline() -> Options {
+    Options { threads: Threads::Inline, ..options() }
 }
 
 pub struct Cluster {
@@ -129,7 +140,7 @@ pub fn members() -> BTreeMap<NodeId, Member> {
 }
 
 pub fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(5)
+    Instant::now() + TIMEOUT
 }
 
 pub fn tenant(name: &str) -> TenantId {

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::{
-    Cluster, TIMEOUT, access_key, create, disable_credential, options, put_credential, put_seed, set_quota,
-    soon, tenant,
+    Cluster, TIMEOUT, access_key, create, disable_credential, inline, options, put_credential, put_seed,
+    set_quota, soon, steady, tenant,
 };
 use futures::FutureExt;
 use futures::future::join_all;
@@ -37,7 +37,7 @@ fn without_timeouts() -> Options {
 
 #[tokio::test]
 async fn the_leader_serves_writes_and_reads_and_followers_redirect() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     let before = node.read(soon()).await.unwrap();
@@ -108,7 +108,7 @@ async fn concurrent_writes_share_log_writes_and_state_commits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_reads_share_rounds_and_see_earlier_writes() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
     node.propose(create("acme", "one"), soon()).await.unwrap();
     let before = node.read_rounds();
@@ -121,7 +121,7 @@ async fn concurrent_reads_share_rounds_and_see_earlier_writes() {
 
 #[tokio::test]
 async fn an_idle_leader_reads_ahead_and_followers_do_not() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     let created = node.propose(create("acme", "one"), soon()).await.unwrap();
@@ -138,7 +138,7 @@ async fn an_idle_leader_reads_ahead_and_followers_do_not() {
 async fn reads_beyond_the_limit_are_refused_as_overload() {
     let cluster = Cluster::formed(without_timeouts()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
-    let mut reads: Vec<_> = (0..options().reads_max + 3).map(|_| node.read(soon()).boxed()).collect();
+    let mut reads: Vec<_> = (0..steady().reads_max + 3).map(|_| node.read(soon()).boxed()).collect();
     // No confirmation can begin meanwhile, because this task does not yield.
     let early = reads.iter_mut().filter_map(|read| unconstrained(read).now_or_never());
     let refused: Vec<_> = early.filter_map(Result::err).collect();
@@ -160,9 +160,9 @@ async fn a_committed_entry_does_not_count_as_waiting_until_the_next_heartbeat() 
     cluster.eventually("no entry waits", |_| node.elections().commit_wait().is_zero()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::formed(options()).await;
+    let mut cluster = Cluster::formed(inline()).await;
     let first = cluster.leader().await;
     cluster.nodes[&first].propose(create("acme", "one"), soon()).await.unwrap();
     cluster.stop_node(first).await;
@@ -199,9 +199,9 @@ async fn restarting_all_nodes_loses_no_data() {
     assert_eq!(ninth.outcome, Outcome::Rejected(Reject::QuotaExceeded { used: 8, quota: 8 }));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retried_request_happens_once_and_returns_its_first_answer() {
-    let mut cluster = Cluster::formed(options()).await;
+    let mut cluster = Cluster::formed(inline()).await;
     let request = create("acme", "one");
     let first = cluster.write(&request).await;
     let again = cluster.write(&request).await;
@@ -218,9 +218,9 @@ async fn a_retried_request_happens_once_and_returns_its_first_answer() {
     assert_eq!(used(&*view, "acme"), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partitioned_leader_refuses_reads_and_reports_writes_as_unknown() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(inline()).await;
     let old = cluster.leader().await;
     let node = cluster.nodes[&old].clone();
     cluster.router.isolate(old);
@@ -256,9 +256,9 @@ async fn a_partitioned_leader_refuses_reads_and_reports_writes_as_unknown() {
     assert_eq!(used(&*cluster.nodes[&cluster.leader().await].read(soon()).await.unwrap(), "acme"), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_can_send_but_not_receive_is_replaced() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(inline()).await;
     let old = cluster.leader().await;
     // The leader's heartbeats still renew its lease on the followers, but it gets no responses.
     for other in (1..=3).filter(|id| *id != old) {
@@ -274,9 +274,9 @@ async fn a_leader_that_can_send_but_not_receive_is_replaced() {
         .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_partitioned_node_forces_no_election_when_it_returns() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(inline()).await;
     let leader = cluster.leader().await;
     let term = cluster.nodes[&leader].members().term;
     let isolated = (1..=3).find(|id| *id != leader).unwrap();
@@ -290,7 +290,7 @@ async fn a_partitioned_node_forces_no_election_when_it_returns() {
 
 #[tokio::test]
 async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
-    let cluster = Cluster::formed(Options { snapshot_every: 100, keep_logs: 10, ..options() }).await;
+    let cluster = Cluster::formed(Options { snapshot_every: 100, keep_logs: 10, ..steady() }).await;
     let leader = cluster.leader().await;
     let isolated = (1..=3).find(|id| *id != leader).unwrap();
     cluster.write(&set_quota("acme", 1_000)).await;
@@ -361,9 +361,9 @@ async fn a_log_of_the_default_length_is_purged_after_a_snapshot() {
     assert_eq!(used(&*node.read(soon()).await.unwrap(), "acme"), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_restarts_with_a_purged_log() {
-    let mut cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs: 5, ..options() }).await;
+    let mut cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs: 5, ..inline() }).await;
     cluster.write(&set_quota("acme", 1_000)).await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
@@ -384,7 +384,7 @@ async fn a_node_restarts_with_a_purged_log() {
 
 #[tokio::test]
 async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     let fatal = node.fatal();
@@ -402,7 +402,7 @@ async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
 
 #[tokio::test]
 async fn a_failed_state_write_stops_the_node_and_is_not_acknowledged() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     cluster.stores[&leader].state_broken.store(true, Ordering::SeqCst);
@@ -426,20 +426,20 @@ async fn excess_and_expired_proposals_are_refused_as_overload() {
     // Each proposer polls once and gives up.
     let propose =
         |number| unconstrained(node.propose(create("acme", &format!("s{number}")), soon())).now_or_never();
-    let results: Vec<_> = (0..options().proposals_max + 3).map(propose).collect();
+    let results: Vec<_> = (0..steady().proposals_max + 3).map(propose).collect();
     let overloaded = results.iter().filter(|result| **result == Some(Err(ProposeError::Overloaded))).count();
     assert_eq!(overloaded, 3);
     // Abandoned proposals still hold their permits.
     assert_eq!(node.propose(create("acme", "more"), soon()).await.unwrap_err(), ProposeError::Overloaded);
     cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
-    let last = options().proposals_max as u64;
+    let last = steady().proposals_max as u64;
     node.raft().wait(Some(10 * TIMEOUT)).applied_index_at_least(Some(last), "the proposals").await.unwrap();
     cluster.write(&create("acme", "later")).await;
 }
 
 #[tokio::test]
 async fn a_command_that_cannot_be_applied_does_not_reach_the_log() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let node = &cluster.nodes[&cluster.leader().await];
     let before = node.status().unwrap().last_log_index;
     let mut command = create("acme", "large");
@@ -453,7 +453,7 @@ async fn a_command_that_cannot_be_applied_does_not_reach_the_log() {
 
 #[tokio::test]
 async fn a_change_wakes_its_tenants_watchers_on_every_node() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(steady()).await;
     let mut watchers: Vec<_> = cluster.nodes.values().map(|node| node.changed(&tenant("acme"))).collect();
     let other = cluster.nodes[&1].changed(&tenant("other"));
     let response = cluster.write(&create("acme", "one")).await;
@@ -468,7 +468,7 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
 /// Token verification relies on the in-memory credentials alone.
 #[tokio::test]
 async fn a_credential_is_disabled_before_the_response_and_after_a_restart() {
-    let mut cluster = Cluster::formed(options()).await;
+    let mut cluster = Cluster::formed(steady()).await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
     assert!(node.credentials().get(&access_key()).is_none());
@@ -494,9 +494,9 @@ async fn a_credential_is_disabled_before_the_response_and_after_a_restart() {
     assert!(cluster.nodes[&leader].credentials().get(&access_key()).unwrap().disabled, "after a restart");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_handed_over_on_request() {
-    let cluster = Cluster::formed(options()).await;
+    let cluster = Cluster::formed(inline()).await;
     let old = cluster.leader().await;
     let next = (1..=3).find(|id| *id != old).unwrap();
     // Bring the target up to date first.

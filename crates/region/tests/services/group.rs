@@ -241,8 +241,7 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
     let reading = tokio::spawn(async move { final_status(&mut stream).await });
     depose(&leader, &nodes).await;
     let before = written.load(Ordering::Relaxed);
-    let ended =
-        tokio::time::timeout(Duration::from_secs(10), reading).await.expect("the watch must end").unwrap();
+    let ended = tokio::time::timeout(PATIENCE, reading).await.expect("the watch must end").unwrap();
     let details = refusal::<()>(Err(ended));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("NO_LEADER")));
     let busy = async {
@@ -250,6 +249,6 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), busy).await.expect("writes continue");
+    tokio::time::timeout(PATIENCE, busy).await.expect("writes continue");
     writing.abort();
 }

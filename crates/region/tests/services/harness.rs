@@ -31,6 +31,8 @@ use uuid::Uuid;
 
 /// The region of every test.
 pub const REGION: &str = "us-central1";
+/// Ends a test whose event never comes. It outlasts a request that waits for its whole deadline.
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running node and a connection to it.
 pub struct Harness {

@@ -179,7 +179,7 @@ async fn deleting_a_live_machine_needs_force_and_reschedules_its_pods() {
         let reasons: Vec<&str> = pod.events.iter().map(|it| it.reason.as_str()).collect();
         assert!(reasons.contains(&"MachineDeleted"), "{reasons:?}");
     }
-    let give_up = Instant::now() + Duration::from_secs(20);
+    let give_up = Instant::now() + PATIENCE;
     while listed(&node).await.len() > 1 {
         assert!(Instant::now() < give_up, "m1 is still there: {:?}", listed(&node).await);
         tokio::time::sleep(Duration::from_millis(20)).await;

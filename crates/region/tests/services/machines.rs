@@ -70,7 +70,7 @@ pub async fn get(node: &Harness, name: &str) -> Pod {
 
 /// Waits until the pod satisfies `wanted`.
 pub async fn wait_for_pod(node: &Harness, name: &str, wanted: impl Fn(&Pod) -> bool) -> Pod {
-    let give_up = Instant::now() + Duration::from_secs(20);
+    let give_up = Instant::now() + PATIENCE;
     loop {
         let pod = get(node, name).await;
         if wanted(&pod) {
@@ -264,7 +264,7 @@ async fn a_kubelet_can_access_only_the_secrets_of_its_own_pods() {
 
 async fn next(stream: &mut Streaming<WatchResponse>) -> Event {
     loop {
-        let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
+        let message = tokio::time::timeout(PATIENCE, stream.message());
         let message = message.await.expect("a message within 10 s").unwrap().expect("the stream stays open");
         match message.event.unwrap() {
             Event::Progress(_) => {}

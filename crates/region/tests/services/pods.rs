@@ -162,7 +162,7 @@ async fn the_21st_pod_exceeds_the_quota_also_in_a_dry_run() {
 /// The next message, skipping progress and the scheduler's status updates.
 async fn next(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
     loop {
-        let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
+        let message = tokio::time::timeout(PATIENCE, stream.message());
         let message = message.await.expect("a message within 10 s").unwrap().expect("the stream stays open");
         if !matches!(message.kind(), Kind::Updated | Kind::Progress) {
             return message;

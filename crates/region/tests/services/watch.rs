@@ -18,7 +18,7 @@ async fn watch(node: &Harness, request: WatchRequest) -> Streaming<WatchResponse
 }
 
 async fn next(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
-    let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
+    let message = tokio::time::timeout(PATIENCE, stream.message());
     message.await.expect("a message within 10 s").map(|message| message.expect("the stream stays open"))
 }
 

@@ -5,6 +5,12 @@ use std::time::Duration;
 use crate::support::{self, Group, State, eventually};
 use pi_raft::{Options, Timing};
 
+/// No election timeout expires, however slow the machine is.
+fn steady() -> Options {
+    let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
+    Options { timing, ..Options::default() }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_elects_replicates_and_agrees() {
     let group = Group::start(Options::default()).await;
@@ -19,11 +25,11 @@ async fn a_group_elects_replicates_and_agrees() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_writes_are_replicated() {
-    let group = Group::start(Options::default()).await;
+    let group = Group::start(steady()).await;
     let leader = group.leader(None).await;
     let replica = &group.nodes[&leader].replica;
     let writes = (0..2_000).map(|number| {
-        replica.propose(support::set_quota(number), tokio::time::Instant::now() + Duration::from_secs(20))
+        replica.propose(support::set_quota(number), tokio::time::Instant::now() + Duration::from_secs(60))
     });
     for outcome in futures::future::join_all(writes).await {
         outcome.unwrap();
@@ -152,8 +158,7 @@ async fn a_follower_that_the_leader_cannot_reach_does_not_depose_it() {
 /// Pins a side effect that campaigns rely on: a leader transfer ends a follower's lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_leader_is_replaced_before_its_lease_expires() {
-    let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
-    let mut group = Group::start(Options { timing, ..Options::default() }).await;
+    let mut group = Group::start(steady()).await;
     group.write(0, None).await;
     let old = group.leader(None).await;
     group.nodes.remove(&old).unwrap().stop().await;

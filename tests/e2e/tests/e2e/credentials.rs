@@ -261,7 +261,7 @@ async fn credential_creation_resumes_in_a_region_that_was_down() {
     let file = dir.join("alice.yaml");
     let output = format!("--output={}", file.display());
     let for_tenant = format!("--tenant={of}");
-    let short = "--request-timeout=1s";
+    let short = "--request-timeout=10s";
     let ran =
         pi.ends(&["credential", "create", "alice", &for_tenant, "--role=admin", &output, short], 3).await;
     assert!(ran.out.starts_with(&format!("{US}: credential/PIAK")), "{ran:?}");

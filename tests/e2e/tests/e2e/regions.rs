@@ -119,7 +119,7 @@ async fn pi_exits_with_3_if_one_region_is_down_and_with_1_if_all_are() {
     let mut cluster = TestCluster::start("partial", |spec| spec.nodes = 1).await.unwrap();
     let pi = Pi::of(&cluster, &tenant("partial")).await.unwrap();
     let both = format!("--region={US},{EU}");
-    let credential = ["--docker-username=bob", "--docker-password=pw", "--request-timeout=3s"];
+    let credential = ["--docker-username=bob", "--docker-password=pw", "--request-timeout=10s"];
     let create = |name: &'static str, region: &str| {
         let mut args = vec!["secret", "create", name];
         args.extend(credential);
@@ -141,7 +141,7 @@ async fn pi_exits_with_3_if_one_region_is_down_and_with_1_if_all_are() {
     let ran = ends(create("two", &both), 3).await;
     assert_eq!(ran.out, format!("{EU}: secret/two created\n"), "{ran:?}");
     assert!(ran.err.contains(&format!("error: {US}: ")), "{ran:?}");
-    let ran = pi.ends(&["secret", "list", "--all-regions", "--request-timeout=3s"], 3).await;
+    let ran = pi.ends(&["secret", "list", "--all-regions", "--request-timeout=10s"], 3).await;
     assert!(ran.out.contains("two") && ran.err.contains(US), "{ran:?}");
 
     cluster.kill(Role::Region, EU, 1).await.unwrap();

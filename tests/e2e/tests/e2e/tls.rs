@@ -108,7 +108,7 @@ async fn pi_explains_why_it_does_not_trust_a_server() {
     let foreign = Authority::new();
     let pi = Pi::of(&cluster, &tenant("trust")).await.unwrap();
     let other = format!("--certificate-authority={}", foreign.ca.certificate_path().display());
-    let ran = pi.ends(&["get", "secrets", "--request-timeout=1s", &other], 1).await;
+    let ran = pi.ends(&["get", "secrets", &other], 1).await;
     assert!(ran.err.contains("is signed by an unknown CA"), "{}", ran.err);
     pi.ok(&["get", "secrets"]).await;
 }

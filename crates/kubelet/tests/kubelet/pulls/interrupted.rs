@@ -36,15 +36,21 @@ async fn an_interrupted_layer_download_resumes() {
 async fn a_pull_survives_a_registry_restart() {
     let (image, whole) = (Image::new(&[&LAYER]), Image::new(&[&LAYER]));
     let address = pi_dev::reserve_address().unwrap();
+    let (report_cut, mut cuts) = tokio::sync::mpsc::channel(1);
     let first = Server::start_at(&address, None, move |_, request| {
         let answer = image.answer(request);
-        if is_layer(request, &answer) { answer.cut(20_000) } else { answer }
+        if !is_layer(request, &answer) {
+            return answer;
+        }
+        report_cut.try_send(()).unwrap();
+        answer.cut(20_000)
     })
     .await;
+
+    // The registry and the pull share one thread and its timers, so load cannot reorder them.
+    // A stopped registry completes the response that it has begun.
     let restart = async {
-        while !first.requests().iter().any(|it| it.path.contains("/blobs/")) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        cuts.recv().await;
         first.stop();
         tokio::time::sleep(Duration::from_millis(700)).await;
         Server::start_at(&address, None, move |_, request| whole.answer(request)).await
@@ -52,7 +58,7 @@ async fn a_pull_survives_a_registry_restart() {
     let machine = Machine::of(&address);
     let (pulled, second) = tokio::join!(machine.pull(&address), restart);
     pulled.unwrap();
-    assert_eq!(second.requests().last().unwrap().header("range"), "bytes=20000-");
+    assert_eq!(ranges(&second), ["bytes=20000-"]);
 }
 
 #[tokio::test]
