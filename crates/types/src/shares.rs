@@ -2,7 +2,7 @@
 //!
 //! A caller that is alone may fill the table. When it is full, a newcomer gets a place of the
 //! largest holder: first the largest tenant is chosen, then its largest caller. Holders that all
-//! want more therefore end with equal parts. `docs/reference/shares.md` lists the tables.
+//! want more therefore end with equal parts. `docs/reference/limits.md` has the bounds.
 //!
 //! [`Shares`] only keeps and compares the places. Its user decides what losing one means.
 
