@@ -50,9 +50,9 @@ use crate::secrets::SecretService;
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A connection that is idle for this long is pinged, and closed if it does not answer. Until then,
 /// the watches of a dead gateway keep the places that they need to resume through another one.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(2);
-/// As long as a gateway waits for a node's answer by default.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
+/// On a slow link, the ping waits behind the data of a backup.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// The limit on streams that a client resets before they are accepted (HTTP/2 rapid reset attack).
 const PENDING_RESETS_MAX: usize = 64;
 
