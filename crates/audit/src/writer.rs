@@ -239,9 +239,10 @@ impl Audit {
             return Err(handle.shared.refuse());
         }
         let (flushed, done) = oneshot::channel();
-        // The other half is for committed changes, which can no longer be refused.
-        let is_half_full = handle.shared.queued.load(Ordering::Relaxed) >= handle.queue_records_max / 2;
-        if is_half_full || !handle.try_queue((body, Some(flushed))) {
+        // Rejections can take half of the queue. The last quarter is for committed changes, which
+        // cannot be refused.
+        let is_crowded = handle.shared.queued.load(Ordering::Relaxed) >= handle.queue_records_max / 4 * 3;
+        if is_crowded || !handle.try_queue((body, Some(flushed))) {
             handle.shared.refused.fetch_add(1, Ordering::Relaxed);
             return Err(Unavailable { cause: "too many audit records are waiting to be written".to_owned() });
         }

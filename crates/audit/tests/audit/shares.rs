@@ -1,8 +1,10 @@
 //! One caller's rejections must leave the writer's queue and backlog to the records of others.
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use pi_audit::writer::Stepper;
@@ -82,4 +84,22 @@ async fn while_the_disk_is_full() {
     faults.append.store(false, Ordering::SeqCst);
 
     check_trail(dir.path(), &audit, writer).await;
+}
+
+#[tokio::test]
+async fn abandoned_accesses_leave_space_for_a_committed_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let (audit, mut writer, _) = start_stepped(dir.path());
+    let is_queued =
+        || pin!(audit.record_flushed(body(LATER))).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+
+    (0..FLOOD).for_each(|_| reject(&audit, "acme/dev", FLOODING));
+    let accesses = (0..FLOOD).filter(|_| is_queued()).count();
+    assert!(accesses >= 4_000, "the rejections left space for {accesses} accesses");
+    audit.record(body(CHANGE));
+
+    for _ in 0..8 {
+        writer = writer.step().unwrap();
+    }
+    assert!(lines(dir.path()).iter().any(|line| number(line) == Some(CHANGE)));
 }
