@@ -20,9 +20,10 @@ use crate::node::Node;
 const SLOW_AFTER: Duration = Duration::from_millis(50);
 /// How long a node may still answer after another one leads. After a hand-over it usually does.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
-/// Forming a region changes its group and leader while the request runs, and a retry would be
-/// refused.
-const BOOTSTRAP: &str = "/pi.admin.v1.Admin/Bootstrap";
+/// These requests change the leader themselves, and must not follow it. The new leader would refuse
+/// to form the region, or hand over again.
+const CHANGING_THE_LEADER: [&str; 2] =
+    ["/pi.admin.v1.Admin/Bootstrap", "/pi.admin.v1.Members/TransferLeader"];
 
 pub(super) enum Attempt {
     /// A success, or a refusal that is final.
@@ -59,7 +60,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Sen
 
 /// Resolves with the cause when the request should leave `node`, which may hang.
 async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
-    if call.path == BOOTSTRAP {
+    if CHANGING_THE_LEADER.contains(&call.path.path()) {
         return std::future::pending().await;
     }
 

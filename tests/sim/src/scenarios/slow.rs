@@ -135,8 +135,7 @@ pub async fn replace_leaders_of_full_log(stage: &Stage) -> Result<Times> {
     let term = stage.term();
 
     let transfer = async {
-        let [successor, _] = followers(stage).await?;
-        let request = admin::TransferLeaderRequest { node_id: successor.id(), ..Default::default() };
+        let request = admin::TransferLeaderRequest::default();
         stage.operator.transfer_leader(request, CallOptions::default()).await?;
         wait(10).await
     };
