@@ -311,8 +311,10 @@ async fn is_outdated(header: &Header, stored: &Secret, region: Region<'_>, id: &
     // later revision there counts too, unless this command may have just written it.
     let original = region.session.region(&origin).get_secret(id, false).await;
     let is_untouched = !region.session.targets.regions.contains(&origin);
-    original
-        .is_ok_and(|it| it.update_time_ms < stored.update_time_ms || (is_untouched && revision < it.revision))
+    // A copy that was only created later has no further change to lose.
+    let is_behind =
+        |it: &Secret| it.update_time_ms < stored.update_time_ms && it.generation < stored.generation;
+    original.is_ok_and(|it| is_behind(&it) || (is_untouched && revision < it.revision))
 }
 
 /// A region's warnings, except those about the payload's fields: [`manifest::read`] has already

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::{Either, ready, select};
 use futures::{StreamExt as _, stream};
+use pi_client::reason;
 
-use super::{Session, region_names};
+use super::{Region, Session, region_names};
 use crate::failure::{Result, Tally};
 use crate::object::{Id, Kind};
 
@@ -70,8 +71,7 @@ impl Session {
         others.retain(|name| !self.targets.regions.contains(name));
 
         let lookups = others.iter().map(|name| {
-            let look_up =
-                move |id: &'a Id| async move { (name, id, self.region(name).get_secret(id, false).await) };
+            let look_up = move |id: &'a Id| async move { (name, id, find(self.region(name), id).await) };
             let answers = stream::iter(secrets.iter().copied()).map(look_up).buffer_unordered(LOOKUPS_MAX);
 
             // A region audits each refusal, so the first one ends its lookups.
@@ -88,5 +88,14 @@ impl Session {
             }
         }
         Ok(())
+    }
+}
+
+/// Succeeds if the region has the secret. A job that rotates may have only the role `write`, and
+/// one that verifies may lack it.
+async fn find(region: Region<'_>, id: &Id) -> Result {
+    match region.get_as_writer(id).await {
+        Err(failure) if failure.is(reason::PERMISSION_DENIED) => region.get_secret(id, false).await.map(drop),
+        found => found.map(drop),
     }
 }

@@ -80,6 +80,12 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
         assert!(!run(&pi, &format!("{line} -r {US}"), code).await.contains("left out"));
     }
 
+    let key = cluster.dir().join("writer.yaml");
+    run(&pi, &format!("credential create writer --tenant=acme --role=write --output={}", key.display()), 0)
+        .await;
+    let writer = Pi::with_config(key);
+    await_advice(&writer, &update, 0, "left out").await;
+
     // With this timeout, a command that waited for the region would outlast the test.
     cluster.stop(Role::Region, EU, 1).await.unwrap();
     await_advice(&pi, &format!("{update} --request-timeout=10m"), 0, "secret/db").await;
@@ -95,7 +101,11 @@ async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
     let apply =
         |text: &str, region| format!("apply -f {} -r {region} --dry-run=server", file(&cluster, text));
 
+    run(&pi, &format!("secret delete db --purge -r {EU}"), 0).await;
+    run(&pi, &format!("secret create db {LOGIN}=hidden-0 -r {EU}"), 0).await;
     let before = export(US).await;
+    assert!(!run(&pi, &apply(&before, EU), 0).await.contains(OUTDATED));
+
     run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
     assert!(run(&pi, &apply(&before, US), 0).await.contains(OUTDATED));
     await_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
