@@ -123,7 +123,7 @@ fn missing_settings_are_reported_with_the_command_to_set_them() {
         .fails(1, "/nowhere.crt: cannot read");
     home.pi(&["get", "secrets", "-s", "192.0.2.1:1", "--insecure-plaintext"])
         .fails(1, "plaintext is allowed only to 127.0.0.1");
-    let local = ["get", "secrets", "-s", "127.0.0.1:1", "--insecure-plaintext", "--request-timeout=300ms"];
+    let local = ["get", "secrets", "-s", "127.0.0.1:1", "--insecure-plaintext"];
     home.pi(&local).fails(1, "error: cannot connect to 127.0.0.1:1: connection refused");
 }
 
@@ -304,7 +304,7 @@ fn a_credential_is_created_for_exactly_one_purpose() {
         field("access-key: ")
     ));
     // No key file is written if the gateway is unreachable.
-    let before = create(&["alice", "--operator", "--output=alice.yaml", "--request-timeout=200ms"]);
+    let before = create(&["alice", "--operator", "--output=alice.yaml"]);
     before.fails(1, "cannot connect to 127.0.0.1:1: connection refused");
     assert!(!home.path("alice.yaml").exists());
 }
