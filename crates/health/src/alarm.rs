@@ -74,6 +74,8 @@ names! {
     CertificateUnreadable = "CERTIFICATE_UNREADABLE",
     /// A server's peers do not trust the CA of its certificate.
     CertificateRefused = "CERTIFICATE_REFUSED",
+    /// A server trusts a CA that another one does not.
+    TrustDiffers = "TRUST_DIFFERS",
     /// A server refused its new configuration, and runs with the earlier one.
     ReloadRefused = "RELOAD_REFUSED",
     /// A server has changed settings that take effect only after a restart.
@@ -107,6 +109,7 @@ impl Name {
                 | SlowNode
                 | IssuerUnreachable
                 | IssuersDiffer
+                | TrustDiffers
         )
     }
 }

@@ -20,7 +20,29 @@ pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let of = |it: &Server<'_>| {
         [it.check_reload(seen.setup), it.check_restart(), it.check_trust(&servers, seen.setup)]
     };
-    servers.iter().flat_map(of).flatten().collect()
+    servers.iter().flat_map(of).flatten().chain(check_same_cas(&servers, seen.setup)).collect()
+}
+
+/// A server that missed the retirement of a CA still accepts its stolen certificates.
+fn check_same_cas(servers: &[Server<'_>], setup: Setup) -> Option<Alarm> {
+    // CA files that a person writes may differ on purpose.
+    if setup == Setup::SingleCommands {
+        return None;
+    }
+
+    let is_shared = |ca: &u64| servers.iter().all(|it| it.loaded.trusted_cas.contains(ca));
+    let trusting = servers.iter().filter(|it| !it.loaded.trusted_cas.iter().all(is_shared));
+    let names: Vec<_> = trusting.map(|it| it.name.as_str()).collect();
+
+    (!names.is_empty()).then(|| {
+        let text = format!(
+            "a CA that other servers do not trust is trusted by {}. If it was retired, its certificates still \
+             work there",
+            names.join(", ")
+        );
+        let remedy = format!("give every server the latest CA file: {}", setup.deliver());
+        alarm(Name::TrustDiffers, 0, text, remedy)
+    })
 }
 
 fn servers(seen: &Inspection) -> Vec<Server<'_>> {

@@ -142,6 +142,8 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
         (loaded::changed(|it| it.reload_failure = "typo".into()), &["RELOAD_REFUSED 2"]),
         (loaded::changed(|it| it.needs_restart = vec!["listen".into()]), &["RESTART_NEEDED 2"]),
         (loaded::changed(|it| it.signing_cas = vec![8]), &["CERTIFICATE_REFUSED 2"]),
+        (loaded::with_extra_ca(crate::Setup::ClusterFile), &["TRUST_DIFFERS 0"]),
+        (loaded::with_extra_ca(crate::Setup::SingleCommands), &[]),
         (three(), &[]),
         (silent(None), &["NODE_SILENT 2"]),
         (silent(Some(reason::OTHER_STORE)), &["DATA_LOST 2"]),

@@ -4,7 +4,12 @@ use pi_proto::admin::v1::Loaded;
 
 use super::slow::status;
 use super::three;
-use crate::Inspection;
+use crate::{Inspection, Setup};
+
+/// Node 2 trusts a CA that node 1 does not.
+pub(super) fn with_extra_ca(setup: Setup) -> Inspection {
+    Inspection { setup, ..changed(|it| it.trusted_cas.push(8)) }
+}
 
 /// Node 1 is healthy, node 2 has the change, and node 3 is too old to report.
 pub(super) fn changed(change: impl FnOnce(&mut Loaded)) -> Inspection {
