@@ -95,7 +95,9 @@ impl Certificates {
         if !has_ca_key {
             bail!(
                 "{holder} needs a new certificate, but the CA's key {} does not exist. Repeat the command with \
-                 `--ca-key FILE`. If the key is lost, replace the CA: `pi-region rotate ca add FILE`",
+                 `--ca-key FILE`. If the key is lost, replace the CA: `pi-region rotate ca add FILE`. Until its \
+                 last step, take servers without a certificate out of the cluster file \
+                 (/usr/share/doc/pi-secrets/operating/emergencies.md)",
                 self.ca_files.key.display()
             );
         }

@@ -14,6 +14,7 @@ use pi_node::config::{Checked, RELOADED};
 use toml::{Table, Value};
 
 use super::bundle::{Bundle, Program, Server};
+use super::certificates::date;
 use super::disk::{self, Content, HandOver, Stamp};
 use super::machine::{Activated, Machine, Process};
 use super::servers::load_node_config;
@@ -156,6 +157,13 @@ impl<'a> Plan<'a> {
             Some((config, data)) => self.prepare_data(config, *data, &hand_over)?,
             None => Process::Current,
         };
+        for ca in self.added_cas()? {
+            eprintln!(
+                "warning: {host}: the file adds trust in a CA that is valid from {}. Unless you are replacing the \
+                 CA, `keys` is outdated: generate and install with the latest copy",
+                date(ca.validity.not_before)
+            );
+        }
         let is_changed = self.write_files(&hand_over)?;
         for warning in self.kept.values() {
             eprintln!("warning: {host}: {warning}");

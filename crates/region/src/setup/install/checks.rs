@@ -62,6 +62,13 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// The CAs that the file has, and that the installed server does not trust.
+    pub(super) fn added_cas(&self) -> Result<Vec<Description>> {
+        let Some((old, new)) = self.change_of(CA_FILE)? else { return Ok(Vec::new()) };
+        let trusted: Vec<_> = Description::all(&old).collect();
+        Ok(Description::all(new).filter(|ca| !trusted.contains(ca)).collect())
+    }
+
     /// Refuses an expired certificate, and one that would undo a renewal.
     pub(super) fn check_certificate(&self) -> Result<()> {
         const RENEW: &str = "Use the latest file, or get a new one with `pi-region generate FILE --renew`";

@@ -18,6 +18,7 @@ const PEM_END: &str = "-----END CERTIFICATE-----";
 /// Takes the step. Returns advice for the operator.
 pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
     let mut cas = Cas::read(rotation)?;
+    let was_active = cas.position()? == Some(0);
     match rotation.options.step {
         Step::Add => cas.add()?,
         Step::Activate => cas.activate()?,
@@ -26,6 +27,11 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
 
     let (trusted, keys) = (cas.current.certificate.display(), rotation.directory.keys.dir.display());
     Ok(match rotation.options.step {
+        Step::Add if was_active => format!(
+            "No CA was created, because a replacement is under way. If a key has leaked, finish it with {}, and \
+             then take all three steps again.\n",
+            rotation.command(Step::Retire)
+        ),
         Step::Add => format!(
             "Give {trusted} to all clients and to Prometheus now. No command can check that they have it, and \
              after the next step they cannot connect without it.\n"

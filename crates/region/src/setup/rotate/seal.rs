@@ -76,12 +76,15 @@ impl<'a> SealFile<'a> {
     fn check(&self, rotation: &Rotation<'_>) -> Result<()> {
         let region = self.region;
         match rotation.options.step {
-            Step::Add => ensure!(
-                self.position().is_some() || self.keys.len() < KEYS_MAX,
-                "{} has {KEYS_MAX} keys, which is the limit. First run {}",
-                self.path.display(),
-                rotation.command(Step::Retire)
-            ),
+            Step::Add => {
+                ensure!(
+                    self.position().is_some() || self.keys.len() < KEYS_MAX,
+                    "{} has {KEYS_MAX} keys, which is the limit. First run {}",
+                    self.path.display(),
+                    rotation.command(Step::Retire)
+                );
+                running::wait_until(rotation, region, |running| self.check_current(running))?;
+            }
             Step::Activate => {
                 let at = self.position().with_context(|| {
                     format!("region {region} has no new seal key. First run {}", rotation.command(Step::Add))
@@ -100,6 +103,22 @@ impl<'a> SealFile<'a> {
                     running::wait_until(rotation, region, |running| needs_only(running, &self.keys[0].id))?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// An outdated copy of `keys` would activate a retired key, or drop the one in use.
+    fn check_current(&self, running: &Running) -> Result<()> {
+        // After `activate`, nodes use the old key until they get their files.
+        let expected = if self.position() == Some(0) { &self.keys[..] } else { &self.keys[..1] };
+        for (node, keys) in &running.seal_keys {
+            ensure!(
+                expected.iter().any(|key| keys.first() == Some(&key.id)),
+                "node {node} does not encrypt with {}, the first key of {}. If `keys` is an outdated copy, \
+                 install nothing, and get the latest one (/usr/share/doc/pi-secrets/operating/emergencies.md)",
+                self.keys[0].id,
+                self.path.display()
+            );
         }
         Ok(())
     }

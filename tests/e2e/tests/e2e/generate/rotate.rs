@@ -60,6 +60,12 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
 
     await_refusal(&cluster, "seal-key activate", "rotate seal-key add").await;
     take(&cluster, "seal-key add", "Save a new copy of keys now").await;
+    let saved = ["keys", "next"].map(|ending| {
+        let path = cluster.path("keys/regions/us-central1/seal.keys").with_extension(ending);
+        let copy = cluster.path(&format!("saved.{ending}"));
+        fs::copy(&path, &copy).unwrap();
+        (copy, path)
+    });
     await_refusal(&cluster, "seal-key retire", "rotate seal-key activate").await;
     deliver(&mut cluster, &[1, 2]).await;
     await_refusal(&cluster, "seal-key activate", "node 3 has not loaded").await;
@@ -81,6 +87,11 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
         let verified = cluster.pi_region(&["backup", "verify", &backup, "--key-file", key]).await.unwrap();
         assert_ends(&verified, code, "the key");
     }
+
+    for (copy, path) in saved {
+        fs::rename(copy, path).unwrap();
+    }
+    await_refusal(&cluster, "seal-key add", "is an outdated copy").await;
 }
 
 #[tokio::test]
@@ -92,11 +103,14 @@ async fn a_ca_is_replaced_with_all_keys_and_a_node_that_missed_it_raises_an_alar
     take(&cluster, "ca add", "to all clients").await;
     await_refusal(&cluster, "ca retire", "rotate ca activate").await;
     await_refusal(&cluster, "ca activate --ca-key keys/ca/ca.key", "not the key of the new CA").await;
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "adds trust in a CA");
     deliver(&mut cluster, &[1, 2, 3]).await;
+    await_status(&cluster, "TRUST_DIFFERS").await;
     await_refusal(&cluster, "ca activate", ".100 does not trust the new CA").await;
     deliver(&mut cluster, &[GATEWAY]).await;
 
     take(&cluster, "ca activate", "Issued").await;
+    take(&cluster, "ca add", "No CA was created").await;
     deliver(&mut cluster, &[1, 2, GATEWAY]).await;
     assert!(fs::read(&key).unwrap() != old_key);
     await_refusal(&cluster, "ca retire", "node 3 has a certificate of the old CA").await;
@@ -117,6 +131,22 @@ async fn an_expired_ca_is_replaced_in_the_first_step() {
     let long_ago = SystemTime::now() - Duration::from_secs(4_000 * 86_400);
     pki::create_ca(&cluster.path("keys/ca"), &"pi".parse().unwrap(), long_ago).unwrap();
     take(&cluster, "ca add", "Issued the certificate of node 3").await;
+}
+
+#[tokio::test]
+async fn without_the_key_of_the_ca_a_new_node_waits_for_the_next_ca() {
+    let cluster = generated(THREE_NODES).await;
+    let four = "nodes = { 1 = '@1', 2 = '@2', 3 = '@3', 4 = '@4' }";
+    fs::remove_file(cluster.path("keys/ca/ca.key")).unwrap();
+    cluster.write_file(four).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 1, "out of the cluster file");
+
+    cluster.write_file(THREE_NODES).unwrap();
+    for step in ["add", "activate", "retire"] {
+        take(&cluster, &format!("ca {step} --force"), "Wrote hosts/").await;
+    }
+    cluster.write_file(four).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Issued the certificate of node 4");
 }
 
 #[tokio::test]
