@@ -14,6 +14,7 @@ use toml::{Table, Value};
 
 use super::bundle::{Bundle, setting};
 use super::keys::Keys;
+use super::rotate::running;
 use super::{disk, servers};
 
 /// The client addresses with which gateways find each region.
@@ -161,11 +162,20 @@ impl<'a> Edit<'a> {
         let is_by_this_edit = displaced.clone().filter_map(successor).any(|id| new.contains(&id));
         let displaced: Vec<_> = displaced.map(|node| node.id).collect();
         ensure!(
-            !is_by_this_edit || 2 * displaced.len() < record.voters.len(),
+            !is_by_this_edit
+                || 2 * displaced.len() < record.voters.len()
+                || self.runs_without(region, &displaced),
             "new nodes take the machines of the nodes {displaced:?}, and the rest is no majority. Use other \
              machines, or replace one node at a time, and run {apply} after each. {otherwise}"
         );
         Ok(())
+    }
+
+    /// Asks the region whether these nodes have left it. `pi-region recover` updates no record.
+    fn runs_without(&self, region: &Region, nodes: &[u64]) -> bool {
+        let stays = |id: &u64| region.nodes.contains_key(id) && !nodes.contains(id);
+        running::members(self.file, self.cluster, &region.name)
+            .is_ok_and(|members| !members.is_empty() && members.iter().all(stays))
     }
 }
 

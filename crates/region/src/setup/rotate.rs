@@ -6,7 +6,7 @@
 //! **Invariant:** a seal key or a CA's key leaves its file only after it was saved in another.
 
 mod ca;
-mod running;
+pub(super) mod running;
 mod seal;
 
 use std::path::Path;

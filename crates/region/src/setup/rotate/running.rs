@@ -1,17 +1,17 @@
 //! Asks a region which keys its servers have loaded, as the operator of the generated `config`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, SealingSeed};
 use pi_client::settings::{Options, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
-use pi_cluster_file::Region;
+use pi_cluster_file::{Cluster, Region};
 use pi_types::RegionName;
 
 use super::Rotation;
-use crate::setup::generate::Directory;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
@@ -42,7 +42,8 @@ pub(super) fn wait_until(
     let region = &rotation.directory.cluster.regions[name];
 
     pi_runtime::build(Some(1))?.block_on(async {
-        let client = connect(&rotation.directory, name).context("cannot ask the servers whether this step is safe")?;
+        let client = connect(rotation.directory.file, &rotation.directory.cluster, name)
+            .context("cannot ask the servers whether this step is safe")?;
         let started = Instant::now();
         let mut noted = String::new();
         loop {
@@ -67,17 +68,27 @@ pub(super) fn wait_until(
     })
 }
 
+/// Asks a region once for the ids of its members.
+pub(in crate::setup) fn members(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Vec<u64>> {
+    let request = InspectRegionRequest { region: region.to_string() };
+    pi_runtime::build(Some(1))?.block_on(async {
+        let client = connect(file, cluster, region)?;
+        let nodes = client.inspect_region(request, CallOptions::default()).await?.nodes;
+        Ok(nodes.into_iter().map(|node| node.member.unwrap_or_default().id).collect())
+    })
+}
+
 /// Uses the variables of `pi`, such as `PI_SERVER`. Without a generated `config`, it also uses the
 /// configuration of `pi`.
-fn connect(directory: &Directory<'_>, region: &RegionName) -> Result<Client> {
+fn connect(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Client> {
     let var = |name: &str| std::env::var(name).ok();
-    let generated = directory.file.with_file_name("config");
+    let generated = file.with_file_name("config");
     let path = if generated.exists() { generated } else { pi_client::config::path(&var)? };
 
     let options = Options { region: vec![region.to_string()], ..Options::default() };
     let settings =
         ConfigFile::load(&path, |_| None)?.resolved(&path).settings(&options, &var, Side::Operator)?;
-    let credential = settings.credential(directory.cluster.name.as_str())?;
+    let credential = settings.credential(cluster.name.as_str())?;
     Ok(settings.client()?.credential(credential).connect_lazy()?)
 }
 

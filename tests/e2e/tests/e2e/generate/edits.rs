@@ -51,6 +51,22 @@ async fn an_edit_that_would_stop_the_region_is_refused_with_the_steps() {
 }
 
 #[tokio::test]
+async fn new_nodes_take_the_machines_of_a_majority_only_after_a_recovery() {
+    let mut cluster = Generated::formed().await.unwrap();
+    assert_ends(&run(&cluster, "apply").await, 0, "matches");
+    cluster.write_file("nodes = { 3 = '@3', 4 = '@1', 5 = '@2' }\nremoved = [1, 2]").unwrap();
+    assert_refused(&cluster, &[], "replace one node at a time").await;
+
+    (1..=3).for_each(|machine| cluster.stop(machine));
+    let config = cluster.root(3).join("etc/pi-region.toml").display().to_string();
+    assert_ends(&cluster.pi_region(&["recover", "--config", &config, "--accept-loss"]).await.unwrap(), 0, "");
+    cluster.start(3).await.unwrap();
+
+    let is_accepted = || async { (cluster.generate(&[]).await.unwrap().code == 0).then_some(()) };
+    eventually("the edit is accepted", is_accepted).await.unwrap();
+}
+
+#[tokio::test]
 async fn no_message_advises_starting_over_while_a_removed_node_may_have_the_data() {
     let mut cluster = with_bare_record().await;
     cluster.write_file("nodes.4 = '@4'\nremoved = [1, 2, 3]").unwrap();
