@@ -84,6 +84,14 @@ async fn no_message_advises_starting_over_while_a_removed_node_may_have_the_data
         let ran = eventually("the error names the old node", names_the_old_node).await.unwrap();
         assert!(!["restore", "--again", "cluster form"].iter().any(|it| ran.err.contains(it)), "{ran:#?}");
     }
+
+    // Without recorded nodes, the removal may be long past.
+    fs::write(cluster.path("formed/us-central1"), "This region was formed.\n").unwrap();
+    let names_both_cases = || async {
+        let ran = cluster.operator().ends(&["cluster", "apply", "-f", &cluster.file(), "--wait=1s"], 1).await;
+        ran.err.contains("Only if their removal had finished").then_some(())
+    };
+    eventually("the error names both cases", names_both_cases).await.unwrap();
 }
 
 /// An operator who edits at random, and often does not finish. Node N runs on machine N.

@@ -47,8 +47,9 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
         )
     } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
         format!(
-            "{} lists removed nodes, which may still have it. Put them back into `nodes` until the new ones \
-             have joined",
+            "{} lists removed nodes, which may still have it. Only if their removal had finished, see \
+             /usr/share/doc/pi-secrets/operating/backups.md. Otherwise put them back into `nodes` until the \
+             new ones have joined",
             file.path.display()
         )
     } else {
