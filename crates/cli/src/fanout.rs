@@ -65,7 +65,7 @@ impl Session {
             result
         };
 
-        let mut all = std::pin::pin!(join_all(self.regions().map(|region| work(region))));
+        let mut all = std::pin::pin!(join_all(self.regions().map(work)));
         loop {
             match tokio::time::timeout(NOTE_AFTER, &mut all).await {
                 Ok(results) => return results,
