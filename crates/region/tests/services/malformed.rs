@@ -2,7 +2,6 @@
 //! survives.
 
 use bytes::Bytes;
-use pi_node::config::Limits;
 use pi_proto::raw::Raw;
 use prost::Message as _;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -68,7 +67,7 @@ async fn every_rpc_refuses_malformed_and_oversized_messages() {
 
 #[tokio::test]
 async fn unknown_methods_and_huge_metadata_fail_only_their_request() {
-    let node = Harness::start_with(Limits { header_bytes_max: 8 * 1024, ..Limits::default() }).await;
+    let node = Harness::start().await;
     for path in
         ["/pi.secrets.v1.Secrets/Nonsense", "/pi.nonsense.v1.Nonsense/Get", "/pi.raft.v1.Routing/Nonsense"]
     {

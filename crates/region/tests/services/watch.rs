@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
+use futures::stream::{StreamExt as _, select_all};
 use pi_node::config::Limits;
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{DeleteRequest, StringMap, UpdateRequest, WatchRequest, WatchResponse};
@@ -180,6 +182,30 @@ async fn watches_are_limited_per_tenant_and_per_node() {
     assert_eq!((details.not_proposed, details.leader), (true, Some(1)), "a full node names the leader");
     drop(stream);
     retry("free the slot", || async { node.secrets().watch(tenant("acme", watch_request())).await }).await;
+}
+
+#[tokio::test]
+async fn a_node_holds_its_default_number_of_watches() {
+    let Limits { watches_max, watches_per_tenant_max, .. } = Limits::default();
+    let node = Harness::start().await;
+    let open =
+        async |number: usize| node.secrets().watch(tenant(&format!("t{number}"), watch_request())).await;
+
+    let mut streams = Vec::new();
+    for number in 0..watches_max / watches_per_tenant_max {
+        streams.extend(try_join_all((0..watches_per_tenant_max).map(|_| open(number))).await.unwrap());
+    }
+    assert_eq!(refusal(open(0).await).code, Code::ResourceExhausted);
+
+    // The node is full, so a newcomer takes the place of another watch.
+    let _newcomer = open(watches_max).await.unwrap();
+    let mut messages = select_all(streams.into_iter().map(tonic::Response::into_inner));
+    let ended = loop {
+        if let Err(status) = messages.next().await.unwrap() {
+            break status;
+        }
+    };
+    assert_eq!(ended.code(), Code::Unavailable);
 }
 
 #[tokio::test]
