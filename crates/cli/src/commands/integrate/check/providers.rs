@@ -148,14 +148,8 @@ fn check_version(api_version: &str, group: &str) -> Result<(), String> {
 
 /// Whether Go parses the text as a duration that is not negative.
 fn is_duration(text: &str) -> bool {
-    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let numbers: Vec<&str> = text.split(|c| !is_numeric(c)).filter(|number| !number.is_empty()).collect();
-    let units: Vec<&str> = text.split(is_numeric).filter(|unit| !unit.is_empty()).collect();
-
-    let alternates = text.starts_with(is_numeric) && numbers.len() == units.len();
-    let are_numbers = numbers.iter().all(|number| number.parse::<f64>().is_ok());
-    let are_units = units.iter().all(|unit| ["ns", "us", "µs", "ms", "s", "m", "h"].contains(unit));
-    text == "0" || (alternates && are_numbers && are_units)
+    // Go has no unit for days.
+    !text.contains('d') && pi_types::duration::parse(text).is_ok()
 }
 
 #[cfg(test)]
