@@ -19,7 +19,6 @@ use pi_client::settings::Side;
 use pi_types::TenantId;
 
 use self::file::ClusterFile;
-use self::file::apply::Mode;
 use self::file::form::Forming;
 use self::history::ClusterHistoryArgs;
 use super::api_credential::tenants::NewTenant;
@@ -267,9 +266,8 @@ pub(super) async fn run(command: ClusterCommand, cx: &Context) -> Result {
             file::form::run(&file, forming, cx).await?;
             file::credentials::create(&file, tenant, cx).await
         }
-        ClusterCommand::Apply { file: path, dry_run, wait } => {
-            let mode = if dry_run { Mode::DryRun } else { Mode::Change };
-            file::apply::run(&ClusterFile::load(&path, wait, cx)?, mode, cx).await
+        ClusterCommand::Apply { file: path, wait, .. } => {
+            file::apply::run(&ClusterFile::load(&path, wait, cx)?, cx).await
         }
         ClusterCommand::Rollout { file: path, check: false } => {
             file::rollout::run(&ClusterFile::load(&path, Duration::MAX, cx)?, cx).await

@@ -23,16 +23,9 @@ use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::session::{self, Session};
 
-/// Whether the command changes anything.
-#[derive(Clone, Copy)]
-pub(crate) enum Mode {
-    Change,
-    DryRun,
-}
-
 /// Checks the file against all regions, then changes one after the other. A region that is down
 /// does not stop the others.
-pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, cx: &Context) -> Result {
+pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let mut tally = Tally::default();
     let mut checked = Vec::new();
     for region in file.cluster.regions.values() {
@@ -49,9 +42,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, mode: Mode, cx: &Context) -> Res
 
     for (target, seen, changes) in checked {
         target.warn_if_redundancy_ends(&seen, cx);
-        let outcome = match mode {
-            Mode::DryRun => target.print_plan(&changes, cx),
-            Mode::Change => target.change(&seen, &changes, cx).await,
+        let outcome = if cx.dry_run.is_set() {
+            target.print_plan(&changes, cx)
+        } else {
+            target.change(&seen, &changes, cx).await
         };
         tally.record(cx, file.label(target.region), outcome);
     }
