@@ -17,6 +17,7 @@ use std::fmt;
 use std::time::Duration;
 
 use pi_auth::Token;
+use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
 use pi_client::regions::{GetRegionRequest, GetRegionResponse, ListRegionsResponse};
 use pi_client::secrets::Consistency;
 use pi_client::settings::{Regions, Settings, Side};
@@ -182,6 +183,11 @@ impl<'a> Region<'a> {
     pub(crate) async fn describe(self, stale: bool) -> Result<GetRegionResponse> {
         let request = GetRegionRequest { region: self.to_string(), consistency: consistency(stale) };
         self.read(Client::get_region, request).await
+    }
+
+    /// The region's nodes and alarms.
+    pub(crate) async fn inspect(self) -> Result<InspectRegionResponse> {
+        self.read(Client::inspect_region, InspectRegionRequest { region: self.to_string() }).await
     }
 
     pub(crate) fn cx(self) -> &'a Context {

@@ -77,8 +77,7 @@ pub(super) async fn finalize_upgrade(region: Region<'_>) -> Result<Done> {
 
 /// The log format that the region uses. A lagging node may still report an older one.
 async fn log_format(region: Region<'_>) -> Result<u32> {
-    let request = admin::InspectRegionRequest { region: region.to_string() };
-    let inspected = region.read(Client::inspect_region, request).await?;
+    let inspected = region.inspect().await?;
 
     let statuses = inspected.nodes.iter().flat_map(|node| &node.status);
     Ok(statuses.map(|status| status.region_log_format).max().unwrap_or(0))

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
-use pi_client::{Client, Error, causes, reason};
+use pi_client::admin::{InspectRegionResponse, NodeReport, StatusResponse};
+use pi_client::{Error, causes, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
@@ -18,10 +18,7 @@ use crate::session::{Region, Session};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
 pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: &Session) -> Result {
-    let inspect = async |region: Region<'_>| {
-        let request = InspectRegionRequest { region: region.to_string() };
-        region.read(Client::inspect_region, request).await.map_err(if_down)
-    };
+    let inspect = async |region: Region<'_>| region.inspect().await.map_err(if_down);
 
     let (regions, tally) = session.read_each(inspect).await;
     let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, &session.cx)).collect();

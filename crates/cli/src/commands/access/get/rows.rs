@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pi_client::Client;
-use pi_client::admin::{Credential, InspectRegionRequest, IssuerStatus, Tenant};
+use pi_client::admin::{Credential, IssuerStatus, Tenant};
 use pi_types::TenantId;
 use serde_json::{Value, json};
 
@@ -145,8 +144,7 @@ fn tenant(it: &Tenant) -> Row {
 
 /// Issuers are settings of each node, so a name has one row for each variant of its settings.
 async fn issuers(region: Region<'_>, now_ms: i64) -> Result<Vec<Row>> {
-    let request = InspectRegionRequest { region: region.to_string() };
-    let nodes = region.read(Client::inspect_region, request).await?.nodes;
+    let nodes = region.inspect().await?.nodes;
 
     let mut variants = BTreeMap::<_, Vec<_>>::new();
     for status in nodes.iter().filter_map(|node| node.status.as_ref()) {

@@ -8,8 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_client::admin::{
-    AddNodeRequest, InspectRegionRequest, InspectRegionResponse, MemberChange, NodeReport, RemoveNodeRequest,
-    ReserveNodeRequest,
+    AddNodeRequest, InspectRegionResponse, MemberChange, NodeReport, RemoveNodeRequest, ReserveNodeRequest,
 };
 use pi_client::{Client, reason};
 use pi_cluster_file::Region;
@@ -226,8 +225,7 @@ impl FileRegion<'_> {
 
     /// The region's status; `None` if a node other than the leader answered.
     pub(super) async fn leader_status(&self) -> Result<Option<InspectRegionResponse>> {
-        let request = InspectRegionRequest { region: self.region.name.to_string() };
-        let status = self.target().read(Client::inspect_region, request).await?;
+        let status = self.target().inspect().await?;
         Ok((status.answered_by == status.leader_id).then_some(status))
     }
 

@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResponse, Member};
+use pi_client::admin::{BootstrapRequest, InspectRegionResponse, Member};
 use pi_client::{Client, reason};
 use pi_cluster_file::Region;
 
@@ -88,7 +88,7 @@ async fn confirm(
 ) -> Result<Outcome> {
     let mut retry = RetryDeadline::new(file.wait);
     loop {
-        match inspect(region, session).await {
+        match session.region(&region.name).inspect().await {
             Ok(_) => return Ok(Outcome::AlreadyFormed),
             Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => {
                 match record::data_elsewhere(file, region) {
@@ -139,12 +139,7 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session, cx: &C
 async fn settle(region: &Region, session: &Session) {
     let until = Instant::now() + SETTLES_WITHIN;
     let is_healthy = |status: InspectRegionResponse| status.alarms.iter().all(|alarm| alarm.warning);
-    while Instant::now() < until && !inspect(region, session).await.is_ok_and(is_healthy) {
+    while Instant::now() < until && !session.region(&region.name).inspect().await.is_ok_and(is_healthy) {
         tokio::time::sleep(POLL_EVERY).await;
     }
-}
-
-async fn inspect(region: &Region, session: &Session) -> Result<InspectRegionResponse> {
-    let request = InspectRegionRequest { region: region.name.to_string() };
-    session.region(&region.name).read(Client::inspect_region, request).await
 }
