@@ -5,17 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::fake::Fake;
-use crate::home::{Home, Ran, home_of};
+use crate::home::{Home, client_of, create, home_of};
 
 const ID: &str = "--request-id";
 
 fn home() -> Home {
     home_of(&Fake::start(&["eu-west1", "us-central1"], &[]))
-}
-
-fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
-    let args = ["secret", "create", name, "--docker-username=bob", "--docker-password-stdin"];
-    home.pi_stdin(&[&args[..], more].concat(), "pw\n")
 }
 
 /// The payload's registries and users, such as `quay.io=bob`.
@@ -186,10 +181,7 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
 #[test]
 fn a_manifest_from_another_region_is_copied_with_a_warning_but_not_deleted() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
-    let home = Home::new()
-        .var("PI_SERVER", fake.address.to_string())
-        .var("PI_INSECURE_PLAINTEXT", "true")
-        .var("PI_TOKEN", "insecure:acme");
+    let home = client_of(&fake).var("PI_TOKEN", "insecure:acme");
     home.pi(&["config", "set-context", "here", "--region=us-central1"]);
     home.pi(&["config", "use-context", "here"]);
     create(&home, "x", &["--all-regions"]);
@@ -356,10 +348,7 @@ fn rows_of_healthy_regions_do_not_wait_for_one_that_is_down() {
 #[test]
 fn a_credential_file_is_a_whole_configuration() {
     let fake = Fake::start(&["us-central1"], &[]);
-    let operator = Home::new()
-        .var("PI_SERVER", fake.address.to_string())
-        .var("PI_INSECURE_PLAINTEXT", "true")
-        .var("PI_TOKEN", "insecure-operator:ops");
+    let operator = client_of(&fake).var("PI_TOKEN", "insecure-operator:ops");
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "-r", "us-central1"];
     let created = operator.pi(&[&create[..], &["--output=alice.yaml"]].concat());
     assert_eq!(created.code, 0, "{created:?}");

@@ -7,6 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::fake::Fake;
+
 /// A home directory, and the variables that `pi` runs with.
 pub struct Home {
     pub directory: TempDir,
@@ -102,11 +104,18 @@ impl Ran {
     }
 }
 
+/// Configures `fake` as the gateway, without a credential or a region.
+pub fn client_of(fake: &Fake) -> Home {
+    Home::new().var("PI_SERVER", fake.address.to_string()).var("PI_INSECURE_PLAINTEXT", "true")
+}
+
 /// Configures the tenant `acme` to use `fake`, with `us-central1` as its region.
-pub fn home_of(fake: &crate::fake::Fake) -> Home {
-    Home::new()
-        .var("PI_SERVER", fake.address.to_string())
-        .var("PI_INSECURE_PLAINTEXT", "true")
-        .var("PI_TOKEN", "insecure:acme")
-        .var("PI_REGION", "us-central1")
+pub fn home_of(fake: &Fake) -> Home {
+    client_of(fake).var("PI_TOKEN", "insecure:acme").var("PI_REGION", "us-central1")
+}
+
+/// Creates a secret with the login `bob:pw`.
+pub fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
+    let args = ["secret", "create", name, "--docker-username=bob", "--docker-password-stdin"];
+    home.pi_stdin(&[&args[..], more].concat(), "pw\n")
 }

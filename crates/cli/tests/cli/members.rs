@@ -1,15 +1,11 @@
 //! Tests of `pi cluster status` and membership changes: output, exit codes and retries.
 
 use crate::fake::Fake;
-use crate::home::Home;
+use crate::home::{Home, home_of};
 
 fn home() -> Home {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
-    Home::new()
-        .var("PI_SERVER", fake.address.to_string())
-        .var("PI_INSECURE_PLAINTEXT", "true")
-        .var("PI_TOKEN", "insecure-operator:ops")
-        .var("PI_REGION", "us-central1")
+    home_of(&fake).var("PI_TOKEN", "insecure-operator:ops")
 }
 
 #[test]

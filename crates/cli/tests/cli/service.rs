@@ -6,18 +6,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::fake::Fake;
-use crate::home::{Home, Ran, home_of};
+use crate::home::{Home, Ran, create, home_of};
 
 /// A tenant in `us-central1`. The cluster also has `eu-west1` (up) and `asia-east1` (down).
 fn home() -> Home {
     let fake = Fake::start(&["asia-east1", "eu-west1", "us-central1"], &["asia-east1"]);
     fake.fails_fast.store(true, Ordering::Relaxed);
     home_of(&fake)
-}
-
-fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
-    let args = ["secret", "create", name, "--docker-username=bob", "--docker-password-stdin"];
-    home.pi_stdin(&args.iter().chain(more).copied().collect::<Vec<_>>(), "pw\n")
 }
 
 const PAYLOAD: &str =
