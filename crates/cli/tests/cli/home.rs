@@ -56,22 +56,30 @@ impl Home {
 
     /// `pi` in this home directory.
     pub fn command(&self) -> Command {
-        let mut pi = Command::new(env!("CARGO_BIN_EXE_pi"));
-        pi.env_clear().env("HOME", self.directory.path());
-        pi.env("PATH", std::env::var_os("PATH").unwrap_or_default()).envs(self.vars.clone());
-        pi
+        self.program(env!("CARGO_BIN_EXE_pi"))
+    }
+
+    fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(name);
+        command.env_clear().env("HOME", self.directory.path());
+        command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).envs(self.vars.clone());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
     }
 
     /// Starts `pi`, with all its streams piped.
     pub fn start(&self, args: &[&str], directory: &Path) -> Child {
-        self.command()
-            .args(args)
-            .current_dir(directory)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
+        self.command().args(args).current_dir(directory).spawn().expect("pi starts")
+    }
+
+    /// Starts a shell command on a pseudo-terminal. `$PI` is the path of `pi`.
+    pub fn start_on_terminal(&self, line: &str) -> Child {
+        self.program("script")
+            .args(["--quiet", "--return", "--echo=always", "--command", line, "/dev/null"])
+            .current_dir(self.directory.path())
+            .env("PI", env!("CARGO_BIN_EXE_pi"))
             .spawn()
-            .expect("pi starts")
+            .expect("script starts")
     }
 
     pub fn pi_with(&self, args: &[&str], stdin: &str, directory: &Path) -> Ran {

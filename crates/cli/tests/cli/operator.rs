@@ -2,7 +2,6 @@
 //! backup` and changes of the configuration.
 
 use std::io::Write as _;
-use std::process::{Command, Stdio};
 
 use pi_proto::admin::v1::admin_server::Admin;
 use pi_proto::admin::v1::*;
@@ -100,20 +99,10 @@ fn history_off_shows_the_count_and_does_not_ask_a_script() {
 #[test]
 fn history_off_asks_once_on_a_terminal_for_all_regions() {
     let fake = Fake::start(&["us-central1", "older"], &[]);
-    let home = Home::new();
+    let home = home_of(&fake).var("PI_TOKEN", "insecure-operator:ops");
     let on_terminal = |options: &str, answer: &str| {
         let line = format!("\"$PI\" cluster history off --all-regions --insecure-plaintext {options}");
-        let mut script = Command::new("script")
-            .args(["--quiet", "--return", "--command", &line, "/dev/null"])
-            .env_clear()
-            .env("HOME", home.directory.path())
-            .env("PI", env!("CARGO_BIN_EXE_pi"))
-            .env("PI_SERVER", fake.address.to_string())
-            .env("PI_TOKEN", "insecure-operator:ops")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut script = home.start_on_terminal(&line);
         script.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
         let output = script.wait_with_output().unwrap();
 

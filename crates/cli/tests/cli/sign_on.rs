@@ -1,7 +1,6 @@
 //! Tests login commands: setting one, running it, and the consent that another file's needs.
 
 use std::io::Write as _;
-use std::process::{Command, Stdio};
 
 use crate::fake::Fake;
 use crate::home::Home;
@@ -118,16 +117,7 @@ fn a_terminal_shows_the_whole_command_before_it_is_accepted() {
         let home = home();
         home.file("shared", &text, 0o644);
         let line = "\"$PI\" config import shared && \"$PI\" get secrets";
-        let mut script = Command::new("script")
-            .args(["--quiet", "--return", "--command", line, "/dev/null"])
-            .current_dir(home.directory.path())
-            .env_clear()
-            .env("HOME", home.directory.path())
-            .env("PI", env!("CARGO_BIN_EXE_pi"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut script = home.start_on_terminal(line);
         let mut keyboard = script.stdin.take().unwrap();
         keyboard.write_all(answer.as_bytes()).unwrap();
         let output = script.wait_with_output().unwrap();

@@ -1,7 +1,7 @@
 //! Tests `pi` on a pseudo-terminal provided by util-linux's `script`.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use crate::fake::Fake;
@@ -13,17 +13,7 @@ fn password_stdin_on_a_terminal_prompts_and_does_not_echo() {
     let home = home_of(&fake);
     let line = "tty; \"$PI\" secret create typed -r us-central1 --insecure-plaintext \
                 --docker-server=127.0.0.1:5000 --docker-username=bob --docker-password-stdin";
-    let mut script = Command::new("script")
-        .args(["--quiet", "--return", "--echo=always", "--command", line, "/dev/null"])
-        .env_clear()
-        .env("HOME", home.directory.path())
-        .env("PI", env!("CARGO_BIN_EXE_pi"))
-        .env("PI_SERVER", fake.address.to_string())
-        .env("PI_TOKEN", "insecure:acme")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut script = home.start_on_terminal(line);
     let mut output = BufReader::new(script.stdout.take().unwrap());
     let mut terminal = String::new();
     output.read_line(&mut terminal).unwrap();
