@@ -7,8 +7,6 @@ use crate::home::{Home, Ran, home_of};
 
 /// Sets up a Docker configuration and `docker-credential-fake`, which knows three registries.
 fn home(config: &str) -> Home {
-    let home = Home::new();
-    home.file(".docker/config.json", config, 0o600);
     let script = r#"#!/bin/sh
 read -r url
 case "$1 $url" in
@@ -20,24 +18,33 @@ case "$1 $url" in
 *) echo 'credentials not found in native keychain'; exit 1 ;;
 esac
 "#;
+    home_with_helper(config, script)
+}
+
+pub fn home_with_helper(config: &str, script: &str) -> Home {
+    let home = Home::new();
+    home.file(".docker/config.json", config, 0o600);
     home.file("bin/docker-credential-fake", script, 0o755);
     let path = format!("{}:{}", home.path("bin").display(), std::env::var("PATH").unwrap_or_default());
     home.var("PATH", path)
 }
 
-fn create(home: &Home, server: Option<&str>) -> Ran {
+pub fn create(home: &Home, server: Option<&str>) -> Ran {
     let mut args = vec!["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
     args.extend(server.map(|server| ["--docker-server", server]).into_iter().flatten());
     home.pi(&args)
 }
 
-/// Registry, username and password of each entry of the secret, such as `quay.io bob:pw`.
-fn logins(ran: &Ran) -> Vec<String> {
+pub fn payload(ran: &Ran) -> String {
     assert_eq!(ran.code, 0, "{}", ran.err);
     let json: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
     let data = json["data"][".dockerconfigjson"].as_str().unwrap();
-    let payload = base64::engine::general_purpose::STANDARD.decode(data).unwrap();
-    let payload: serde_json::Value = serde_json::from_slice(&payload).unwrap();
+    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(data).unwrap()).unwrap()
+}
+
+/// Registry, username and password of each entry of the secret, such as `quay.io bob:pw`.
+fn logins(ran: &Ran) -> Vec<String> {
+    let payload: serde_json::Value = serde_json::from_str(&payload(ran)).unwrap();
     let login = |(registry, entry): (&String, &serde_json::Value)| {
         let text = |field: &str| entry[field].as_str().unwrap().to_owned();
         if entry["identitytoken"].is_string() {

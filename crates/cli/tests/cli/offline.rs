@@ -4,6 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::docker;
 use crate::home::Home;
 
 const INCOMPLETE: &str = "error: no login specified. Use one of these:\n  \
@@ -366,33 +367,25 @@ fn manifests_are_checked_before_anything_is_sent() {
 
 /// Sets up a Docker configuration and `docker-credential-fake`, which logs its calls to `called`.
 fn docker_home(config: &str) -> Home {
-    let home = Home::new();
-    home.file(".docker/config.json", config, 0o600);
-    let called = home.path("called");
-    let script = format!(
-        "#!/bin/sh\nread -r url\necho \"$*|$url\" >> {}\ncase \"$1 $url\" in\n\
-         'get https://index.docker.io/v1/') echo '{{\"ServerURL\":\"x\",\"Username\":\"hub\",\"Secret\":\"hub-canary\"}}' ;;\n\
-         'get quay.io') echo '{{\"ServerURL\":\"x\",\"Username\":\"bob\",\"Secret\":\"pw\"}}' ;;\n\
-         'get token.io') echo '{{\"ServerURL\":\"x\",\"Username\":\"<token>\",\"Secret\":\"id\"}}' ;;\n\
-         'list unused') echo '{{\"quay.io\":\"bob\"}}' ;;\n\
-         'get broken.io') echo 'internal canary'; exit 3 ;;\n\
-         *) echo 'credentials not found in native keychain'; exit 1 ;;\nesac\n",
-        called.display()
-    );
-    home.file("bin/docker-credential-fake", &script, 0o755);
-    let path = format!("{}:{}", home.path("bin").display(), std::env::var("PATH").unwrap_or_default());
-    home.var("PATH", path)
+    let script = r#"#!/bin/sh
+read -r url
+echo "$*|$url" >> "$HOME/called"
+case "$1 $url" in
+'get https://index.docker.io/v1/') echo '{"ServerURL":"x","Username":"hub","Secret":"hub-canary"}' ;;
+'get quay.io') echo '{"ServerURL":"x","Username":"bob","Secret":"pw"}' ;;
+'get token.io') echo '{"ServerURL":"x","Username":"<token>","Secret":"id"}' ;;
+'list unused') echo '{"quay.io":"bob"}' ;;
+'get broken.io') echo 'internal canary'; exit 3 ;;
+*) echo 'credentials not found in native keychain'; exit 1 ;;
+esac
+"#;
+    docker::home_with_helper(config, script)
 }
 
 /// The decoded payload of a client dry run.
 fn payload(home: &Home, more: &[&str]) -> String {
-    use base64::Engine;
     let create = ["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
-    let ran = home.pi(&create.iter().chain(more).copied().collect::<Vec<_>>());
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let json: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
-    let data = json["data"][".dockerconfigjson"].as_str().unwrap();
-    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(data).unwrap()).unwrap()
+    docker::payload(&home.pi(&[&create[..], more].concat()))
 }
 
 const QUAY: &str = r#"{"auths":{"quay.io":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
@@ -427,17 +420,7 @@ fn helpers_of_single_registries_and_inline_entries_are_used() {
 
 #[test]
 fn unusable_docker_credentials_are_explained() {
-    let create = |home: &Home, server: &str| {
-        home.pi(&[
-            "secret",
-            "create",
-            "x",
-            "--from-docker-config",
-            "--docker-server",
-            server,
-            "--dry-run=client",
-        ])
-    };
+    let create = |home: &Home, server: &str| docker::create(home, Some(server));
     let home = docker_home(r#"{"auths":{"token.io":{},"empty.io":{}},"credsStore":"fake"}"#);
     create(&home, "nowhere.io")
         .fails(1, "docker-credential-fake reported: credentials not found in native keychain");
