@@ -2,7 +2,6 @@
 //! covers the real service.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,7 +26,7 @@ type Stored = (secrets::Secret, Vec<u8>);
 /// Region → (namespace, name) → secret. A region without an entry is down.
 type State = BTreeMap<String, BTreeMap<(String, String), Stored>>;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Fake {
     state: Arc<Mutex<State>>,
     pub credentials: Arc<Mutex<crate::fake_credentials::Stored>>,
@@ -54,7 +53,7 @@ pub struct Fake {
     pub fails_fast: Arc<AtomicBool>,
     revision: Arc<Mutex<u64>>,
     names: Vec<String>,
-    pub address: SocketAddr,
+    pub address: String,
 }
 
 impl Fake {
@@ -65,20 +64,9 @@ impl Fake {
         let up = names.iter().filter(|it| !down.contains(it));
         let fake = Fake {
             state: Arc::new(Mutex::new(up.map(|it| ((*it).to_owned(), BTreeMap::new())).collect())),
-            credentials: Arc::default(),
-            steps: Arc::default(),
-            history_off: Arc::default(),
-            forgets_changes: Arc::default(),
-            hanging: Arc::default(),
-            first_region: Arc::default(),
-            versions: Arc::default(),
-            accesses: Arc::default(),
-            gets: Arc::default(),
-            down_timeouts: Arc::default(),
-            fails_fast: Arc::default(),
-            revision: Arc::new(Mutex::new(0)),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
-            address: listener.local_addr().unwrap(),
+            address: listener.local_addr().unwrap().to_string(),
+            ..Fake::default()
         };
         let served = fake.clone();
         std::thread::spawn(move || {

@@ -358,7 +358,7 @@ fn a_credential_file_is_a_whole_configuration() {
     alice.file("alice.yaml", &file, 0o600);
     let view = alice.pi(&["--config=alice.yaml", "config", "view", "-o", "json"]).out;
     let view: serde_json::Value = serde_json::from_str(&view).unwrap();
-    assert_eq!(view["clusters"][0]["cluster"]["server"], fake.address.to_string());
+    assert_eq!(view["clusters"][0]["cluster"]["server"], fake.address);
     assert_eq!(view["clusters"][0]["cluster"]["cluster-name"], "dev");
     assert_eq!(view["contexts"][0]["context"]["region"], "us-central1");
     // The fake accepts only unsigned tokens. Its rejection shows that the request reached it.

@@ -114,7 +114,7 @@ impl Ran {
 
 /// Configures `fake` as the gateway, without a credential or a region.
 pub fn client_of(fake: &Fake) -> Home {
-    Home::new().var("PI_SERVER", fake.address.to_string()).var("PI_INSECURE_PLAINTEXT", "true")
+    Home::new().var("PI_SERVER", &fake.address).var("PI_INSECURE_PLAINTEXT", "true")
 }
 
 /// Configures the tenant `acme` to use `fake`, with `us-central1` as its region.

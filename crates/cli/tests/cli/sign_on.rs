@@ -23,7 +23,7 @@ fn home() -> Home {
 fn shared_files(fake: &Fake) -> [String; 2] {
     let exec = "{apiVersion: client.authentication.k8s.io/v1, command: sh, args: [login.sh], \
                 env: [{name: WHO, value: canary}]}";
-    let server = fake.address;
+    let server = &fake.address;
     [
         format!(
             "kind: Credential\naccess-key: PIAKAAAAAAAAAAAAAAAAAAAA\nprincipal: alice\ntenant: acme\n\
@@ -45,7 +45,7 @@ fn words(line: &str) -> Vec<&str> {
 #[test]
 fn a_login_gets_no_input_and_does_not_count_against_the_request_timeout() {
     let fake = Fake::start(&["eu"], &[]);
-    let home = home().var("PI_SERVER", fake.address.to_string()).var("PI_INSECURE_PLAINTEXT", "true");
+    let home = home().var("PI_SERVER", &fake.address).var("PI_INSECURE_PLAINTEXT", "true");
     let home = home.var("PI_CLUSTER_NAME", "pi").var("PI_USER", "sso").var("PI_REGION", "eu");
     let set = "config set-credentials sso --exec-command sh --exec-env WHO=alice --exec-arg login.sh";
 
