@@ -23,8 +23,9 @@ const QUOTA: usize = 8;
 const HOUR_MS: i64 = 3_600_000;
 
 type Stored = (secrets::Secret, Vec<u8>);
+type Region = BTreeMap<(String, String), Stored>;
 /// Region → (namespace, name) → secret. A region without an entry is down.
-type State = BTreeMap<String, BTreeMap<(String, String), Stored>>;
+type State = BTreeMap<String, Region>;
 
 #[derive(Clone, Default)]
 pub struct Fake {
@@ -98,7 +99,7 @@ impl Fake {
         &self,
         authorization: &tonic::metadata::MetadataMap,
         region: &str,
-        work: impl FnOnce(&mut BTreeMap<(String, String), Stored>) -> Result<T, Status>,
+        work: impl FnOnce(&mut Region) -> Result<T, Status>,
     ) -> Result<Response<T>, Status> {
         if authorization.get("authorization").is_none_or(|it| it != "Bearer insecure:acme") {
             return Err(status(Code::Unauthenticated, reason::UNAUTHENTICATED, "no credential", &[]).build());
@@ -147,13 +148,12 @@ fn key(namespace: &str, name: &str) -> (String, String) {
     (namespace.to_owned(), name.to_owned())
 }
 
-fn not_found(name: &str) -> Status {
-    status(Code::NotFound, reason::SECRET_NOT_FOUND, format!("secrets {name:?} not found"), &[]).build()
+fn find<'a>(stored: &'a mut Region, namespace: &str, name: &str) -> Result<&'a mut Stored, Status> {
+    stored.get_mut(&key(namespace, name)).ok_or_else(|| not_found(name))
 }
 
-fn now_ms() -> i64 {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    i64::try_from(now.as_millis()).unwrap()
+fn not_found(name: &str) -> Status {
+    status(Code::NotFound, reason::SECRET_NOT_FOUND, format!("secrets {name:?} not found"), &[]).build()
 }
 
 #[tonic::async_trait]
@@ -203,8 +203,8 @@ impl Secrets for Fake {
                 annotations: request.annotations,
                 revision,
                 generation: 1,
-                create_time_ms: now_ms() - HOUR_MS,
-                update_time_ms: now_ms() - HOUR_MS,
+                create_time_ms: jiff::Timestamp::now().as_millisecond() - HOUR_MS,
+                update_time_ms: jiff::Timestamp::now().as_millisecond() - HOUR_MS,
                 payload_bytes: request.payload.len() as u32,
                 registries: summary.registries().to_vec(),
                 expire_time_ms: summary.expire_time_ms().unwrap_or_default(),
@@ -232,9 +232,7 @@ impl Secrets for Fake {
         self.gets.fetch_add(1, Ordering::Relaxed);
         let stale = request.consistency == secrets::Consistency::Stale as i32;
         self.with(&metadata, &request.region, |stored| {
-            let found = stored
-                .get(&key(&request.namespace, &request.name))
-                .ok_or_else(|| not_found(&request.name))?;
+            let found = find(stored, &request.namespace, &request.name)?;
             Ok(secrets::GetResponse { secret: Some(found.0.clone()), revision: 1, stale })
         })
     }
@@ -245,9 +243,7 @@ impl Secrets for Fake {
     ) -> Result<Response<secrets::AccessResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.with(&metadata, &request.region, |stored| {
-            let found = stored
-                .get(&key(&request.namespace, &request.name))
-                .ok_or_else(|| not_found(&request.name))?;
+            let found = find(stored, &request.namespace, &request.name)?;
             self.accesses.fetch_add(1, Ordering::Relaxed);
             Ok(secrets::AccessResponse {
                 secret: Some(found.0.clone()),
@@ -294,9 +290,7 @@ impl Secrets for Fake {
         let (metadata, _, request) = request.into_parts();
         let revision = self.next_revision();
         self.with(&metadata, &request.region, |stored| {
-            let found = stored
-                .get_mut(&key(&request.namespace, &request.name))
-                .ok_or_else(|| not_found(&request.name))?;
+            let found = find(stored, &request.namespace, &request.name)?;
             if request.expect_revision != 0 && request.expect_revision != found.0.revision {
                 return Err(
                     status(Code::Aborted, reason::PRECONDITION_FAILED, "at another revision", &[]).build()
