@@ -22,6 +22,8 @@ const QUOTA: usize = 8;
 /// Secrets are backdated by an hour, so that the AGE column is stable during a test.
 const HOUR_MS: i64 = 3_600_000;
 
+/// The result of a gRPC method.
+pub type Reply<T> = Result<Response<T>, Status>;
 type Stored = (secrets::Secret, Vec<u8>);
 type Region = BTreeMap<(String, String), Stored>;
 /// Region → (namespace, name) → secret. A region without an entry is down.
@@ -100,7 +102,7 @@ impl Fake {
         authorization: &tonic::metadata::MetadataMap,
         region: &str,
         work: impl FnOnce(&mut Region) -> Result<T, Status>,
-    ) -> Result<Response<T>, Status> {
+    ) -> Reply<T> {
         if authorization.get("authorization").is_none_or(|it| it != "Bearer insecure:acme") {
             return Err(status(Code::Unauthenticated, reason::UNAUTHENTICATED, "no credential", &[]).build());
         }
@@ -160,10 +162,7 @@ fn not_found(name: &str) -> Status {
 impl Secrets for Fake {
     type WatchStream = tokio_stream::Iter<std::vec::IntoIter<Result<secrets::WatchResponse, Status>>>;
 
-    async fn create(
-        &self,
-        request: Request<secrets::CreateRequest>,
-    ) -> Result<Response<secrets::CreateResponse>, Status> {
+    async fn create(&self, request: Request<secrets::CreateRequest>) -> Reply<secrets::CreateResponse> {
         let (metadata, _, request) = request.into_parts();
         let revision = if request.validate_only { 0 } else { self.next_revision() };
         if request.name == "hangs" {
@@ -224,10 +223,7 @@ impl Secrets for Fake {
         })
     }
 
-    async fn get(
-        &self,
-        request: Request<secrets::GetRequest>,
-    ) -> Result<Response<secrets::GetResponse>, Status> {
+    async fn get(&self, request: Request<secrets::GetRequest>) -> Reply<secrets::GetResponse> {
         let (metadata, _, request) = request.into_parts();
         self.gets.fetch_add(1, Ordering::Relaxed);
         let stale = request.consistency == secrets::Consistency::Stale as i32;
@@ -237,10 +233,7 @@ impl Secrets for Fake {
         })
     }
 
-    async fn access(
-        &self,
-        request: Request<secrets::AccessRequest>,
-    ) -> Result<Response<secrets::AccessResponse>, Status> {
+    async fn access(&self, request: Request<secrets::AccessRequest>) -> Reply<secrets::AccessResponse> {
         let (metadata, _, request) = request.into_parts();
         self.with(&metadata, &request.region, |stored| {
             let found = find(stored, &request.namespace, &request.name)?;
@@ -256,15 +249,12 @@ impl Secrets for Fake {
     async fn access_image(
         &self,
         _: Request<secrets::AccessImageRequest>,
-    ) -> Result<Response<secrets::AccessImageResponse>, Status> {
+    ) -> Reply<secrets::AccessImageResponse> {
         Err(Status::unimplemented("fake"))
     }
 
     /// Returns pages of two, to exercise pagination. Supports only the selector `team=…`.
-    async fn list(
-        &self,
-        request: Request<secrets::ListRequest>,
-    ) -> Result<Response<secrets::ListResponse>, Status> {
+    async fn list(&self, request: Request<secrets::ListRequest>) -> Reply<secrets::ListResponse> {
         let (metadata, _, request) = request.into_parts();
         if request.region == self.names[0] {
             drop(self.first_region.lock().await);
@@ -283,10 +273,7 @@ impl Secrets for Fake {
         })
     }
 
-    async fn update(
-        &self,
-        request: Request<secrets::UpdateRequest>,
-    ) -> Result<Response<secrets::UpdateResponse>, Status> {
+    async fn update(&self, request: Request<secrets::UpdateRequest>) -> Reply<secrets::UpdateResponse> {
         let (metadata, _, request) = request.into_parts();
         let revision = self.next_revision();
         self.with(&metadata, &request.region, |stored| {
@@ -318,10 +305,7 @@ impl Secrets for Fake {
         })
     }
 
-    async fn delete(
-        &self,
-        request: Request<secrets::DeleteRequest>,
-    ) -> Result<Response<secrets::DeleteResponse>, Status> {
+    async fn delete(&self, request: Request<secrets::DeleteRequest>) -> Reply<secrets::DeleteResponse> {
         let (metadata, _, request) = request.into_parts();
         self.with(&metadata, &request.region, |stored| {
             let gone = stored
@@ -338,10 +322,7 @@ impl Secrets for Fake {
     }
 
     /// Sends the existing secrets and `Synced`, then ends the stream like a stopping node.
-    async fn watch(
-        &self,
-        request: Request<secrets::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<secrets::WatchRequest>) -> Reply<Self::WatchStream> {
         let (metadata, _, request) = request.into_parts();
         let too_old = !request.resume_token.is_empty() && self.forgets_changes.load(Ordering::Relaxed);
         self.with(&metadata, &request.region, |stored| {
@@ -374,7 +355,7 @@ impl Regions for Fake {
     async fn list_regions(
         &self,
         _: Request<regions::ListRegionsRequest>,
-    ) -> Result<Response<regions::ListRegionsResponse>, Status> {
+    ) -> Reply<regions::ListRegionsResponse> {
         let state = self.state.lock().unwrap();
         let entry =
             |name: &String| regions::Region { name: name.clone(), available: state.contains_key(name) };
@@ -388,7 +369,7 @@ impl Regions for Fake {
     async fn get_region(
         &self,
         request: Request<regions::GetRegionRequest>,
-    ) -> Result<Response<regions::GetRegionResponse>, Status> {
+    ) -> Reply<regions::GetRegionResponse> {
         let (metadata, _, request) = request.into_parts();
         if metadata.get("authorization").is_some_and(|it| it == "Bearer insecure-operator:ops") {
             let (region, cluster) = (request.region, "dev".to_owned());

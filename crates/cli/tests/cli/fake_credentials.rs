@@ -10,7 +10,7 @@ use pi_proto::reason;
 use pi_proto::status::status;
 use tonic::{Code, Request, Response, Status};
 
-use crate::fake::Fake;
+use crate::fake::{Fake, Reply};
 
 /// Region → access key → credential.
 pub type Stored = BTreeMap<String, BTreeMap<String, Credential>>;
@@ -21,7 +21,7 @@ impl Fake {
         request: &Request<R>,
         region: &str,
         work: impl FnOnce(&mut BTreeMap<String, Credential>) -> Result<T, Status>,
-    ) -> Result<Response<T>, Status> {
+    ) -> Reply<T> {
         if request.metadata().get("authorization").is_none_or(|it| it != "Bearer insecure-operator:ops") {
             return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "denied", &[]).build());
         }
@@ -41,17 +41,14 @@ fn not_found(access_key: &str) -> Status {
 
 #[tonic::async_trait]
 impl Credentials for Fake {
-    async fn get_caller(
-        &self,
-        _: Request<pi_client::admin::GetCallerRequest>,
-    ) -> Result<Response<pi_client::admin::GetCallerResponse>, Status> {
+    async fn get_caller(&self, _: Request<GetCallerRequest>) -> Reply<GetCallerResponse> {
         Err(Status::unimplemented("the tests with real regions cover this method"))
     }
 
     async fn create_credential(
         &self,
         request: Request<CreateCredentialRequest>,
-    ) -> Result<Response<CreateCredentialResponse>, Status> {
+    ) -> Reply<CreateCredentialResponse> {
         let new = request.get_ref().clone();
         self.admin(&request, &new.region, |stored| {
             let grant = new.grant.map(|grant| match grant {
@@ -84,7 +81,7 @@ impl Credentials for Fake {
     async fn list_credentials(
         &self,
         request: Request<ListCredentialsRequest>,
-    ) -> Result<Response<ListCredentialsResponse>, Status> {
+    ) -> Reply<ListCredentialsResponse> {
         let message = request.get_ref().clone();
         self.admin(&request, &message.region, |stored| {
             let of_tenant = |it: &&Credential| {
@@ -105,7 +102,7 @@ impl Credentials for Fake {
     async fn set_credential_disabled(
         &self,
         request: Request<SetCredentialDisabledRequest>,
-    ) -> Result<Response<SetCredentialDisabledResponse>, Status> {
+    ) -> Reply<SetCredentialDisabledResponse> {
         let message = request.get_ref().clone();
         self.admin(&request, &message.region, |stored| {
             let found =
@@ -118,7 +115,7 @@ impl Credentials for Fake {
     async fn set_credential_roles(
         &self,
         request: Request<SetCredentialRolesRequest>,
-    ) -> Result<Response<SetCredentialRolesResponse>, Status> {
+    ) -> Reply<SetCredentialRolesResponse> {
         let message = request.get_ref().clone();
         self.admin(&request, &message.region, |stored| {
             let found =
@@ -137,7 +134,7 @@ impl Credentials for Fake {
     async fn delete_credential(
         &self,
         request: Request<DeleteCredentialRequest>,
-    ) -> Result<Response<DeleteCredentialResponse>, Status> {
+    ) -> Reply<DeleteCredentialResponse> {
         let message = request.get_ref().clone();
         self.admin(&request, &message.region, |stored| {
             let gone =
@@ -150,10 +147,7 @@ impl Credentials for Fake {
 /// The region `older` does not know this service, like one of 0.3.0.
 #[tonic::async_trait]
 impl Tenants for Fake {
-    async fn list_tenants(
-        &self,
-        request: Request<ListTenantsRequest>,
-    ) -> Result<Response<ListTenantsResponse>, Status> {
+    async fn list_tenants(&self, request: Request<ListTenantsRequest>) -> Reply<ListTenantsResponse> {
         let region = &request.get_ref().region;
         if region == "older" {
             return Err(pi_proto::methods::unknown_method("pi.admin.v1.Tenants"));
@@ -175,10 +169,7 @@ impl Tenants for Fake {
         })
     }
 
-    async fn apply_credential(
-        &self,
-        _: Request<ApplyCredentialRequest>,
-    ) -> Result<Response<ApplyCredentialResponse>, Status> {
+    async fn apply_credential(&self, _: Request<ApplyCredentialRequest>) -> Reply<ApplyCredentialResponse> {
         Err(Status::unimplemented("the tests with real regions cover this method"))
     }
 }

@@ -8,7 +8,7 @@ use pi_proto::reason;
 use pi_proto::status::status;
 use tonic::{Code, Request, Response, Status};
 
-use crate::fake::Fake;
+use crate::fake::{Fake, Reply};
 
 fn node(id: u64, last_log_index: u64) -> NodeReport {
     let status = StatusResponse {
@@ -65,10 +65,7 @@ impl Fake {
 
 #[tonic::async_trait]
 impl Members for Fake {
-    async fn inspect_region(
-        &self,
-        request: Request<InspectRegionRequest>,
-    ) -> Result<Response<InspectRegionResponse>, Status> {
+    async fn inspect_region(&self, request: Request<InspectRegionRequest>) -> Reply<InspectRegionResponse> {
         let region = request.into_inner().region;
         let mut answer = InspectRegionResponse {
             region: region.clone(),
@@ -109,27 +106,21 @@ impl Members for Fake {
     async fn finalize_upgrade(
         &self,
         request: Request<FinalizeUpgradeRequest>,
-    ) -> Result<Response<FinalizeUpgradeResponse>, Status> {
+    ) -> Reply<FinalizeUpgradeResponse> {
         let log_format = if request.get_ref().region == "not-final" { 7 } else { 5 };
         Ok(Response::new(FinalizeUpgradeResponse { log_format }))
     }
 
-    async fn reserve_node(
-        &self,
-        _: Request<ReserveNodeRequest>,
-    ) -> Result<Response<ReserveNodeResponse>, Status> {
+    async fn reserve_node(&self, _: Request<ReserveNodeRequest>) -> Reply<ReserveNodeResponse> {
         Ok(Response::new(ReserveNodeResponse { node_id: 4 }))
     }
 
-    async fn add_node(&self, request: Request<AddNodeRequest>) -> Result<Response<AddNodeResponse>, Status> {
+    async fn add_node(&self, request: Request<AddNodeRequest>) -> Reply<AddNodeResponse> {
         let change = Some(self.step(request.get_ref().validate_only)?);
         Ok(Response::new(AddNodeResponse { change }))
     }
 
-    async fn remove_node(
-        &self,
-        _: Request<RemoveNodeRequest>,
-    ) -> Result<Response<RemoveNodeResponse>, Status> {
+    async fn remove_node(&self, _: Request<RemoveNodeRequest>) -> Reply<RemoveNodeResponse> {
         let text = "region us-central1 could stop: 1 of 2 voters";
         Err(status(Code::FailedPrecondition, reason::QUORUM_AT_RISK, text, &[]).build())
     }
@@ -137,22 +128,19 @@ impl Members for Fake {
     async fn transfer_leader(
         &self,
         request: Request<TransferLeaderRequest>,
-    ) -> Result<Response<TransferLeaderResponse>, Status> {
+    ) -> Reply<TransferLeaderResponse> {
         Ok(Response::new(TransferLeaderResponse { leader_id: request.get_ref().node_id.max(2) }))
     }
 
-    async fn undrain_node(
-        &self,
-        _: Request<UndrainNodeRequest>,
-    ) -> Result<Response<UndrainNodeResponse>, Status> {
+    async fn undrain_node(&self, _: Request<UndrainNodeRequest>) -> Reply<UndrainNodeResponse> {
         Err(Status::unimplemented("tested against real nodes"))
     }
 
-    async fn move_node(&self, _: Request<MoveNodeRequest>) -> Result<Response<MoveNodeResponse>, Status> {
+    async fn move_node(&self, _: Request<MoveNodeRequest>) -> Reply<MoveNodeResponse> {
         Err(Status::unimplemented("tested against real nodes"))
     }
 
-    async fn drain_node(&self, _: Request<DrainNodeRequest>) -> Result<Response<DrainNodeResponse>, Status> {
+    async fn drain_node(&self, _: Request<DrainNodeRequest>) -> Reply<DrainNodeResponse> {
         Ok(Response::new(DrainNodeResponse { leader_id: 2 }))
     }
 }

@@ -9,7 +9,7 @@ use pi_proto::raft::v1::{BackupHeader, SnapshotMeta};
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 
-use crate::fake::Fake;
+use crate::fake::{Fake, Reply};
 use crate::home::{Home, home_of};
 
 const COUNTED: &str =
@@ -29,20 +29,14 @@ fn backup(cluster: &str, region: &str, group: &str) -> String {
 impl Admin for Fake {
     type BackupStream = tokio_stream::Once<Result<BackupResponse, Status>>;
 
-    async fn get_history(
-        &self,
-        request: Request<GetHistoryRequest>,
-    ) -> Result<Response<GetHistoryResponse>, Status> {
+    async fn get_history(&self, request: Request<GetHistoryRequest>) -> Reply<GetHistoryResponse> {
         let region = request.into_inner().region;
         let count = HistoryCount { payloads: 5, secrets: 3, deleted_secrets: 1, tenants: 2, partial: false };
         let enabled = !self.history_off.lock().unwrap().contains(&region);
         Ok(Response::new(GetHistoryResponse { enabled, count: (region != "older").then_some(count) }))
     }
 
-    async fn set_history(
-        &self,
-        request: Request<SetHistoryRequest>,
-    ) -> Result<Response<SetHistoryResponse>, Status> {
+    async fn set_history(&self, request: Request<SetHistoryRequest>) -> Reply<SetHistoryResponse> {
         let SetHistoryRequest { region, enabled } = request.into_inner();
         let mut off = self.history_off.lock().unwrap();
         off.retain(|other| *other != region);
@@ -50,25 +44,22 @@ impl Admin for Fake {
         Ok(Response::new(SetHistoryResponse {}))
     }
 
-    async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
+    async fn backup(&self, request: Request<BackupRequest>) -> Reply<Self::BackupStream> {
         let piece =
             BackupResponse { data: backup("pi", &request.get_ref().region, "new").into(), revision: 7 };
         Ok(Response::new(tokio_stream::once(Ok(piece))))
     }
 
-    async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Result<Response<BootstrapResponse>, Status> {
+    async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Reply<BootstrapResponse> {
         Err(Status::unimplemented("tested against real nodes"))
     }
 
-    async fn set_quota(
-        &self,
-        request: Request<SetQuotaRequest>,
-    ) -> Result<Response<SetQuotaResponse>, Status> {
+    async fn set_quota(&self, request: Request<SetQuotaRequest>) -> Reply<SetQuotaResponse> {
         let secrets_max = request.get_ref().secrets_max();
         Ok(Response::new(SetQuotaResponse { secrets_used: 22, secrets_max, ..Default::default() }))
     }
 
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(&self, _: Request<StatusRequest>) -> Reply<StatusResponse> {
         Err(Status::unimplemented("tested against real nodes"))
     }
 }
