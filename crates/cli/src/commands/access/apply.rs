@@ -40,7 +40,7 @@ pub(crate) async fn run(
         let Plan { step, warnings, .. } = survey.plan(verb, region.name, declaration)?;
         match (cx.dry_run, step) {
             (_, Step::Keep) => {}
-            (DryRun::None, _) => send(region, declared, step, cx).await?,
+            (DryRun::None, _) => send(region, declared, step).await?,
             _ => plan::validate(region, declared, step).await?,
         }
 
@@ -72,15 +72,15 @@ pub(crate) async fn run(
     tally.with_failures_of(lookups).outcome()
 }
 
-async fn send(region: Region<'_>, declared: &Declared, step: Step, cx: &Context) -> Result {
+async fn send(region: Region<'_>, declared: &Declared, step: Step) -> Result {
     match declared {
         Declared::Credential(wanted) => {
             let request = plan::request(region.name, wanted, step);
-            region.change(completion(cx), Client::apply_credential, request).await.map(drop)
+            region.change(completion(region.cx()), Client::apply_credential, request).await.map(drop)
         }
         Declared::Quota(wanted) => {
             let request = plan::quota_request(region.name, wanted);
-            region.change(completion(cx), Client::set_quota, request).await.map(drop)
+            region.change(completion(region.cx()), Client::set_quota, request).await.map(drop)
         }
     }
 }

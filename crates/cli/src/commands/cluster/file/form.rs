@@ -48,8 +48,8 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
     for region in file.cluster.regions.values() {
         let session = file.open(region, cx).await?;
         let outcome = match earlier_life(file, region) {
-            Some(evidence) if forming == Forming::New => confirm(file, region, &evidence, &session, cx).await,
-            _ => form(file, region, &session, cx).await,
+            Some(evidence) if forming == Forming::New => confirm(file, region, &evidence, &session).await,
+            _ => form(file, region, &session).await,
         };
         let Some(outcome) = tally.record(cx, file.label(region), outcome) else { continue };
 
@@ -84,7 +84,6 @@ async fn confirm(
     region: &Region,
     evidence: &str,
     session: &Session,
-    cx: &Context,
 ) -> Result<Outcome> {
     let mut retry = RetryDeadline::new(file.wait);
     loop {
@@ -96,7 +95,7 @@ async fn confirm(
                     None => break,
                 }
             }
-            Err(failure) => retry.wait_after(failure, cx).await?,
+            Err(failure) => retry.wait_after(failure, &session.cx).await?,
         }
     }
 
@@ -110,7 +109,7 @@ async fn confirm(
 }
 
 /// Forms the region as soon as the gateway and all nodes answer. The nodes refuse if one has data.
-async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session, cx: &Context) -> Result<Outcome> {
+async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session) -> Result<Outcome> {
     let members = region.nodes.iter().map(|(id, node)| Member {
         id: *id,
         raft_address: node.raft_address(),
@@ -123,13 +122,13 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session, cx: &C
     let mut may_have_formed = false;
     loop {
         let sent = session.region(&region.name).step(Client::bootstrap, request.clone());
-        let Err(failure) = wait_for(cx, &servers, sent).await else { break };
+        let Err(failure) = wait_for(&session.cx, &servers, sent).await else { break };
         match failure.is(reason::ALREADY_BOOTSTRAPPED) {
             true if may_have_formed => break,
             true => return Ok(Outcome::AlreadyFormed),
             false => may_have_formed |= failure.may_have_happened(),
         }
-        retry.wait_after(failure, cx).await?;
+        retry.wait_after(failure, &session.cx).await?;
     }
 
     Ok(Outcome::Formed)
