@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::docker;
-use crate::home::Home;
+use crate::home::{Home, create};
 
 const INCOMPLETE: &str = "error: no login specified. Use one of these:\n  \
                           --docker-server and --docker-username (prompts for the password)\n  \
@@ -327,16 +327,7 @@ fn a_configuration_that_others_can_read_is_refused() {
 #[test]
 fn manifests_are_checked_before_anything_is_sent() {
     let home = Home::new();
-    let good = home.pi(&[
-        "secret",
-        "create",
-        "a",
-        "--docker-username=b",
-        "--docker-password=c",
-        "--dry-run",
-        "-o",
-        "yaml",
-    ]);
+    let good = create(&home, "a", &["--dry-run", "-o", "yaml"]);
     home.file("m/1.yaml", &good.out, 0o644);
     home.file(
         "m/2.json",
