@@ -2,7 +2,7 @@
 //! covers the real service.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub struct Fake {
     /// If set, regions that are down request a retry delay above every timeout, so that the client
     /// gives up after one attempt.
     pub fails_fast: Arc<AtomicBool>,
-    revision: Arc<Mutex<u64>>,
+    revision: Arc<AtomicU64>,
     names: Vec<String>,
     pub address: String,
 }
@@ -139,9 +139,7 @@ impl Fake {
     }
 
     fn next_revision(&self) -> u64 {
-        let mut revision = self.revision.lock().unwrap();
-        *revision += 1;
-        *revision
+        self.revision.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
 
