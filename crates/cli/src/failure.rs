@@ -72,15 +72,9 @@ pub(crate) enum Failure {
     /// The individual failures have already been printed. The counts determine the exit code.
     #[error("{} of {} failed", .0.failed, .0.failed + .0.done)]
     Counted(Tally),
-    /// `pi cluster status` printed an alarm that is more severe than a warning.
-    #[error("a region has a failure")]
-    Alarmed,
-    /// `pi cluster status` printed warnings only.
-    #[error("a region has a warning")]
-    Warned,
-    /// A comparison printed differences.
-    #[error("there are differences")]
-    Differs,
+    /// The command has printed alarms or differences, which have this exit code.
+    #[error("there are alarms or differences")]
+    Findings(u8),
 }
 
 /// The client's explanation. A hint takes the place of its advice for an unknown outcome.
@@ -164,9 +158,7 @@ impl Failure {
             Failure::Counted(Tally { unknown: 1.., .. }) => EXIT_UNKNOWN,
             _ if self.may_have_happened() => EXIT_UNKNOWN,
             Failure::Counted(Tally { done: 1.., .. }) => EXIT_PARTIAL,
-            Failure::Alarmed => EXIT_ALARMED,
-            Failure::Warned => EXIT_WARNED,
-            Failure::Differs => EXIT_DIFFERS,
+            Failure::Findings(code) => *code,
             _ => EXIT_ERROR,
         }
     }
@@ -174,7 +166,7 @@ impl Failure {
     /// Whether to exit without a message, because it was already printed or stdout was closed.
     pub(crate) fn is_silent(&self) -> bool {
         match self {
-            Failure::Counted(_) | Failure::Alarmed | Failure::Warned | Failure::Differs => true,
+            Failure::Counted(_) | Failure::Findings(_) => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
             _ => false,
         }

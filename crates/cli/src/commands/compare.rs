@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::input;
 use crate::args::DataOutput;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{EXIT_DIFFERS, Failure, Result};
 use crate::object::{Id, Kind, Resource};
 use crate::output::{Table, age, timestamp};
 use crate::print::{Envelope, Report};
@@ -89,7 +89,8 @@ pub(super) async fn run(args: &SecretCompareArgs, cx: &Context) -> Result {
         .print(args.output.format, cx)?;
 
     tally.outcome()?;
-    if rows.iter().all(|row| row.login == Some(0)) { Ok(()) } else { Err(Failure::Differs) }
+    let are_equal = rows.iter().all(|row| row.login == Some(0));
+    if are_equal { Ok(()) } else { Err(Failure::Findings(EXIT_DIFFERS)) }
 }
 
 impl Selection<'_> {

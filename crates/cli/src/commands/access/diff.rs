@@ -11,7 +11,7 @@ use super::plan::{self, Plan, Step, Survey};
 use super::{in_document, open};
 use crate::commands::verb::Verb;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{EXIT_DIFFERS, Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
 use crate::manifest::{self, Manifests};
 use crate::session::Region;
@@ -59,7 +59,8 @@ pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
     }
 
     tally.with_failures_of(lookups).outcome()?;
-    if plans.iter().all(|(.., plan)| plan.step == Step::Keep) { Ok(()) } else { Err(Failure::Differs) }
+    let are_equal = plans.iter().all(|(.., plan)| plan.step == Step::Keep);
+    if are_equal { Ok(()) } else { Err(Failure::Findings(EXIT_DIFFERS)) }
 }
 
 /// A job that detects drift needs no right to apply anything, and still gets the diff.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::args::Format;
 use crate::commands::version::release;
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{EXIT_ALARMED, EXIT_WARNED, Failure, Result};
 use crate::hint::Audience;
 use crate::output::{Table, age, bytes, timestamp};
 use crate::print::{Envelope, Report};
@@ -35,10 +35,10 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
     tally.outcome()?;
     let alarms: Vec<_> = regions.iter().flat_map(|(_, region)| &region.alarms).collect();
     if alarms.iter().any(|alarm| !alarm.warning) {
-        return Err(Failure::Alarmed);
+        return Err(Failure::Findings(EXIT_ALARMED));
     }
 
-    if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Warned) }
+    if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Findings(EXIT_WARNED)) }
 }
 
 /// Words the error for a region that is down for its operator: with the gateway's cause, which has
