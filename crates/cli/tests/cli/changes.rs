@@ -4,14 +4,9 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use crate::fake::Fake;
-use crate::home::{Home, Ran, home_of};
+use crate::home::{Home, Ran, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password=pw";
-
-fn home() -> Home {
-    home_of(&Fake::start(&["eu-west1", "us-central1"], &[]))
-}
 
 fn run(home: &Home, line: &str) -> Ran {
     home.pi(&Vec::from_iter(line.split(' ')))
@@ -19,7 +14,7 @@ fn run(home: &Home, line: &str) -> Ran {
 
 #[test]
 fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
-    let home = home();
+    let home = two_regions();
     let closed = |line: &str| {
         // Another test's child may briefly inherit the reader of a pipe, and so keep it open.
         let (writer, _reader) = UnixStream::pair().unwrap();
@@ -39,7 +34,7 @@ fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
 
 #[test]
 fn a_dry_run_stores_nothing_wherever_its_option_stands() {
-    let home = home();
+    let home = two_regions();
     let manifest = run(&home, &format!("create --dry-run -o yaml secret docker-registry a {LOGIN}"));
     home.file("a.yaml", &manifest.out, 0o600);
 
@@ -51,7 +46,7 @@ fn a_dry_run_stores_nothing_wherever_its_option_stands() {
 
 #[test]
 fn every_change_warns_of_an_empty_option() {
-    let home = home();
+    let home = two_regions();
     for line in ["label secrets a b=c", "pod create a --image=b", "machine delete a", "cluster drain 1"] {
         let ran = run(&home, &format!("{line} --context="));
         assert_eq!(ran.err.matches("--context is empty").count(), 1, "{ran:?}");
@@ -60,7 +55,8 @@ fn every_change_warns_of_an_empty_option() {
 
 #[test]
 fn a_failed_key_rotation_names_the_regions_that_it_skips() {
-    run(&home(), "cluster rotate-key --all-regions").fails(1, "`pi cluster rotate-key -r us-central1`");
+    run(&two_regions(), "cluster rotate-key --all-regions")
+        .fails(1, "`pi cluster rotate-key -r us-central1`");
 }
 
 #[test]

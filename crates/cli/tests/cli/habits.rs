@@ -5,13 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::fake::Fake;
-use crate::home::{Home, client_of, create, home_of};
+use crate::home::{Home, client_of, create, home_of, two_regions};
 
 const ID: &str = "--request-id";
-
-fn home() -> Home {
-    home_of(&Fake::start(&["eu-west1", "us-central1"], &[]))
-}
 
 /// The payload's registries and users, such as `quay.io=bob`.
 fn logins(home: &Home, name: &str) -> Vec<String> {
@@ -23,7 +19,7 @@ fn logins(home: &Home, name: &str) -> Vec<String> {
 
 #[test]
 fn a_new_password_keeps_registry_and_username() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io", "--docker-email=b@c.d"]).prints("secret/x created\n");
     let update = ["secret", "update", "x", "--docker-password-stdin"];
     let note = "note: the new password is for quay.io (user bob), as in secret \"x\". No history shows who \
@@ -81,7 +77,7 @@ fn a_password_update_keeps_a_concurrently_added_login() {
 
 #[test]
 fn a_new_password_for_one_of_several_registries_keeps_the_others() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io"]);
     let gcr = ["--docker-server=gcr.io", "--docker-username=al", "--merge"];
     let update = ["secret", "update", "x", "--docker-password-stdin"];
@@ -95,7 +91,7 @@ fn a_new_password_for_one_of_several_registries_keeps_the_others() {
 
 #[test]
 fn an_update_never_guesses_a_registry() {
-    let home = home();
+    let home = two_regions();
     let stored =
         r#"{"auths":{"a.io":{"username":"u","password":"p"},"b.io":{"username":"u","password":"p"}}}"#;
     home.pi_stdin(&["secret", "create", "x", "--from-file=-"], stored).prints("secret/x created\n");
@@ -118,7 +114,7 @@ fn an_update_never_guesses_a_registry() {
 
 #[test]
 fn a_list_of_registries_is_refused_as_an_address() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &["--docker-server=a.io"]);
     for server in ["--docker-server=a.io,b.io", "--docker-server=a.io;b.io", "--docker-server=a.io, b.io"] {
         create(&home, "y", &[server]).fails(2, "takes one registry");
@@ -130,7 +126,7 @@ fn a_list_of_registries_is_refused_as_an_address() {
 
 #[test]
 fn a_new_password_reaches_every_spelling_of_its_registry() {
-    let home = home();
+    let home = two_regions();
     let stored = r#"{"auths":{"r.io":{"auth":"Ym9iOm9sZA=="},"r.io:443":{"auth":"Ym9iOm9sZA=="}}}"#;
     home.pi_stdin(&["secret", "create", "x", "--from-file=-"], stored).prints("secret/x created\n");
     let update = |more: &[&str]| {
@@ -149,7 +145,7 @@ fn a_new_password_reaches_every_spelling_of_its_registry() {
 
 #[test]
 fn an_annotation_with_the_password_is_not_sent() {
-    let home = home();
+    let home = two_regions();
     let created = create(&home, "x", &["--annotation=cause=--docker-password=pw", "--annotation=owner=web"]);
     assert!(created.err.contains("annotation cause was dropped"), "{created:?}");
     home.pi(&["get", "secrets", "x", "-o", "jsonpath={.metadata.annotations}"]).prints(r#"{"owner":"web"}"#);
@@ -213,7 +209,7 @@ fn a_manifest_from_another_region_is_copied_with_a_warning_but_not_deleted() {
 
 #[test]
 fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &["--docker-server=quay.io", "-l", "team=a,tier=b"]);
     let update = ["secret", "update", "x", "--docker-username=al", "--docker-password-stdin"];
     let gcr = [&update[..], &["--docker-server=gcr.io"]].concat();
@@ -236,7 +232,7 @@ fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
 
 #[test]
 fn single_labels_are_set_and_removed() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &["-l", "team=a"]);
     home.pi(&["label", "secret", "x", "tier=b"]).prints("secret/x labeled\n");
     home.pi(&["label", "secret", "x", "tier=b"]).prints("secret/x not labeled\n");
@@ -251,7 +247,7 @@ fn single_labels_are_set_and_removed() {
 
 #[test]
 fn templates_and_sorting_work_as_in_kubectl() {
-    let home = home();
+    let home = two_regions();
     for name in ["a", "b"] {
         create(&home, name, &["-l", if name == "a" { "rank=2" } else { "rank=1" }]);
     }
@@ -267,7 +263,7 @@ fn templates_and_sorting_work_as_in_kubectl() {
 
 #[test]
 fn delete_supports_dry_run_and_boolean_flag_values() {
-    let home = home();
+    let home = two_regions();
     create(&home, "x", &[]);
     home.pi(&["delete", "secret", "x", "--dry-run"]).prints("secret \"x\" deleted (dry run)\n");
     home.pi(&["secret", "delete", "--all", "-A", "--dry-run=server"])
@@ -283,7 +279,7 @@ fn delete_supports_dry_run_and_boolean_flag_values() {
 #[test]
 fn deleting_secrets_but_not_pods_is_a_partial_success() {
     // The fake has no pod service, so every request for pods fails.
-    let home = home();
+    let home = two_regions();
     for objects in [["secrets/x", "pods/x"], ["secrets,pods", "--all"]] {
         create(&home, "x", &["--docker-server=127.0.0.1:1"]);
         let ran = home.pi(&[&["delete"], &objects[..]].concat());
@@ -420,7 +416,7 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
 
 #[test]
 fn create_secret_generic_accepts_dockerconfigjson() {
-    let home = home();
+    let home = two_regions();
     home.file("config.json", r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"}}}"#, 0o600);
     let generic = ["create", "secret", "generic", "x", "--from-file=.dockerconfigjson=config.json"];
     home.pi(&[&generic[..], &["--type=kubernetes.io/dockerconfigjson"]].concat())
@@ -442,7 +438,7 @@ fn a_manifest_far_over_the_quota_is_not_sent_whole() {
              stringData: {{.dockerconfigjson: '{{\"auths\":{{\"r.io\":{{\"auth\":\"Ym9iOnB3\"}}}}}}'}}\n"
         )
     };
-    let ran = home().pi_stdin(&["create", "-f", "-"], &(0..150).map(document).collect::<String>());
+    let ran = two_regions().pi_stdin(&["create", "-f", "-"], &(0..150).map(document).collect::<String>());
     assert_eq!((ran.code, ran.out.lines().count(), ran.err.matches("quota exceeded").count()), (3, 8, 100));
     assert!(ran.err.ends_with("The remaining 42 objects were not sent\n"), "{}", ran.err);
 }

@@ -122,6 +122,11 @@ pub fn home_of(fake: &Fake) -> Home {
     client_of(fake).var("PI_TOKEN", "insecure:acme").var("PI_REGION", "us-central1")
 }
 
+/// The tenant of [`home_of`], in a cluster that also has `eu-west1`.
+pub fn two_regions() -> Home {
+    home_of(&Fake::start(&["eu-west1", "us-central1"], &[]))
+}
+
 /// Creates a secret with the login `bob:pw`.
 pub fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
     let args = ["secret", "create", name, "--docker-username=bob", "--docker-password-stdin"];

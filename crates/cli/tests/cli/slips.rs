@@ -1,8 +1,7 @@
 //! Valid commands that the user probably did not mean get a warning. They are refused if their harm
 //! would be final.
 
-use crate::fake::Fake;
-use crate::home::{Home, Ran, home_of};
+use crate::home::{Home, Ran, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password-stdin";
 const UNDO: &str = "`pi secret rollback db -n default -r us-central1`";
@@ -13,7 +12,7 @@ fn run(home: &Home, line: &str, stdin: &str) -> Ran {
 
 /// A tenant with the secret `db`.
 fn home() -> Home {
-    let home = home_of(&Fake::start(&["eu-west1", "us-central1"], &[]));
+    let home = two_regions();
     assert_eq!(run(&home, &format!("secret create db {LOGIN}"), "good").err, "");
     home
 }
