@@ -4,13 +4,9 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use crate::home::{Home, Ran, two_regions};
+use crate::home::{Home, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password=pw";
-
-fn run(home: &Home, line: &str) -> Ran {
-    home.pi(&Vec::from_iter(line.split(' ')))
-}
 
 #[test]
 fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
@@ -26,43 +22,42 @@ fn a_closed_output_stops_no_change_and_exit_code_1_means_none() {
     }
 
     assert_eq!(closed("secret delete --all --all-regions --dry-run"), Some(1));
-    assert_eq!(run(&home, "secret list --all-regions -o name").out.lines().count(), 6);
+    assert_eq!(home.run("secret list --all-regions -o name").out.lines().count(), 6);
     assert_eq!(closed("secret delete --all --all-regions"), Some(3));
-    run(&home, "secret list --all-regions -o name").prints("");
+    home.run("secret list --all-regions -o name").prints("");
     assert_eq!(closed("config set-context new"), Some(3));
 }
 
 #[test]
 fn a_dry_run_stores_nothing_wherever_its_option_stands() {
     let home = two_regions();
-    let manifest = run(&home, &format!("create --dry-run -o yaml secret docker-registry a {LOGIN}"));
+    let manifest = home.run(&format!("create --dry-run -o yaml secret docker-registry a {LOGIN}"));
     home.file("a.yaml", &manifest.out, 0o600);
 
-    run(&home, "secret import -f a.yaml --dry-run=client").prints("default: secret/a created (dry run)\n");
-    run(&home, &format!("create --dry-run=server secret docker-registry a {LOGIN} --dry-run=none"))
+    home.run("secret import -f a.yaml --dry-run=client").prints("default: secret/a created (dry run)\n");
+    home.run(&format!("create --dry-run=server secret docker-registry a {LOGIN} --dry-run=none"))
         .prints("secret/a created (server dry run)\n");
-    run(&home, "secret list -o name").prints("");
+    home.run("secret list -o name").prints("");
 }
 
 #[test]
 fn every_change_warns_of_an_empty_option() {
     let home = two_regions();
     for line in ["label secrets a b=c", "pod create a --image=b", "machine delete a", "cluster drain 1"] {
-        let ran = run(&home, &format!("{line} --context="));
+        let ran = home.run(&format!("{line} --context="));
         assert_eq!(ran.err.matches("--context is empty").count(), 1, "{ran:?}");
     }
 }
 
 #[test]
 fn a_failed_key_rotation_names_the_regions_that_it_skips() {
-    run(&two_regions(), "cluster rotate-key --all-regions")
-        .fails(1, "`pi cluster rotate-key -r us-central1`");
+    two_regions().run("cluster rotate-key --all-regions").fails(1, "`pi cluster rotate-key -r us-central1`");
 }
 
 #[test]
 fn variables_keep_their_order_and_names_their_spelling() {
     let home = Home::new();
-    let pod = run(&home, "pod create a --image=b --env Z=1 --env A=$(Z) --dry-run -o yaml").out;
+    let pod = home.run("pod create a --image=b --env Z=1 --env A=$(Z) --dry-run -o yaml").out;
     assert!(pod.split_once("name: Z").unwrap().1.contains("name: A"), "{pod}");
 
     home.pi(&["config", "set-context", "pi eu", "--user=a"]).prints("Context \"pi eu\" created.\n");

@@ -54,6 +54,15 @@ impl Home {
         self.pi_with(args, stdin, self.directory.path())
     }
 
+    /// Runs `pi` with the words of `line`.
+    pub fn run(&self, line: &str) -> Ran {
+        self.run_stdin(line, "")
+    }
+
+    pub fn run_stdin(&self, line: &str, stdin: &str) -> Ran {
+        self.pi_stdin(&Vec::from_iter(line.split(' ')), stdin)
+    }
+
     /// `pi` in this home directory.
     pub fn command(&self) -> Command {
         self.program(env!("CARGO_BIN_EXE_pi"))

@@ -137,7 +137,7 @@ fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
 fn removing_the_last_copy_of_a_secret_key_from_the_configuration_names_its_credential() {
     let home = Home::new();
     let pi = |line: &str| {
-        let ran = home.pi(&Vec::from_iter(line.split(' ')));
+        let ran = home.run(line);
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.err.contains("Warning: the secret key of credential PIAK")
     };

@@ -38,10 +38,6 @@ fn shared_files(fake: &Fake) -> [String; 2] {
     ]
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 #[test]
 fn a_login_gets_no_input_and_does_not_count_against_the_request_timeout() {
     let fake = Fake::start(&["eu"], &[]);
@@ -50,22 +46,22 @@ fn a_login_gets_no_input_and_does_not_count_against_the_request_timeout() {
     let set = "config set-credentials sso --exec-command sh --exec-env WHO=alice --exec-arg login.sh";
 
     // The login takes longer than the 5 s of a read.
-    home.pi(&words(&format!("{set} --exec-arg 6"))).prints("User \"sso\" set.\n");
+    home.run(&format!("{set} --exec-arg 6")).prints("User \"sso\" set.\n");
     assert!(home.pi(&["get", "secrets", "-o=name"]).prints("").err.contains("Opening a browser for alice"));
 
-    home.pi(&words(set)).prints("User \"sso\" set.\n");
+    home.run(set).prints("User \"sso\" set.\n");
     let create = "secret create a --docker-server=r.test --docker-username=bob --docker-password-stdin";
-    assert_eq!(home.pi_stdin(&words(create), "password").code, 0);
+    assert_eq!(home.run_stdin(create, "password").code, 0);
     assert_eq!(std::fs::read(home.path("input")).unwrap(), b"");
     assert!(!home.pi(&["config", "view"]).out.contains("alice"));
 
-    home.pi(&words(&format!("{set} --exec-interactive-mode Always"))).prints("User \"sso\" set.\n");
+    home.run(&format!("{set} --exec-interactive-mode Always")).prints("User \"sso\" set.\n");
     home.pi(&["get", "secrets"]).fails(1, "standard input is not a terminal");
 
     // Another identity replaces the command, and the two cannot be combined.
-    home.pi(&words(&format!("{set} --insecure-tenant acme"))).fails(2, "cannot be combined");
-    home.pi(&words(&format!("{set} --exec-env canary"))).fails(2, "expected NAME=VALUE");
-    home.pi(&words("config set-credentials sso --insecure-tenant acme")).prints("User \"sso\" set.\n");
+    home.run(&format!("{set} --insecure-tenant acme")).fails(2, "cannot be combined");
+    home.run(&format!("{set} --exec-env canary")).fails(2, "expected NAME=VALUE");
+    home.run("config set-credentials sso --insecure-tenant acme").prints("User \"sso\" set.\n");
     assert!(!home.pi(&["config", "view"]).out.contains("exec"));
 }
 
@@ -76,16 +72,16 @@ fn a_command_from_another_file_runs_only_after_consent() {
         let home = home();
         home.file("shared", &text, 0o600);
 
-        let refused = home.pi_stdin(&words("config import shared"), "y\n");
+        let refused = home.run_stdin("config import shared", "y\n");
         assert!(!refused.fails(1, "--allow-exec").err.contains("canary"), "{refused:?}");
         if text.starts_with("kind: Credential") {
-            home.pi(&words("--config shared get secrets")).fails(1, "; pi config import FILE --allow-exec`");
-            home.pi(&words("config set-credentials a --from-file shared")).fails(1, "--allow-exec");
+            home.run("--config shared get secrets").fails(1, "; pi config import FILE --allow-exec`");
+            home.run("config set-credentials a --from-file shared").fails(1, "--allow-exec");
         }
         assert!(!home.path(".pi").exists() && !home.path("ran").exists());
 
         for _ in 0..2 {
-            assert_eq!(home.pi(&words("config import shared --allow-exec")).code, 0);
+            assert_eq!(home.run("config import shared --allow-exec").code, 0);
         }
         assert_eq!(home.pi(&["config", "view"]).out.matches("command: sh").count(), 1);
         assert!(!home.path("ran").exists());
@@ -103,8 +99,8 @@ fn editing_another_users_configuration_does_not_accept_its_command() {
         return;
     }
 
-    home.pi(&words("--config shared config use-context c")).fails(1, "belongs to another user");
-    home.pi(&words("--config shared get secrets")).fails(1, "was not run");
+    home.run("--config shared config use-context c").fails(1, "belongs to another user");
+    home.run("--config shared get secrets").fails(1, "was not run");
     assert!(!home.path("ran").exists());
 }
 

@@ -1,19 +1,15 @@
 //! Valid commands that the user probably did not mean get a warning. They are refused if their harm
 //! would be final.
 
-use crate::home::{Home, Ran, two_regions};
+use crate::home::{Home, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password-stdin";
 const UNDO: &str = "`pi secret rollback db -n default -r us-central1`";
 
-fn run(home: &Home, line: &str, stdin: &str) -> Ran {
-    home.pi_stdin(&line.split(' ').collect::<Vec<_>>(), stdin)
-}
-
 /// A tenant with the secret `db`.
 fn home() -> Home {
     let home = two_regions();
-    assert_eq!(run(&home, &format!("secret create db {LOGIN}"), "good").err, "");
+    assert_eq!(home.run_stdin(&format!("secret create db {LOGIN}"), "good").err, "");
     home
 }
 
@@ -28,7 +24,7 @@ fn manifest(password: &str) -> String {
 #[test]
 fn an_unlikely_password_gets_a_warning_and_the_way_back() {
     let home = home();
-    let update = |password| run(&home, &format!("secret update db {LOGIN}"), password);
+    let update = |password| home.run_stdin(&format!("secret update db {LOGIN}"), password);
     for odd in
         ["$PW", "${pw}", "${{ secrets.PW }}", "{{ .pw }}", "<pw>", "%PW%", "null", "a\nb", "\"a\"", "TOKEN=a"]
     {
@@ -40,11 +36,11 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
         assert_eq!(update(real).err, "", "{real}");
     }
 
-    let applied = run(&home, "apply -f -", &manifest("${PW}"));
+    let applied = home.run_stdin("apply -f -", &manifest("${PW}"));
     assert!(applied.err.contains("unexpanded variable") && applied.err.contains(UNDO), "{applied:?}");
-    let created = run(&home, &format!("secret create new {LOGIN}"), "a\nb");
+    let created = home.run_stdin(&format!("secret create new {LOGIN}"), "a\nb");
     assert!(created.err.contains("Warning: the password for r.io "), "{created:?}");
-    run(&home, "secret update db --docker-server=r.io --docker-password -", "pw")
+    home.run_stdin("secret update db --docker-server=r.io --docker-password -", "pw")
         .fails(2, "use --docker-password-stdin");
 }
 
@@ -52,49 +48,49 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
 fn a_purge_makes_no_slip_final() {
     let home = home();
     let typo = format!("secret update db {}", LOGIN.replace("r.io", "t.io"));
-    run(&home, &format!("{typo} --purge"), "pw").fails(2, "would erase the login for r.io");
-    run(&home, &format!("secret update db {LOGIN} --purge"), "$PW").fails(2, "without --purge");
+    home.run_stdin(&format!("{typo} --purge"), "pw").fails(2, "would erase the login for r.io");
+    home.run_stdin(&format!("secret update db {LOGIN} --purge"), "$PW").fails(2, "without --purge");
     for line in ["delete db --purge --namespace=", "update db --purge --context="] {
-        run(&home, &format!("secret {line}"), "").fails(2, "is empty, so --purge would erase");
+        home.run(&format!("secret {line}")).fails(2, "is empty, so --purge would erase");
     }
-    run(&home, "secret delete db --purge --region=", "").fails(2, "no region specified");
-    assert!(run(&home, "secret get db --reveal", "").out.contains("good"));
+    home.run("secret delete db --purge --region=").fails(2, "no region specified");
+    assert!(home.run("secret get db --reveal").out.contains("good"));
 
-    assert!(run(&home, &typo, "pw").err.contains(UNDO));
-    let deleted = run(&home, "secret delete db --namespace=", "");
+    assert!(home.run_stdin(&typo, "pw").err.contains(UNDO));
+    let deleted = home.run("secret delete db --namespace=");
     assert!(deleted.prints("secret \"db\" deleted\n").err.contains("namespace default"), "{deleted:?}");
 }
 
 #[test]
 fn a_region_is_not_taken_for_a_name_unless_a_secret_has_it() {
     let home = home();
-    let delete = || run(&home, "secret delete db -r us-central1 eu-west1", "");
+    let delete = || home.run("secret delete db -r us-central1 eu-west1");
     delete().fails(2, "-r us-central1,eu-west1");
-    run(&home, &format!("secret create eu-west1 {LOGIN}"), "pw");
+    home.run_stdin(&format!("secret create eu-west1 {LOGIN}"), "pw");
     delete().prints("secret \"db\" deleted\nsecret \"eu-west1\" deleted\n");
 }
 
 #[test]
 fn slips_in_manifests_are_explained() {
     let home = home();
-    let twice = run(&home, "apply -f -", &format!("{}---\n{}", manifest("a"), manifest("b")));
+    let twice = home.run_stdin("apply -f -", &format!("{}---\n{}", manifest("a"), manifest("b")));
     assert!(twice.err.contains("document 1 and standard input: document 2 both define"), "{twice:?}");
-    assert_eq!(run(&home, "apply -f -", &manifest("c")).err, "");
+    assert_eq!(home.run_stdin("apply -f -", &manifest("c")).err, "");
 
     let moved = manifest("c").replace("r.io", "t.io").replace("name: db", "name: db, labels: {a: b}");
-    let moved = run(&home, "apply -f -", &moved);
+    let moved = home.run_stdin("apply -f -", &moved);
     assert!(moved.err.contains("login for r.io was removed") && moved.err.contains(UNDO), "{moved:?}");
 
-    run(&home, "apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "namespace: unknown field");
-    let export = run(&home, "secret get db -o yaml", "").out;
-    run(&home, "apply -f -", &export).fails(1, "`pi secret rollback db`");
+    home.run_stdin("apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "namespace: unknown field");
+    let export = home.run("secret get db -o yaml").out;
+    home.run_stdin("apply -f -", &export).fails(1, "`pi secret rollback db`");
 }
 
 #[test]
 fn habits_from_other_tools_get_a_hint() {
     let home = home();
     let update = format!("secret update db {LOGIN}");
-    run(&home, "config set-context first -n a", "");
+    home.run("config set-context first -n a");
     for (line, stdin, hint) in [
         (update.replace("bob", "ghp_0123456789abcdefghij").as_str(), "bob", "are swapped"),
         (&update, "Ym9iOmNhbmFyeQ==", "USERNAME:PASSWORD in base64"),
@@ -107,7 +103,7 @@ fn habits_from_other_tools_get_a_hint() {
         ("secret list -e PIAKAAAAAAAAAAAAAAAAAAAA -k REDACTED", "", "--raw"),
         ("config set-context second", "", "use-context"),
     ] {
-        let ran = run(&home, line, stdin);
+        let ran = home.run_stdin(line, stdin);
         assert!(ran.err.contains(hint) && !ran.err.contains("canary"), "{line}: {ran:?}");
     }
 }
