@@ -10,7 +10,7 @@ use crate::args::{Cli, examples};
 /// The width of Markdown prose in this project.
 const COLUMNS_MAX: usize = 100;
 
-const INTRODUCTION: &str = include_str!("docs/introduction.txt");
+const INTRODUCTION: &str = include_str!("docs_introduction.txt");
 
 /// The rows that the page has, each with the command under which it stands.
 type Described = BTreeMap<String, String>;
