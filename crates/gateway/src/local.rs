@@ -117,7 +117,8 @@ mod tests {
             {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 let reads = ["Get", "List", "Watch", "Access", "Status", "Inspect", "Backup"];
-                let reads = reads.iter().any(|name| method.name().starts_with(name));
+                let reads =
+                    service.name() == "DryRuns" || reads.iter().any(|name| method.name().starts_with(name));
                 assert_eq!(
                     pi_proto::methods::only_reads(&path),
                     reads,

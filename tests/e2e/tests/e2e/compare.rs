@@ -83,8 +83,8 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
     let key = cluster.dir().join("writer.yaml");
     run(&pi, &format!("credential create writer --tenant=acme --role=write --output={}", key.display()), 0)
         .await;
-    let writer = Pi::with_config(key);
-    await_advice(&writer, &update, 0, "left out").await;
+    run(&pi, &format!("config set-credentials writer --from-file={}", key.display()), 0).await;
+    await_advice(&pi, &format!("{update} --user=writer"), 0, &format!("left out {EU}")).await;
 
     // With this timeout, a command that waited for the region would outlast the test.
     cluster.stop(Role::Region, EU, 1).await.unwrap();
