@@ -132,7 +132,6 @@ impl Frontend for Console<'_> {
     }
 
     fn change(&self, line: &str) {
-        self.cx.changes.record();
         self.cx.line(line.to_owned());
         if let Err(failure) = self.cx.check_output() {
             // The first failure ends the command.
