@@ -187,5 +187,10 @@ fn masked(bytes: &[u8]) -> String {
         _ if line.contains("PIAK") => replace_pattern(line, "PIAK*", "<key>"),
         _ => line.to_owned(),
     };
-    Vec::from_iter(text.lines().filter(is_kept).map(mask)).join("\n")
+    let mut lines = Vec::from_iter(text.lines().filter(is_kept).map(mask));
+
+    // A change is reported when its region answers, and regions answer in any order.
+    let is_answer = |line: &str| line.split(' ').any(|word| ["us:", "eu:"].contains(&word));
+    lines.split_mut(|line| !is_answer(line)).for_each(<[_]>::sort);
+    lines.join("\n")
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 const SAMPLES: &[(&str, &str)] = &[
     ("cluster {verb} -r {self}", "cluster add-node"),
     ("rotate {} {} {}", "rotate ca add FILE"),
+    ("pi {path}", "pi version"),
     ("{noun}", "secret"),
     ("{kind}", "secret"),
     ("{verb}", "update"),
