@@ -45,6 +45,8 @@ use world::{Plan, Summary};
 const RERUN_SEEDS: usize = 3;
 /// Prefix of the violation that reports nondeterminism.
 const DIFFER: &str = "two runs differ";
+/// The start of the violation of a run that a node's panic has ended.
+const NODE_PANICKED: &str = "Ended: a node aborted";
 /// Number of failures that are shrunk and saved with their history.
 const EXAMPLES: usize = 3;
 /// Seeds that once failed.
@@ -169,7 +171,12 @@ fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&Pat
     let cause = String::from_utf8_lossy(&output.stderr);
     let cause: Vec<_> =
         cause.lines().chain(stdout.lines()).filter(|line| !line.trim().is_empty()).take(6).collect();
-    let ended = format!("the run ended with {}: {}", output.status, cause.join(" | "));
+
+    // A panic in Raft would abort a real node. Any other crash may be the simulation's own.
+    let is_of_node =
+        cause.first().is_some_and(|line| line.contains("panicked at") && line.contains("/openraft-"));
+    let what = if is_of_node { NODE_PANICKED } else { "the run ended" };
+    let ended = format!("{what} with {}: {}", output.status, cause.join(" | "));
     Ok(Summary { seed, violations: vec![ended], ..Summary::default() })
 }
 
@@ -328,9 +335,10 @@ fn shrink(arguments: &Arguments, failed: &Summary) -> Result<()> {
 }
 
 /// The lowest seed that caught a planted bug, and its violation. Runs that crashed before checking
-/// don't count.
+/// don't count, unless a node panicked.
 fn caught<'a>(arguments: &Arguments, total: &'a Total) -> Option<(u64, &'a String)> {
-    let checked = total.failed.iter().filter(|summary| !summary.trace.is_empty());
+    let has_panicked = |summary: &Summary| summary.violations.iter().any(|it| it.starts_with(NODE_PANICKED));
+    let checked = total.failed.iter().filter(|summary| !summary.trace.is_empty() || has_panicked(summary));
     let broken = checked.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));
     let rule = arguments.caught_as.as_deref().unwrap_or_default();
     broken.filter(|(_, broken)| broken.starts_with(rule)).min_by_key(|(seed, _)| *seed)
