@@ -66,7 +66,8 @@ impl Mask {
             text = replace_pattern(&text, pattern, replacement);
         }
 
-        let mut lines: Vec<&str> = text.split_inclusive('\n').filter(|line| !depends_on_speed(line)).collect();
+        let mut lines: Vec<&str> =
+            text.split_inclusive('\n').filter(|line| !depends_on_speed(line)).collect();
 
         // Regions answer in any order.
         if lines.iter().all(|line| region_of(line).is_some()) {
