@@ -52,7 +52,7 @@ const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// the watches of a dead gateway keep the places that they need to resume through another one.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// On a slow link, the ping waits behind the data of a backup.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(7);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The limit on streams that a client resets before they are accepted (HTTP/2 rapid reset attack).
 const PENDING_RESETS_MAX: usize = 64;
 
