@@ -118,6 +118,9 @@ fn unpack(commit: &str, source: &Path) -> Result<()> {
     step::output(Command::new("tar").arg("-xmf").arg(&archive).current_dir(source))?;
     fs::remove_file(archive)?;
 
+    // With other compiler flags than ours, cargo would compile all dependencies again.
+    step::output(Command::new("cp").arg("-r").arg(step::root().join(".cargo")).arg(source))?;
+
     let manifest = fs::read_to_string(source.join("Cargo.toml"))?;
     if !manifest.contains("[profile.quick]") {
         fs::write(source.join("Cargo.toml"), manifest + QUICK_PROFILE)?;
