@@ -12,27 +12,12 @@ use crate::step;
 /// The build or the benchmark failed.
 pub fn run(args: &[String]) -> Result<()> {
     eprintln!("Building the release profile. RocksDB comes out of ccache if it was ever compiled here.");
-    step::run(
-        "build (release)",
-        // Not the whole workspace: the simulation enables tokio's paused time, which slows down
-        // every clock read.
-        &mut step::cargo(&[
-            "build",
-            "-p",
-            "pi-region",
-            "-p",
-            "pi-gateway",
-            "-p",
-            "pi-cli",
-            "-p",
-            "pi-plugins",
-            "-p",
-            "pi-bench",
-            "--bins",
-            "--release",
-            "--locked",
-        ]),
-    )?;
+    // The same programs as in the packages. Not the whole workspace: the simulation enables
+    // tokio's paused time, which slows down every clock read.
+    let packages = ["region", "gateway", "cli", "plugins", "kubelet", "dev", "bench"];
+    let mut build = step::cargo(&["build", "--bins", "--release", "--locked"]);
+    step::run("build (release)", build.args(packages.map(|name| format!("--package=pi-{name}"))))?;
+
     let bin = step::bin_dir("release")?;
     let mut bench = Command::new(bin.join("pi-bench"));
     bench.env("PI_BIN_DIR", &bin).args(args);

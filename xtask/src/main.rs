@@ -4,6 +4,7 @@ mod bench;
 mod chaos;
 mod chart;
 mod compat;
+mod cross;
 mod dev;
 mod fuzz;
 mod package;
@@ -37,8 +38,10 @@ Tasks:
   compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
   verify              read-only checks: format, repository rules, lints, dependencies
   fix                 format and apply the lints' suggestions
-  package [--out DIR] [--bin-dir DIR]
-                      release build, then Debian packages, tarball, image and charts (docs/install.md)
+  package [--clients] [--target ARCH]… [--out DIR] [--bin-dir DIR]…
+                      release build, then Debian packages, tarball, static clients, image and
+                      charts (docs/install.md)
+  cross arm64|macos   test the packages for arm64 in an emulator, or compile the clients for macOS
   bench [-- ARGS…]    release build, then the benchmark beside other systems (docs/benchmarks.md)
   fuzz [TARGET] [--cost] [--seconds N] [--seed N]
                       feed decoders with mutated input; findings go to tests/fuzz/corpus.
@@ -66,7 +69,8 @@ fn main() -> ExitCode {
         "compat" => setup::run(Demo).and_then(|()| test::run_against_release(&rest)),
         "verify" => setup::run(Build).and_then(|()| verify::run(Profile::Quick)),
         "fix" => setup::run(Build).and_then(|()| verify::fix()),
-        "package" => setup::run(Build).and_then(|()| package::run(&rest)),
+        "package" => package::run(&rest),
+        "cross" => cross::run(&rest),
         "bench" => setup::run(Build).and_then(|()| bench::run(&rest)),
         "fuzz" => setup::run(Build).and_then(|()| fuzz::run(&rest)),
         "chaos" => setup::run(Test).and_then(|()| chaos::run(&rest)),

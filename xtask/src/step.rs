@@ -131,6 +131,15 @@ pub fn cache() -> Result<PathBuf> {
     Ok(cache.context("neither XDG_CACHE_HOME nor HOME is set")?.join("pi-secrets"))
 }
 
+/// Fails unless Rust's standard library for `triple` is installed.
+pub fn require_rust_target(triple: &str) -> Result<()> {
+    let dir = output(Command::new("rustc").args(["--print=target-libdir", "--target", triple]))?;
+    if !Path::new(String::from_utf8(dir)?.trim_end()).is_dir() {
+        bail!("Rust's library for {triple} is missing. Install it with: rustup target add {triple}");
+    }
+    Ok(())
+}
+
 pub fn on_path(program: &str) -> bool {
     std::env::var_os("PATH")
         .is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).is_file()))

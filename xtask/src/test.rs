@@ -124,6 +124,24 @@ pub fn run_against_release(args: &[String]) -> Result<()> {
     summary.conclude(SkipPolicy::from_environment())
 }
 
+/// Runs the tests that match `filters` with the programs in `dir`.
+///
+/// # Errors
+/// The build or a test failed.
+pub fn run_with_programs(filters: &[&str], dir: &Path) -> Result<()> {
+    let programs = Program::build_all(Profile::Quick)?;
+    let mut summary = Summary::default();
+    for &filter in filters {
+        let mut jobs =
+            select(&programs, &Options { filters: vec![filter.to_owned()], ..Options::default() })?;
+        for job in &mut jobs {
+            job.command.env("PI_BIN_DIR", dir);
+        }
+        runner::run(jobs, &mut summary)?;
+    }
+    summary.conclude(SkipPolicy::from_environment())
+}
+
 /// Names the released programs for the tests in `tests/e2e/tests/e2e/compat`.
 fn use_release(jobs: &mut [Job], released: &Path) {
     for job in jobs {

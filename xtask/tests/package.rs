@@ -30,6 +30,12 @@ impl Scratch {
         assert!(ran.status.success(), "{script}\n{out}{}", String::from_utf8_lossy(&ran.stderr));
         out
     }
+
+    #[track_caller]
+    fn fails(&self, script: &str, error: &str) {
+        let ran = self.run(script);
+        assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains(error), "{ran:?}");
+    }
 }
 
 impl Drop for Scratch {
@@ -49,9 +55,10 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
     dir.ok(r#"umask 077; DPKG_DEB_COMPRESSOR_TYPE=none "$XTASK" package --bin-dir "$PI_BIN_DIR" --out=out"#);
     let charts =
         dir.ok(r#"git -C "$CARGO_MANIFEST_DIR/.." ls-files 'deploy/helm/*/Chart.yaml'"#).lines().count();
-    assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 4 + charts);
-    assert_eq!(dir.ok("ls -A out").lines().count(), 5 + charts);
+    assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 5 + charts);
+    assert_eq!(dir.ok("ls -A out").lines().count(), 6 + charts);
     the_image_is_reproducible_and_runs(&dir);
+    the_clients_need_no_library(&dir);
     for entry in dir.ok("for deb in out/*.deb; do dpkg-deb --contents $deb; done").lines() {
         let fields: Vec<&str> = entry.split_whitespace().collect();
         assert!(["drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--"].contains(&fields[0]), "{entry}");
@@ -103,6 +110,15 @@ fn the_image_is_reproducible_and_runs(dir: &Scratch) {
     }
 }
 
+fn the_clients_need_no_library(dir: &Scratch) {
+    let unpacked = dir.ok("mkdir clients && tar -xvzf out/pi-clients-*-linux-$(uname -m).tar.gz -C clients");
+    assert_eq!(unpacked, "docker-credential-pi\npi\npi-credential-provider\n");
+
+    let headers = dir.ok("readelf --program-headers --dynamic clients/*");
+    assert!(!headers.contains("INTERP") && !headers.contains("NEEDED"), "{headers}");
+    assert!(dir.ok("clients/pi --version").contains(env!("CARGO_PKG_VERSION")));
+}
+
 /// Every document that the extracted programs and units name has been extracted, too.
 fn named_documents_exist(dir: &Scratch) {
     let pattern = r"usr/share/doc/pi-secrets/[A-Za-z0-9/-]+\.(md|ya?ml|toml)";
@@ -117,10 +133,57 @@ fn invalid_options_and_missing_programs_are_named_and_leave_no_files() {
     for (options, error) in [
         ("--bin-dir . --output x", "unknown option \"--output\""),
         ("--bin-dir . --out", "--out needs a directory"),
+        ("--target riscv64", "The targets are amd64 and arm64"),
+        ("--target arm64 --target aarch64", "--target names arm64 twice"),
+        ("--target arm64 --target amd64 --bin-dir .", "one --bin-dir for each --target"),
+        ("--clients --bin-dir . --out .", "/static/docker-credential-pi does not exist"),
         ("--bin-dir . --out .", "/pi does not exist"),
     ] {
-        let ran = dir.run(&format!(r#""$XTASK" package {options}"#));
-        assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains(error), "{ran:?}");
+        dir.fails(&format!(r#""$XTASK" package {options}"#), error);
     }
     assert_eq!(dir.ok("ls -A"), "");
+}
+
+/// Fills the directory with small stand-ins for the image's programs.
+const STAND_INS: &str = "for name in pi pi-region pi-gateway pi-kubelet; do cp /bin/true $name; done";
+const PACK: &str = r#""$CARGO_MANIFEST_DIR/../deploy/image/pack.sh" . pi-secrets test image.tar"#;
+
+#[test]
+fn a_program_of_another_architecture_is_never_packed() {
+    let dir = Scratch::new("architectures");
+    let other_machine = if cfg!(target_arch = "x86_64") { r"\xb7" } else { r"\x3e" };
+    dir.ok(STAND_INS);
+    dir.ok(&format!("printf '{other_machine}' | dd of=pi-gateway bs=1 seek=18 conv=notrunc"));
+
+    dir.fails(PACK, "./pi-gateway is a program for");
+
+    dir.ok("cp pi-gateway pi");
+    dir.fails(r#""$XTASK" package --bin-dir . --out out"#, "/pi is not a program for Linux on");
+}
+
+#[test]
+fn an_image_has_a_history_and_is_only_packed_if_it_works() {
+    let dir = Scratch::new("image");
+    if !dir.run("command -v skopeo && [ $(id -u) = 0 ]").status.success() {
+        pi_test_report::skip("running the image needs skopeo and root");
+        return;
+    }
+    let with_tools = format!("chmod +x tools/*; PATH=$PWD/tools:$PATH {PACK}");
+    dir.ok(&format!("mkdir tools; {STAND_INS}"));
+
+    // Arch Linux prints two paths for the loader.
+    dir.ok(r#"echo '/usr/bin/ldd "$1" | sed -E "s,^\s(/\S+),\1 => /usr\1,"' >tools/ldd"#);
+    dir.ok(&with_tools);
+    // This format needs a history entry for each layer.
+    dir.ok("skopeo copy --quiet --format v2s1 --dest-compress oci-archive:image.tar dir:converted");
+
+    dir.ok(r#"rm image.tar; echo '/usr/bin/ldd "$1" | grep -v libc.so' >tools/ldd"#);
+    dir.fails(&with_tools, "pi does not start in the image");
+
+    // The image asks for a name service that it lacks, as an old glibc without its modules does.
+    let break_names =
+        r#"[ "$1" = / ] || echo "hosts: missing" >"$1/etc/nsswitch.conf"; /usr/sbin/chroot "$@""#;
+    dir.ok(&format!(r#"rm tools/ldd; echo '{break_names}' >tools/chroot; cp "$PI_BIN_DIR/pi" pi"#));
+    dir.fails(&with_tools, "pi cannot resolve a name in the image");
+    assert!(!dir.0.join("image.tar").exists());
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{VERSION, git, text, write};
+use super::{Programs, Target, VERSION, git, text, write};
 use crate::step;
 
 const CHARTS: &str = "deploy/helm/";
@@ -26,13 +26,13 @@ const PLUGINS: [(&str, &str); 2] = [
 ];
 
 /// The package `pi`. It has the manual, because `pi` prints messages that name its pages.
-pub fn client(programs: &Path, usr: &Path) -> Result<()> {
+pub fn client(programs: &Programs, usr: &Path) -> Result<()> {
     program(programs, usr, "pi")?;
     for (name, summary) in PLUGINS {
         program(programs, usr, name)?;
-        help_page(usr, name, 1, summary, "pulling.md")?;
+        help_page(programs.target, usr, name, 1, summary, "pulling.md")?;
     }
-    let pi = || Command::new(usr.join("bin/pi"));
+    let pi = || programs.target.command(&usr.join("bin/pi"));
     step::output(pi().arg("internal-man").arg(usr.join("share/man/man1")))?;
     compress_man_pages(usr)?;
 
@@ -52,14 +52,21 @@ pub fn client(programs: &Path, usr: &Path) -> Result<()> {
 }
 
 /// The package `pi-secrets`. It has no file in `/etc` or `/var`, so dpkg never changes one there.
-pub fn servers(programs: &Path, usr: &Path) -> Result<()> {
+pub fn servers(programs: &Programs, usr: &Path) -> Result<()> {
     for (name, summary) in SERVERS {
         program(programs, usr, name)?;
-        help_page(usr, name, 8, summary, "reference/servers.md")?;
+        help_page(programs.target, usr, name, 8, summary, "reference/servers.md")?;
         copy(&format!("deploy/systemd/{name}.service"), &usr.join(format!("{UNITS}/{name}.service")))?;
     }
     program(programs, usr, "pi-dev")?;
-    help_page(usr, "pi-dev", 1, "run a Pi Secrets cluster on one machine", "reference/servers.md")?;
+    help_page(
+        programs.target,
+        usr,
+        "pi-dev",
+        1,
+        "run a Pi Secrets cluster on one machine",
+        "reference/servers.md",
+    )?;
     compress_man_pages(usr)?;
     copy("deploy/systemd/pi-secrets.sysusers.conf", &usr.join("lib/sysusers.d/pi-secrets.conf"))?;
     copy("LICENSE", &usr.join(DOCUMENTS).join("copyright"))?;
@@ -92,20 +99,28 @@ pub fn adapt_to_usr_local(tree: &Path) -> Result<()> {
     Ok(fs::rename(tree.join(ZSH), tree.join("share/zsh/site-functions"))?)
 }
 
-fn program(programs: &Path, usr: &Path, name: &str) -> Result<()> {
-    let built = programs.join(name);
-    ensure!(built.is_file(), "{} does not exist. Leave out --bin-dir to build all programs", built.display());
+fn program(programs: &Programs, usr: &Path, name: &str) -> Result<()> {
+    let built = programs.dir.join(name);
+    programs.target.check(&built)?;
     fs::create_dir_all(usr.join("bin"))?;
+
     // Function names stay, for backtraces and profiles.
-    step::output(
-        Command::new("strip").args(["--strip-debug", "-o"]).arg(usr.join("bin").join(name)).arg(built),
-    )?;
-    Ok(())
+    let mut strip = Command::new(programs.target.tool("strip"));
+    step::output(strip.args(["--strip-debug", "-o"]).arg(usr.join("bin").join(name)).arg(built)).map(drop)
 }
 
 /// Writes a man page that consists of the program's `--help` and the name of a document.
-fn help_page(usr: &Path, name: &str, section: u8, summary: &str, document: &str) -> Result<()> {
-    let help = text(Command::new(usr.join("bin").join(name)).arg("--help").env_clear().env("COLUMNS", "72"))?;
+fn help_page(
+    target: Target,
+    usr: &Path,
+    name: &str,
+    section: u8,
+    summary: &str,
+    document: &str,
+) -> Result<()> {
+    let mut program = target.command(&usr.join("bin").join(name));
+    program.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("COLUMNS", "72");
+    let help = text(program.arg("--help"))?;
     let help = help.replace('\\', r"\e").replace('-', r"\-").replace('\'', r"\(aq").replace('\n', "\n\\&");
     let page = format!(
         ".TH {name} {section} \"\" \"{name} {VERSION}\" \"Pi Secrets\"\n\
