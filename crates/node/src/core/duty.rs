@@ -44,6 +44,8 @@ pub(crate) trait Duty: Send {
 pub(crate) enum Next {
     Period,
     After(Duration),
+    /// The step failed for this cause, which is logged. The next one follows after the period.
+    Retry(String),
     Never,
 }
 
@@ -56,6 +58,7 @@ pub(crate) async fn run<D: Duty>(core: Arc<Core>, mut duty: D) -> anyhow::Result
             // A new leader refuses proposals for a moment, and a former one has no more work.
             Ok(Next::Period) | Err(Failure::Propose(ProposeError::NotLeader { .. })) => (duty.period(), None),
             Ok(Next::After(pause)) => (pause, None),
+            Ok(Next::Retry(cause)) => (duty.period(), Some(cause)),
             Ok(Next::Never) => return pending().await,
             Err(failure) => (RETRY_AFTER, Some(format!("{:#}", anyhow::Error::from(failure)))),
         };

@@ -16,7 +16,6 @@ use futures::future::join_all;
 use pi_raft::{Change, Member, NodeId};
 
 use super::reachability::ProbeError;
-use super::watch::log_once;
 use crate::operations::Operations;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -138,4 +137,13 @@ async fn search(node: &Operations, id: NodeId, address: &str) {
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }
+}
+
+/// Logs a failure only if it differs from the previous one, because every iteration repeats it.
+fn log_once(done: Result<(), String>, logged: &mut String) {
+    let cause = done.err().unwrap_or_default();
+    if !cause.is_empty() && cause != *logged {
+        tracing::warn!(cause, "cannot update the region's membership or leadership; retrying");
+    }
+    *logged = cause;
 }

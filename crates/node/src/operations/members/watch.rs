@@ -8,8 +8,11 @@ use std::time::Duration;
 use pi_health::leadership::HandOvers;
 use pi_raft::Change;
 use pi_transport::StatusDetail;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
+use crate::Result;
+use crate::core::duty::{self, Duty, Next};
 use crate::operations::Operations;
 use crate::operations::disk::Disks;
 
@@ -22,67 +25,88 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
 pub(crate) async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Result<()> {
-    tokio::join!(inspect(&node, hands_over), maintain(&node));
-    Ok(())
+    let inspecting = async {
+        sleep(CHECK_EVERY).await;
+        let (disks, hand_overs) = (Disks::default(), HandOvers::default());
+        duty::run(node.core.clone(), Inspector { node: node.clone(), hands_over, disks, hand_overs }).await
+    };
+    let maintainer = Maintainer { node: node.clone(), drained: node.drained.subscribe(), unsettled: None };
+
+    let (inspected, maintained) = tokio::join!(inspecting, duty::run(node.core.clone(), maintainer));
+    inspected.and(maintained)
 }
 
-/// While this node leads, checks all nodes' disk space and whether another node should lead.
-async fn inspect(node: &Operations, hands_over: fn() -> bool) {
-    let mut disks = Disks::default();
-    let mut hand_overs = HandOvers::default();
-    let limit = node.core.replica().elections().timing().delay_max();
-    loop {
-        sleep(CHECK_EVERY).await;
-        if !node.core.leads() {
-            disks.forget(&node.local.disk);
-            node.core.refused().clear();
-            hand_overs.follow();
-            continue;
-        }
+/// Checks all nodes' disk space, and whether another node should lead.
+struct Inspector {
+    node: Arc<Operations>,
+    hands_over: fn() -> bool,
+    disks: Disks,
+    hand_overs: HandOvers,
+}
 
+impl Duty for Inspector {
+    const PURPOSE: &str = "inspect the region's nodes";
+
+    fn period(&self) -> Duration {
+        CHECK_EVERY
+    }
+
+    async fn lead(&mut self) -> Result<Next> {
+        let node = &*self.node;
+        let limit = node.core.replica().elections().timing().delay_max();
         let seen = node.collect(StatusDetail::Brief, limit).await;
-        disks.update(&seen, &node.local.disk);
+        self.disks.update(&seen, &node.local.disk);
 
         let health = seen.health();
-        if hands_over()
-            && let Some(to) = hand_overs.decide(&health, Instant::now())
+        if (self.hands_over)()
+            && let Some(to) = self.hand_overs.decide(&health, Instant::now())
         {
             let why = health.describe_defects(health.me);
             tracing::warn!(to, why, "transferring leadership to a healthier node");
             if node.hand_over(to).await.is_err() {
                 tracing::warn!(to, "this node has not heard of a new leader in time");
             }
-            hand_overs.ended(&health, Instant::now());
+            self.hand_overs.ended(&health, Instant::now());
         }
+        Ok(Next::Period)
+    }
+
+    fn follow(&mut self) -> Result<Next> {
+        self.disks.forget(&self.node.local.disk);
+        self.node.core.refused().clear();
+        self.hand_overs.follow();
+        Ok(Next::Period)
     }
 }
 
-/// While this node leads, acts on a drain, finishes abandoned changes and records store ids.
-async fn maintain(node: &Operations) {
-    let mut drained = node.drained.subscribe();
-    let mut unsettled = None;
-    let mut logged = String::new();
-    loop {
-        let is_drained = *drained.borrow_and_update();
-        if node.core.leads() {
-            let mut done = Ok(());
-            if is_drained {
-                done = node.stop_leading().await.map_err(|failure| failure.to_string());
-            }
-            done = done.and(settle(node, &mut unsettled).await).and(node.record_stores().await);
-            log_once(done, &mut logged);
-        }
-        _ = timeout(CHECK_EVERY, drained.changed()).await;
-    }
+/// Acts on a drain, finishes abandoned changes and records store ids.
+struct Maintainer {
+    node: Arc<Operations>,
+    drained: watch::Receiver<bool>,
+    unsettled: Option<(u64, Instant)>,
 }
 
-/// Logs a failure only if it differs from the previous one, because every iteration repeats it.
-pub(super) fn log_once(done: Result<(), String>, logged: &mut String) {
-    let cause = done.err().unwrap_or_default();
-    if !cause.is_empty() && cause != *logged {
-        tracing::warn!(cause, "cannot update the region's membership or leadership; retrying");
+impl Duty for Maintainer {
+    const PURPOSE: &str = "update the region's membership or leadership";
+
+    fn period(&self) -> Duration {
+        CHECK_EVERY
     }
-    *logged = cause;
+
+    async fn changed(&mut self) {
+        _ = self.drained.changed().await;
+    }
+
+    async fn lead(&mut self) -> Result<Next> {
+        let node = &*self.node;
+        let is_drained = *self.drained.borrow_and_update();
+        let mut done = Ok(());
+        if is_drained {
+            done = node.stop_leading().await.map_err(|failure| failure.to_string());
+        }
+        done = done.and(settle(node, &mut self.unsettled).await).and(node.record_stores().await);
+        Ok(done.err().map_or(Next::Period, Next::Retry))
+    }
 }
 
 /// Finishes an abandoned joint consensus. `seen` is its log index and when this node first saw it.
