@@ -86,6 +86,9 @@ impl Sink for &'static Trail {
         self.sync()?;
         for record in serde_json::Deserializer::from_slice(&batch.lines).into_iter::<serde_json::Value>() {
             let record = record?;
+            if Bug::DropsRecords.is_planted() && record["action"] == "delete_secret" {
+                continue;
+            }
             let request_id = record["request_id"].as_str().map(str::to_owned);
             RECORDED.lock().extend(record["node"].as_u64().zip(request_id));
         }

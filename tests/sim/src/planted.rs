@@ -32,6 +32,7 @@ pub enum Bug {
     SnapshotsMisdated,
     ForgetsAnswers,
     HidesStalls,
+    DropsRecords,
 }
 
 impl Bug {

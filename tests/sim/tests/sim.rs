@@ -14,7 +14,7 @@ const SEEDS: &str = "60";
 ///
 /// A change of the product can change what a seed does. The search then continues with the next
 /// seeds. To save that time, record the seed that the test reports.
-const PLANTED: [(&str, &str, u64); 8] = [
+const PLANTED: [(&str, &str, u64); 9] = [
     ("forgets-requests", "TwoAnswers", 3),
     ("appends-unsynced", "Consensus", 1),
     ("votes-unsynced", "Consensus", 8),
@@ -23,6 +23,7 @@ const PLANTED: [(&str, &str, u64); 8] = [
     ("forgets-answers", "TwoAnswers", 1),
     ("hides-stalls", "Liveness", 3522),
     ("hides-stalls", "Honesty", 3522),
+    ("drops-records", "Unaudited", 1),
 ];
 /// The rarest bug shows in about one of 40 worlds, so this many miss it once in 25,000 searches.
 const PLANTED_SEEDS_MAX: &str = "400";
