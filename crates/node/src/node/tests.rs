@@ -10,8 +10,11 @@ use futures::stream::FuturesUnordered;
 use pi_proto::admin::v1::SetQuotaRequest;
 use pi_proto::admin::v1::admin_server::Admin as _;
 use pi_proto::secrets::v1::secrets_server::Secrets;
-use pi_proto::secrets::v1::{AccessRequest, CreateRequest, GetRequest, ListRequest, WatchRequest};
+use pi_proto::secrets::v1::{
+    AccessRequest, CreateRequest, GetRequest, ListRequest, UpdateRequest, WatchRequest,
+};
 use pi_storage::memory::MemoryStore;
+use pi_types::authorize::Action;
 use tonic::Request;
 
 use super::*;
@@ -247,4 +250,34 @@ async fn readers_share_a_view_only_until_the_state_changes() {
     let access = AccessRequest { region: "eu".into(), name: "db".into(), ..Default::default() };
     secrets.access(request(access)).await.unwrap();
     assert!(!Arc::ptr_eq(&held, &core.replica().read_stale()));
+}
+
+fn update_request(password: u64) -> Request<UpdateRequest> {
+    let login = serde_json::json!({ "username": "bob", "password": password.to_string() });
+    let payload = Some(serde_json::json!({ "auths": { "registry.test": login } }).to_string().into_bytes());
+    request(UpdateRequest { region: "eu".into(), name: "first".into(), payload, ..Default::default() })
+}
+
+#[tokio::test]
+async fn a_contended_update_proposes_again_only_with_a_slot() {
+    const UPDATES: u64 = 8;
+    let leader = leader().await;
+    leader.prepare().await;
+    let Services { core, secrets, .. } = &leader.services;
+    let (call, _) =
+        core.admit(update_request(0), |it| &it.region, Action::UpdateSecret, |_| None).await.unwrap();
+    let slots: Vec<_> = std::iter::from_fn(|| core.wait_for_large_slot(&call).now_or_never()?.ok()).collect();
+    assert_eq!(slots.len(), 43, "a caller gets a third of the slots");
+
+    // Without the bound, one update would finish in each round of the log.
+    let mut updates = futures::future::join_all((0..UPDATES).map(|it| secrets.update(update_request(it))));
+    for round in 0..8 * UPDATES {
+        assert!(futures::poll!(&mut updates).is_pending(), "all updates finished without a slot");
+        secrets.create(create_request(&format!("round-{round}"))).await.unwrap();
+    }
+
+    drop(slots);
+    for answer in updates.await {
+        assert!(answer.unwrap().into_inner().changed);
+    }
 }
