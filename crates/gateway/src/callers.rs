@@ -257,6 +257,19 @@ mod tests {
         assert_eq!(began.elapsed(), TIMEOUT / 2);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn by_default_a_token_sends_32_requests_and_queues_up_to_half_of_a_region() {
+        let limits = crate::config::Limits::default();
+        let callers = Callers::new(limits.requests_per_token);
+        let send = |open: usize| request(&callers, "flood", limits.requests_per_region_max - open - 1);
+
+        let sent = fill(&callers, "flood");
+        assert_eq!(sent.len(), 32);
+        let mut queued: Vec<_> = (32..2_048).map(send).collect();
+        assert!(queued.iter_mut().all(|it| it.now_or_never().is_none()));
+        assert!(matches!(send(2_048).now_or_never(), Some(None)));
+    }
+
     /// The window of a caller that always has a queue, after rounds whose answers take these times.
     async fn window_after(rounds_ms: &[u64]) -> usize {
         let callers = Callers::new(2);

@@ -205,6 +205,20 @@ mod tests {
     }
 
     #[test]
+    fn an_address_reaches_each_default_limit() {
+        let (sources, one) = (Sources::new(&Limits::default()), source("192.0.2.1"));
+        let open: Vec<_> = (0..4_096).map(|_| sources.connection(one).unwrap()).collect();
+        assert_eq!(sources.connection(one).err(), Some(TooMany { setting: CONCURRENT, limit: 4_096 }));
+        drop(open);
+
+        // The buckets refill during the test, so a refusal can come later than the burst's end.
+        let refusal = (0..1_000_000).find_map(|_| sources.connection(one).err());
+        assert_eq!(refusal, Some(TooMany { setting: PER_SECOND, limit: 500 }));
+        let answers = (0..1_000_000).position(|_| sources.public_answer(one).is_err());
+        assert!(answers >= Some(8_192), "{answers:?}");
+    }
+
+    #[test]
     fn zero_is_no_limit() {
         let limits = Limits {
             connections_max: 10_000,

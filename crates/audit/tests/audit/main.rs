@@ -1,5 +1,6 @@
 //! Tests of the audit trail on real files: writing, forwarding and tamper detection.
 
+mod defaults;
 mod forwarding;
 mod harness;
 mod shares;

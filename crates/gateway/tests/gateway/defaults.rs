@@ -14,7 +14,7 @@ use crate::following::until;
 use crate::routing::{Gateway, assert_refused, create};
 
 /// No request ends during a test.
-const NO_TIMEOUTS: [(&str, &str); 3] = [
+pub(crate) const NO_TIMEOUTS: [(&str, &str); 3] = [
     ("limits.deadline_default_ms", "600000"),
     ("limits.deadline_max_ms", "600000"),
     ("nodes.silent_after_ms", "60000"),

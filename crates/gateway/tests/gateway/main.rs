@@ -10,3 +10,4 @@ mod reloading;
 mod routing;
 mod support;
 mod tls;
+mod total;

@@ -281,3 +281,22 @@ async fn a_contended_update_proposes_again_only_with_a_slot() {
         assert!(answer.unwrap().into_inner().changed);
     }
 }
+
+fn assert_overloaded(refusal: &tonic::Status) {
+    let reason = pi_proto::status::reason_of(refusal);
+    assert_eq!(reason.as_deref(), Some(pi_proto::reason::OVERLOADED), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_node_takes_its_default_number_of_requests() {
+    let leader = leader().await;
+    leader.prepare().await;
+    let create = |name: &str| leader.services.secrets.create(create_request(name));
+
+    let mut open: Vec<_> = (0..leader.config.plain.limits.requests_max).map(|_| create("open")).collect();
+    assert!(open.iter_mut().all(|it| it.now_or_never().is_none()));
+    assert_overloaded(&create("last").await.unwrap_err());
+
+    drop(open);
+    create("last").await.unwrap();
+}
