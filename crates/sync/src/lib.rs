@@ -35,7 +35,7 @@ use pi_types::{RegionName, SecretName, Selector};
 use crate::controller::Controller;
 pub use crate::kubernetes::Cluster;
 use crate::metrics::Metrics;
-pub use crate::plan::{NAMESPACE as SOURCE_LABEL, is_ownership_key};
+pub use crate::plan::{NAMESPACE as SOURCE_LABEL, is_ownership_key, is_replication_offer};
 use crate::region::Region;
 use crate::report::Report;
 pub use crate::rules::{InvalidRule, Rule, Rules};

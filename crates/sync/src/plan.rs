@@ -4,6 +4,7 @@
 //! copy's labels name its owner and its annotations its origin, so the sync needs no storage.
 
 mod account;
+mod marks;
 mod observed;
 mod step;
 #[cfg(test)]
@@ -19,6 +20,8 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 pub(crate) use self::account::Account;
+use self::marks::is_claim;
+pub use self::marks::{is_ownership_key, is_replication_offer};
 pub(crate) use self::observed::{Observed, handover_patch};
 pub(crate) use self::step::{Step, Write};
 
@@ -48,35 +51,10 @@ const SELECTORS_MAX: usize = 8;
 /// Where kubectl keeps a whole object, including its payload.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The labels and annotations by which kubectl, Helm, Argo CD, Flux and External Secrets Operator
-/// claim an object. A secret in Pi may have them. No copy gets them, or that tool could prune it.
-const CLAIMS: [&str; 15] = [
-    LAST_APPLIED,
-    "applyset.kubernetes.io/part-of",
-    "app.kubernetes.io/instance",
-    "app.kubernetes.io/managed-by",
-    "meta.helm.sh/release-name",
-    "meta.helm.sh/release-namespace",
-    "argocd.argoproj.io/instance",
-    "argocd.argoproj.io/tracking-id",
-    "kustomize.toolkit.fluxcd.io/name",
-    "kustomize.toolkit.fluxcd.io/namespace",
-    "helm.toolkit.fluxcd.io/name",
-    "helm.toolkit.fluxcd.io/namespace",
-    "reconcile.external-secrets.io/created-by",
-    "reconcile.external-secrets.io/data-hash",
-    "reconcile.external-secrets.io/managed",
-];
-
 /// A resource version that no Secret has. A write with it creates a Secret or fails.
 const NO_VERSION: &str = "1";
 
 type Map = BTreeMap<String, String>;
-
-/// Whether a label or an annotation belongs to the tool that manages a Secret, which may be a sync.
-pub fn is_ownership_key(key: &str) -> bool {
-    CLAIMS.contains(&key) || ["secrets.pi/", "helm.sh/"].iter().any(|prefix| key.starts_with(prefix))
-}
 
 /// Whose secrets a sync copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -266,21 +244,20 @@ impl Plan<'_> {
     /// and the former owner of an adopted Secret, which could otherwise delete it.
     pub(crate) fn cleanup_patch(&self, original: &Original, observed: &Observed) -> Option<Value> {
         let is_adopted = self.ownership(observed) == Ownership::User;
-        let claims = is_adopted.then_some(CLAIMS).into_iter().flatten();
-        let revealing = observed.revealing.iter().map(String::as_str);
+        let claims = observed.annotations.keys().filter(|key| is_adopted && is_claim(key));
 
         // The apply would add the annotations of the secret in Pi again.
-        let is_from_pi =
-            |key: &str| !CLAIMS.contains(&key) && original.metadata.annotations.contains_key(key);
-        let keys = revealing.chain(claims.clone()).filter(|key| !is_from_pi(key));
-        let annotations: BTreeMap<&str, Value> = keys.map(|key| (key, Value::Null)).collect();
-        if annotations.is_empty() {
+        let is_from_pi = |key: &str| !is_claim(key) && original.metadata.annotations.contains_key(key);
+        let keys = observed.revealing.iter().filter(|key| !is_from_pi(key)).chain(claims);
+        let annotations: BTreeMap<&String, Value> = keys.map(|key| (key, Value::Null)).collect();
+        if annotations.is_empty() && !is_adopted {
             return None;
         }
 
         let mut metadata = json!({"resourceVersion": observed.version, "annotations": annotations});
         if is_adopted {
-            metadata["labels"] = claims.map(|key| (key, Value::Null)).collect();
+            let labels = observed.labels.keys().filter(|key| is_claim(key));
+            metadata["labels"] = labels.map(|key| (key.as_str(), Value::Null)).collect();
             metadata["ownerReferences"] = Value::Null;
         }
         Some(json!({"metadata": metadata}))
@@ -289,16 +266,14 @@ impl Plan<'_> {
     fn labels(&self, original: &Original) -> Map {
         let own = self.own_labels().map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mut all: Map = original.metadata.labels.clone().into_iter().chain(own).collect();
-        all.retain(|key, _| !CLAIMS.contains(&key.as_str()));
+        all.retain(|key, _| !is_claim(key));
         all
     }
 
     fn annotations(&self, original: &Original, observed: Option<&Observed>) -> Map {
         let secret = &original.metadata;
         let mut all: Map = secret.annotations.clone().into_iter().collect();
-        all.retain(|key, _| {
-            ![RESTORES, SELECTORS].contains(&key.as_str()) && !CLAIMS.contains(&key.as_str())
-        });
+        all.retain(|key, _| ![RESTORES, SELECTORS].contains(&key.as_str()) && !is_claim(key));
         all.insert(UID.to_owned(), secret.uid.clone());
         all.insert(GENERATION.to_owned(), secret.generation.to_string());
         all.insert(REVISION.to_owned(), secret.revision.to_string());

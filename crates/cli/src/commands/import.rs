@@ -4,7 +4,7 @@
 //! It overwrites nothing, so it is safe to repeat. A repetition also shows whether a sync would
 //! change a password when it adopts the Secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use pi_client::reason;
@@ -51,6 +51,7 @@ pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
     if secrets.is_empty() {
         return Err(Failure::local("the input has no secret that Pi can store. Nothing was changed"));
     }
+    warn_of_kept_marks(&secrets, cx);
 
     let check = async |region: Region<'_>| check_quota(region, &secrets).await;
     let (_, checked) = session.read_each(check).await;
@@ -93,6 +94,24 @@ fn choose(candidates: Vec<Candidate>, session: &Session) -> Result<Vec<(Id, NewS
         }
     }
     Ok(chosen.into_iter().collect())
+}
+
+/// Names each label and annotation with a prefix once. It may be the claim of an unknown tool.
+fn warn_of_kept_marks(secrets: &[(Id, NewSecret)], cx: &Context) {
+    let mut named = BTreeSet::new();
+    for (Id { namespace, name, .. }, secret) in secrets {
+        let labels = secret.labels.iter().flat_map(|it| it.as_map().keys()).map(|key| ("label", key));
+        let annotations = secret.annotations.iter().flat_map(|it| it.as_map().keys());
+        for (kind, key) in labels.chain(annotations.map(|key| ("annotation", key))) {
+            if key.contains('/') && named.insert((kind, key)) {
+                cx.warn(&format!(
+                    "the import keeps the {kind} {key} (first on {namespace}/{name}), and a sync writes it \
+                     to the copies. If another controller claims or deletes Secrets by it, import them \
+                     without it"
+                ));
+            }
+        }
+    }
 }
 
 /// Fails unless the tenant's quota has space for all secrets that the region lacks.

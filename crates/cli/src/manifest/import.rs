@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use pi_sync::{SOURCE_LABEL, is_ownership_key};
+use pi_sync::{SOURCE_LABEL, is_ownership_key, is_replication_offer};
 use pi_types::document::Node;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 
@@ -92,6 +92,16 @@ fn left_behind(secret: &Node) -> Vec<String> {
         .collect();
     if matches!(secret.get("immutable"), Some(Node::Bool(true))) {
         warnings.push("it is immutable, so a sync must delete and create it for a new password".to_owned());
+    }
+
+    let sections = ["labels", "annotations"].into_iter().filter_map(|it| secret.get("metadata")?.get(it));
+    let offers = Vec::from_iter(sections.flat_map(Node::keys).filter(|key| is_replication_offer(key)));
+    if !offers.is_empty() {
+        warnings.push(format!(
+            "another controller may replicate it. Stop that controller before a sync adopts the replicas. \
+             These marks stay in Kubernetes: {}",
+            offers.join(", ")
+        ));
     }
     warnings
 }

@@ -309,8 +309,9 @@ fn a_deleted_copy_that_a_finalizer_holds_is_reported() {
 fn an_adopted_secret_loses_its_old_password_and_its_former_owner() {
     let region = first();
     let annotations = json!({LAST_APPLIED: "{}", "note": "was old-password", "ticket": "7"});
-    let manual =
-        edited(region.plan(), "a", |it| it["metadata"] = json!({"name": "a", "annotations": annotations}));
+    let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
+    let metadata = json!({"name": "a", "labels": labels, "annotations": annotations});
+    let manual = edited(region.plan(), "a", |it| it["metadata"] = metadata);
     let patch = region.plan().cleanup_patch(&original(region.plan(), "a", "new-password"), &manual).unwrap();
 
     let removes = |path: &str| patch["metadata"].pointer(path) == Some(&Value::Null);
@@ -320,19 +321,37 @@ fn an_adopted_secret_loses_its_old_password_and_its_former_owner() {
 }
 
 #[test]
-fn the_claims_that_an_imported_secret_has_reach_no_copy() {
+fn an_adoption_removes_the_claims_of_other_tools_and_no_copy_gets_them_from_pi() {
     let region = first();
-    let mut imported = original(region.plan(), "a", "password");
-    for key in ["app.kubernetes.io/instance", "argocd.argoproj.io/tracking-id", "team"] {
-        imported.metadata.labels.insert(key.to_owned(), "web".to_owned());
-        imported.metadata.annotations.insert(key.to_owned(), "web".to_owned());
-    }
+    for (key, stays) in [
+        ("app.kubernetes.io/instance", false),
+        ("argocd.argoproj.io/tracking-id", false),
+        ("reflector.v1.k8s.emberstack.com/auto-reflects", false),
+        ("replicator.v1.mittwald.de/replicate-from", false),
+        ("generate.kyverno.io/policy-name", false),
+        ("cleanup.kyverno.io/ttl", false),
+        ("secretgen.carvel.dev/image-pull-secret", false),
+        ("objectset.rio.cattle.io/hash", false),
+        ("kubed.appscode.com/origin.name", false),
+        ("reflector.v1.k8s.emberstack.com/reflection-allowed", true),
+        ("replicator.v1.mittwald.de/replicate-to", true),
+        ("argocd.argoproj.io/sync-options", true),
+        ("helm.sh/resource-policy", true),
+        ("team", true),
+    ] {
+        let mut stored = original(region.plan(), "a", "password");
+        stored.metadata.labels.insert(key.to_owned(), "web".to_owned());
+        stored.metadata.annotations.insert(key.to_owned(), "web".to_owned());
+        let metadata = json!({"name": "a", "labels": {key: "web"}, "annotations": {key: "web"}});
+        let theirs = edited(region.plan(), "a", |it| it["metadata"] = metadata);
 
-    let copy = region.plan().copy(&imported, None);
-    for kind in ["labels", "annotations"] {
-        let from_pi =
-            copy["metadata"][kind].as_object().unwrap().keys().filter(|key| !key.starts_with("secrets.pi/"));
-        assert_eq!(Vec::from_iter(from_pi), ["team"]);
+        let patch = region.plan().cleanup_patch(&stored, &theirs).unwrap();
+        let copy = region.plan().copy(&stored, None);
+        assert_eq!(patch["metadata"].get("ownerReferences"), Some(&Value::Null));
+        for kind in ["labels", "annotations"] {
+            assert_eq!(patch["metadata"][kind].get(key).is_none(), stays, "{key}");
+            assert_eq!(copy["metadata"][kind].get(key).is_some(), stays, "{key}");
+        }
     }
 }
 

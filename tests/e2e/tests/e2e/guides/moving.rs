@@ -58,7 +58,8 @@ async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
 
     assert_eq!(contents(&kube).await, before);
     let adopted = shell.must_run("kubectl get secrets -A -l secrets.pi/tenant=acme -o json");
-    for claim in ["external-secrets", "ownerReferences", "tracking-id", "managed-by"] {
+    for claim in ["external-secrets", "ownerReferences", "tracking-id", "managed-by", "kyverno", "reflector"]
+    {
         assert!(!adopted.contains(claim), "{claim}: {adopted}");
     }
     assert_eq!(sync.output().matches(" adopted\n").count(), 30, "{}", sync.output());
@@ -100,6 +101,10 @@ async fn create_secrets(kube: &ControlPlane, shell: &mut Shell) {
         let mut third = secret("regcred");
         match namespace {
             "api" => third["immutable"] = json!(true),
+            "blog" => {
+                third["metadata"]["labels"]["generate.kyverno.io/policy-name"] = json!("clone");
+                third["metadata"]["annotations"] = json!({"reflector.v1.k8s.emberstack.com/reflects": "a/b"});
+            }
             "ci" => third["data"]["config.json"] = json!(STANDARD.encode("{}")),
             "web" => {
                 install_chart_with(third, shell);

@@ -49,3 +49,30 @@ async fn an_import_overwrites_nothing_and_names_what_it_skips() {
     assert!(import(&seven, &[], 1).await.err.contains("needs a quota of 9 secrets (2 stored, 7 new)"));
     assert_eq!(pi.ok(&["secret", "list", "-A", "-r", US, "-o", "name"]).await.out, "secret/a\nsecret/d\n");
 }
+
+#[tokio::test]
+async fn an_import_drops_the_marks_of_known_tools_and_names_each_other_mark_once() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("marks")).await.unwrap();
+    let items = [("a", "reflection-allowed"), ("b", "reflects")].map(|(name, mark)| {
+        let mut item = secret(name, "made-up");
+        let mark = format!("reflector.v1.k8s.emberstack.com/{mark}");
+        item["metadata"]["labels"] = json!({"example.test/owner": "1", "team": "web"});
+        item["metadata"]["annotations"] = json!({mark: "true", "example.test/ttl": "1h"});
+        item
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), json!({"kind": "List", "items": items}).to_string()).unwrap();
+
+    let ran = pi.ok(&["secret", "import", "-r", US, "-f", file.path().to_str().unwrap()]).await;
+    assert_eq!(ran.err.matches("the import keeps").count(), 2, "{ran:?}");
+    for expected in [
+        "the label example.test/owner (first on prod/a)",
+        "the annotation example.test/ttl (first on prod/a)",
+        "stay in Kubernetes: reflector.v1.k8s.emberstack.com/reflection-allowed",
+    ] {
+        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
+    }
+    let stored = pi.ok(&["secret", "list", "-A", "-r", US, "-o", "json"]).await.out;
+    assert!(stored.contains("example.test/owner") && !stored.contains("reflector"), "{stored}");
+}
