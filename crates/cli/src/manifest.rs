@@ -18,6 +18,7 @@ use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
 use self::access::Declaration;
 use self::field::Field;
+use self::source::MANIFEST_BYTES_MAX;
 use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
@@ -118,7 +119,7 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 
 /// Reads and checks every object of the files, and prints their warnings.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
-    let sources = source::collect(paths, cx)?;
+    let sources = source::collect(paths, MANIFEST_BYTES_MAX, cx)?;
     let mut yaml_warnings = Vec::new();
     let documents = objects(&sources, &read_object, &mut yaml_warnings);
 
@@ -140,7 +141,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
 pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Manifests<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    objects(&source::collect(paths, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
+    objects(&source::collect(paths, MANIFEST_BYTES_MAX, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
 }
 
 /// Concatenates the results. If any failed, returns the first errors, one per line.

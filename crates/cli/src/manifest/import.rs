@@ -16,6 +16,10 @@ use crate::object::Kind;
 /// The type of pull secrets in the format of `~/.dockercfg`.
 const LEGACY_TYPE: &str = "kubernetes.io/dockercfg";
 
+/// Maximum file size. kubectl prints all Secrets as one list, in which 5,000 ECR tokens with their
+/// last-applied annotations take about 65 MiB.
+const LIST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
 /// An object of the files.
 pub(crate) struct Candidate {
     pub header: Header,
@@ -27,7 +31,7 @@ pub(crate) struct Candidate {
 /// Reads every object of the files. Fails only if they do not consist of Secrets and pods.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<Candidate>> {
     let failed = |cause: &str| Failure::local(format!("{cause}\nNothing was changed"));
-    match objects(&source::collect(paths, cx)?, &candidate, &mut Vec::new()) {
+    match objects(&source::collect(paths, LIST_BYTES_MAX, cx)?, &candidate, &mut Vec::new()) {
         Ok(Manifests::Objects(candidates)) => Ok(candidates),
         Ok(Manifests::Access(_)) => Err(failed("only secrets can be imported, not credentials or quotas")),
         Err(refusals) => Err(failed(&refusals)),
@@ -119,5 +123,37 @@ fn retain(node: &mut Node, path: &[&str], is_kept: fn(&str) -> bool) {
     let Some((first, rest)) = path.split_first() else { return entries.retain(|(key, _)| is_kept(key)) };
     if let Some((_, child)) = entries.iter_mut().find(|(key, _)| key.as_str() == *first) {
         retain(child, rest, is_kept);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::LAST_APPLIED;
+    use super::*;
+
+    #[test]
+    fn a_list_of_5000_secrets_may_be_larger_than_a_manifest() {
+        let payload = r#"{"auths":{"registry.test":{"username":"bob","password":"made-up"}}}"#;
+        let metadata = json!({"name": "a", "annotations": {LAST_APPLIED: "x".repeat(700)}});
+        let item = json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "type": SECRET_TYPE,
+            "metadata": metadata,
+            "stringData": {PAYLOAD_KEY: payload},
+        });
+        let items = vec![item.to_string(); 5000];
+        let json = format!(r#"{{"kind": "List", "items": [{}]}}"#, items.join(","));
+        let yaml = format!("kind: List\nitems:\n- {}\n", items.join("\n- "));
+
+        for text in [json, yaml] {
+            assert!(text.len() as u64 > source::MANIFEST_BYTES_MAX);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), text).unwrap();
+            let candidates = read(&[file.path().to_owned()], &Context::default()).unwrap();
+            assert_eq!(candidates.iter().filter(|it| it.secret.is_ok()).count(), 5000);
+        }
     }
 }

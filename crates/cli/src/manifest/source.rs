@@ -11,7 +11,7 @@ use crate::context::{Context, read_file, unreadable};
 use crate::failure::{Failure, Result};
 
 /// Maximum file size. It fits hundreds of secrets, but keeps a wrong file from exhausting memory.
-const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub(super) const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The text of one file. Has no `Debug`: it holds payloads.
 pub struct ManifestFile {
@@ -30,8 +30,8 @@ impl ManifestFile {
 }
 
 /// Reads the arguments of `-f`. `-` is stdin. A directory yields its .yaml, .yml and .json files,
-/// sorted by name.
-pub(super) fn collect(paths: &[PathBuf], cx: &Context) -> Result<Vec<ManifestFile>> {
+/// sorted by name. `bytes_max` limits each file.
+pub(super) fn collect(paths: &[PathBuf], bytes_max: u64, cx: &Context) -> Result<Vec<ManifestFile>> {
     let mut sources = Vec::new();
 
     // As in kubectl, `-f a.yaml,b.yaml` names two files, unless a file has that exact name.
@@ -43,8 +43,7 @@ pub(super) fn collect(paths: &[PathBuf], cx: &Context) -> Result<Vec<ManifestFil
     for path in &Vec::from_iter(paths.iter().flat_map(split)) {
         let shown = path.display().to_string();
         if shown == "-" {
-            sources
-                .push(ManifestFile::new("standard input".to_owned(), &cx.read_stdin(MANIFEST_BYTES_MAX)?)?);
+            sources.push(ManifestFile::new("standard input".to_owned(), &cx.read_stdin(bytes_max)?)?);
         } else if shown.starts_with("http://") || shown.starts_with("https://") {
             return Err(Failure::usage(format!(
                 "-f {shown}: URLs are not supported. If you trust the URL, run `curl -fsS {} | pi … -f -`",
@@ -52,22 +51,22 @@ pub(super) fn collect(paths: &[PathBuf], cx: &Context) -> Result<Vec<ManifestFil
             )));
         } else if path.is_dir() {
             for file in manifests_in(path)? {
-                sources.push(read(&file)?);
+                sources.push(read(&file, bytes_max)?);
             }
         } else {
-            sources.push(read(path)?);
+            sources.push(read(path, bytes_max)?);
         }
     }
     Ok(sources)
 }
 
-fn read(path: &Path) -> Result<ManifestFile> {
+fn read(path: &Path, bytes_max: u64) -> Result<ManifestFile> {
     let shown = path.display().to_string();
     if !path.exists() {
         // Same message as kubectl.
         return Err(Failure::local(format!("the path {shown:?} does not exist")));
     }
-    ManifestFile::new(shown, &read_file(path, MANIFEST_BYTES_MAX)?)
+    ManifestFile::new(shown, &read_file(path, bytes_max)?)
 }
 
 fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
