@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::USER_AGENT;
 use http::{HeaderValue, Response, Uri};
 use kube::client::{AuthError, ClientBuilder, DynBody, RustlsTlsError};
-use kube::config::{Cluster, Kubeconfig, KubeconfigError};
+use kube::config::{Cluster, ExecConfig, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use pi_runtime::host;
 use pi_runtime::proxy::{self, Protocol, Proxy};
@@ -63,18 +63,32 @@ impl Origin {
         // The controller retries instead, with the current state.
         config.default_retry = false;
 
+        let plugin = config.auth_info.exec.clone();
         let client = if self.kubeconfig.is_some() && listed::has_own_certificate(&config) {
             listed::client(&config, proxy.as_ref(), self.pause.clone())
         } else {
             usual_client(config, self.pause.clone())
         };
-        match client {
-            Ok(client) => Ok(Connection { client, server }),
-            Err(cause) => {
-                Err(Error::Setup(format!("cannot use the credential for {server}: {}", describe(&cause))))
+        let cause = match (client, plugin) {
+            (Ok(client), _) => return Ok(Connection { client, server }),
+            (Err(kube::Error::Auth(AuthError::AuthExecStart(cause))), Some(plugin)) => {
+                cannot_start(&plugin, &cause)
             }
-        }
+            (Err(cause), _) => describe(&cause),
+        };
+        Err(Error::Setup(format!("cannot use the credential for {server}: {cause}")))
     }
+}
+
+/// Names the program of a credential plugin, but not its arguments, which can contain a token.
+fn cannot_start(plugin: &ExecConfig, cause: &std::io::Error) -> String {
+    let program = plugin.command.as_deref().unwrap_or_default();
+    let hint = plugin.install_hint.as_deref().map(str::trim).filter(|hint| !hint.is_empty());
+    format!(
+        "cannot run the credential plugin {program}: {}. {}",
+        pi_client::plain(cause),
+        hint.unwrap_or("Install it, or correct `exec.command` in the kubeconfig")
+    )
 }
 
 fn usual_client(config: Config, pause: Pause) -> kube::Result<Client> {
@@ -233,6 +247,8 @@ pub(super) fn describe(error: &kube::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// The proxy for a cluster with these fields and this `NO_PROXY`.
@@ -305,6 +321,34 @@ mod tests {
         }
         let refused = describe(&send(&self_signed().0).await.unwrap_err());
         assert!(refused.contains("certificate"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn a_missing_credential_plugin_is_named_with_its_hint_and_without_its_arguments() {
+        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let directory = tempfile::tempdir().unwrap();
+        let (path, program) = (directory.path().join("kubeconfig"), directory.path().join("login"));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("https://{}", listener.local_addr().unwrap());
+        let ca = rcgen::generate_simple_self_signed(["ca.invalid".to_owned()]).unwrap().cert.pem();
+        let cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(ca)});
+
+        for (hint, advice) in [("Get the SDK", "Get the SDK"), ("", "Install it")] {
+            let exec = json!({"command": program, "args": ["hidden"], "installHint": hint});
+            let file = json!({
+                "current-context": "a",
+                "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+                "clusters": [{"name": "a", "cluster": cluster}],
+                "users": [{"name": "a", "user": {"exec": exec}}],
+            });
+            std::fs::write(&path, file.to_string()).unwrap();
+            let kubeconfig = Some(path.clone());
+            let origin = Origin { kubeconfig, proxies: proxy::Rules::default(), pause: Pause::new() };
+
+            let error = origin.connect().await.map(drop).unwrap_err().to_string();
+            let expected = format!("plugin {}: no such file or directory. {advice}", program.display());
+            assert!(error.contains(&expected) && !error.contains("hidden"), "{error}");
+        }
     }
 
     #[test]
