@@ -111,7 +111,7 @@ spec:
             - sync
             - --namespaces=default
             - --service-accounts=default
-            - --monitor-listen=0.0.0.0:7106
+            - "--monitor-listen=[::]:7106"
           ports:
             - {name: monitor, containerPort: 7106}
           livenessProbe:
@@ -169,3 +169,5 @@ spec:
     # Pi's gateways, and the Kubernetes API (its Service port and the API server's port).
     - ports: [{port: 7100}, {port: 443}, {port: 6443}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # OpenShift's DNS pods.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]

@@ -1,5 +1,10 @@
 # No value is a secret. The guides: docs/operating/kubernetes-sync.md and docs/renewing.md.
 
+# Only for the `condition` of a parent chart.
+enabled: true
+# For all objects and pods. They do not replace the chart's own labels.
+commonLabels: {}
+
 # Required. The image pi-secrets in your registry, with a tag or a digest.
 image: ""
 imagePullPolicy: IfNotPresent
@@ -70,6 +75,12 @@ resources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {memory: 128Mi}
 podLabels: {}
+# The account that the sync runs as. The chart also grants its roles to an existing one.
+serviceAccount:
+  create: true
+  # Default: the release's name. With an audience, the credential's claim `sub` ends with it.
+  name: ""
+  annotations: {}
 
 # For all pods. On OpenShift, set the three ids to null.
 podSecurityContext:
@@ -82,9 +93,17 @@ podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+affinity: {}
+topologySpreadConstraints: []
 # Such as HTTPS_PROXY.
 env: []
 
 networkPolicy:
   # Admits only Prometheus, from namespaces with the label pi-monitoring=true.
   enabled: true
+
+# Needs the Prometheus Operator, and the label above on the namespace of Prometheus.
+podMonitor:
+  enabled: false
+  # Those that the podMonitorSelector of Prometheus asks for.
+  labels: {}

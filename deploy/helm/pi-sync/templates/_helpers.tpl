@@ -4,11 +4,21 @@ app: {{ .app }}
 app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
 {{- end }}
 
-{{- define "pi-sync.labels" -}}
+{{- define "pi-sync.ownLabels" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* Here and below, a value can be absent: `helm upgrade --reuse-values` ignores new defaults. */}}
+{{- define "pi-sync.labels" -}}
+{{ merge (include "pi-sync.ownLabels" . | fromYaml) (.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
+{{/* The name of the sync's own service account, quoted. */}}
+{{- define "pi-sync.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default .Release.Name | quote }}
 {{- end }}
 
 {{/* The name of objects outside the release's namespace. No two releases have the same. */}}
@@ -48,7 +58,7 @@ pi-sync.{{ .Release.Namespace }}.{{ .Release.Name }}
 {{- define "pi-sync.pod" -}}
 enableServiceLinks: false
 securityContext: {{ toJson .Values.podSecurityContext }}
-{{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
 {{- with get $.Values $field }}
 {{ $field }}: {{ toJson . }}
 {{- end }}

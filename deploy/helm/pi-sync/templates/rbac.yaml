@@ -44,6 +44,6 @@ metadata:
   labels: {{- include "pi-sync.labels" $ | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ quote $.Release.Name }}, namespace: {{ quote $.Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "pi-sync.serviceAccount" $ }}, namespace: {{ quote $.Release.Namespace }}}
 {{- end }}
 {{- end }}

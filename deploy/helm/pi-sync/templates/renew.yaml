@@ -49,13 +49,16 @@ spec:
   successfulJobsHistoryLimit: 1
   failedJobsHistoryLimit: 3
   jobTemplate:
+    {{- with $.Values.commonLabels }}
+    metadata: {labels: {{ toJson . }}}
+    {{- end }}
     spec:
       # The next run is the retry, and a run that hangs must not delay it for long.
       backoffLimit: 0
       activeDeadlineSeconds: 110
       template:
         metadata:
-          labels: {{ merge (fromYaml $selector) $renew.podLabels | toJson }}
+          labels: {{ merge (fromYaml $selector) $renew.podLabels ($.Values.commonLabels | default dict) | toJson }}
           {{- with $.Values.podAnnotations }}
           annotations: {{ toJson . }}
           {{- end }}

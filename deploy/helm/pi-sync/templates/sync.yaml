@@ -4,12 +4,17 @@
 {{- if and .Values.credential.audience (not .Values.connection.region) }}
 {{- fail "a credential with an audience needs the region to copy from. Add --set connection.region=REGION" }}
 {{- end }}
+{{- if .Values.serviceAccount | default dict | dig "create" true }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "pi-sync.serviceAccount" . }}
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "pi-sync.labels" . | nindent 4 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -24,12 +29,14 @@ spec:
     matchLabels: {{- $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge (fromYaml $selector) .Values.podLabels | toJson }}
+      labels: {{ merge (fromYaml $selector) .Values.podLabels (.Values.commonLabels | default dict) | toJson }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      serviceAccountName: {{ quote .Release.Name }}
+      serviceAccountName: {{ include "pi-sync.serviceAccount" . }}
+      # An existing account may have turned this off.
+      automountServiceAccountToken: true
       terminationGracePeriodSeconds: 10
       {{- include "pi-sync.pod" . | nindent 6 }}
       containers:
@@ -54,7 +61,7 @@ spec:
             {{- if .Values.adopt }}
             - --adopt
             {{- end }}
-            - --monitor-listen=0.0.0.0:7106
+            - "--monitor-listen=[::]:7106"
           env: {{- include "pi-sync.env" $login | nindent 12 }}
           ports:
             - {name: monitor, containerPort: 7106}

@@ -227,3 +227,42 @@ async fn invalid_values_are_refused_by_name_and_no_key_is_printed() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn labels_placement_and_an_existing_account_reach_the_rendered_objects() {
+    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    let values = json!({
+        "enabled": true,
+        "image": IMAGE,
+        "namespaces": ["prod"],
+        "commonLabels": {"team": "web", "app": "other"},
+        "affinity": {"nodeAffinity": {}},
+        "topologySpreadConstraints": [{"topologyKey": "zone"}],
+        "serviceAccount": {"create": false, "name": "existing"},
+        "podMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), succeeded(helm(&kube, "template", "pi-sync", &values).await)).unwrap();
+    let convert = ["annotate", "--local", "-o", "json", "-f", file.path().to_str().unwrap(), "a=b"];
+    let text = succeeded(kube.kubectl(&convert).await.unwrap());
+    let objects = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+    let objects = Vec::from_iter(objects.map(|object| object.unwrap()));
+    let find = |kind: &str| objects.iter().find(|it| it["kind"] == kind);
+
+    assert!(objects.iter().all(|it| it["metadata"]["labels"]["team"] == "web"), "{text}");
+    let deployment = &find("Deployment").unwrap()["spec"];
+    let pod = &deployment["template"];
+    let labels = json!({"app": "pi-sync", "app.kubernetes.io/instance": "pi-sync", "team": "web"});
+    assert_eq!(pod["metadata"]["labels"], labels);
+    for field in ["affinity", "topologySpreadConstraints"] {
+        assert_eq!(pod["spec"][field], values[field]);
+    }
+
+    assert_eq!(find("ServiceAccount"), None);
+    assert_eq!(pod["spec"]["serviceAccountName"], "existing");
+    assert_eq!(find("RoleBinding").unwrap()["subjects"][0]["name"], "existing");
+
+    let monitor = find("PodMonitor").unwrap();
+    assert_eq!(monitor["metadata"]["labels"]["release"], "prometheus");
+    assert_eq!(monitor["spec"]["selector"], deployment["selector"]);
+}

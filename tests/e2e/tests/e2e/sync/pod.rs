@@ -86,7 +86,7 @@ impl Pod {
         assert_eq!(container["command"], json!(["/usr/bin/pi"]));
         let root = self.root.path().display();
         let outside =
-            |word: &str| word.replace("=/", &format!("={root}/")).replace("0.0.0.0:7106", "127.0.0.1:0");
+            |word: &str| word.replace("=/", &format!("={root}/")).replace("[::]:7106", "127.0.0.1:0");
 
         let mut words = vec!["-i".to_owned(), outside("PATH=/usr/bin")];
         let variables =
