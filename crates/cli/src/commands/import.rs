@@ -119,6 +119,7 @@ async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result 
     let mut new = 0;
     for (id, secret) in secrets {
         new += u64::from(compare(region, id, secret).await? == Stored::Nothing);
+        region.session.has_progressed.set(true);
     }
 
     let info = region.describe(false).await?;
