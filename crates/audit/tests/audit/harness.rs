@@ -1,7 +1,7 @@
 //! Test helpers: trails with small segments, numbered records, and a sink that fails on demand.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,7 @@ pub fn origin() -> Origin {
 
 /// Starts a working trail. Retries, because another test's forked child holds locks until it execs.
 pub fn start(options: Options) -> Audit {
-    for _ in 0..100 {
+    for _ in 0..6_000 {
         let audit = Audit::start(options.clone(), origin()).unwrap();
         if audit.status().state == State::Working {
             return audit;
@@ -62,11 +62,26 @@ pub fn number(line: &str) -> Option<usize> {
     value["request_id"].as_str()?.rsplit('-').next()?.parse().ok()
 }
 
-/// All lines of a trail.
+/// A trail's segments, oldest first. It reads only names, because retention may be deleting files.
+pub fn segment_paths(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|it| it == "jsonl"));
+    paths.sort();
+    paths
+}
+
+/// The complete lines of a trail, whose writer may be appending a line or deleting a segment.
 pub fn lines(dir: &Path) -> Vec<String> {
-    let segments = pi_audit::files::segments(dir).unwrap();
-    let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
-    text.lines().map(str::to_owned).collect()
+    let mut lines = Vec::new();
+    for path in segment_paths(dir) {
+        let bytes = match std::fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            read => read.unwrap(),
+        };
+        let complete = bytes.split_inclusive(|byte| *byte == b'\n').filter_map(|it| it.strip_suffix(b"\n"));
+        lines.extend(complete.map(|line| String::from_utf8(line.to_vec()).unwrap()));
+    }
+    lines
 }
 
 /// The actions of a trail's records.
@@ -79,13 +94,13 @@ pub fn actions(dir: &Path) -> Vec<String> {
 }
 
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..1_000 {
+    for _ in 0..6_000 {
         if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("not within 10 s: {what}");
+    panic!("not within 60 s: {what}");
 }
 
 pub async fn until_working(audit: &Audit) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
@@ -276,7 +276,7 @@ async fn retention_deletes_the_oldest_segments_and_records_it() {
             audit.record_flushed(body(at)).await.unwrap();
         }
     }
-    until("old segments are gone", || segments(dir.path()).unwrap().len() <= 3).await;
+    until("old segments are gone", || segment_paths(dir.path()).len() <= 3).await;
     audit.stop().await;
     let report = verify(dir.path(), &[]).unwrap();
     assert!(report.first > 1 && report.head.sequence > 8_000, "{report:?}");
@@ -284,9 +284,15 @@ async fn retention_deletes_the_oldest_segments_and_records_it() {
     // A maximum age of zero deletes every closed segment.
     let audit = start(Options { keep_age: Some(Duration::ZERO), keep_segments: None, ..keep });
     audit.record_flushed(body(0)).await.unwrap();
-    until("closed segments are gone", || segments(dir.path()).unwrap().len() == 1).await;
+    until("closed segments are gone", || segment_paths(dir.path()).len() == 1).await;
     audit.stop().await;
     assert!(verify(dir.path(), &[]).unwrap().first > report.first);
+}
+
+/// Waits until the reserve has the space of a segment. The writer creates the file before that.
+async fn until_reserved(dir: &Path) {
+    let is_allocated = || dir.join("reserve").metadata().is_ok_and(|it| it.blocks() * 512 >= 256 * 1024);
+    until("the reserve is preallocated", is_allocated).await;
 }
 
 #[tokio::test]
@@ -297,11 +303,9 @@ async fn segments_rotate_by_age_and_the_next_is_preallocated() {
         audit.record_flushed(body(at)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    until("a reserve", || dir.path().join("reserve").exists()).await;
-    let reserve = std::fs::metadata(dir.path().join("reserve")).unwrap();
+    until_reserved(dir.path()).await;
     // Preallocation must not change the file's length.
-    assert_eq!(reserve.len(), 0);
-    assert!(std::os::unix::fs::MetadataExt::blocks(&reserve) * 512 >= 256 * 1024);
+    assert_eq!(dir.path().join("reserve").metadata().unwrap().len(), 0);
     audit.stop().await;
     assert!(verify(dir.path(), &[]).unwrap().segments >= 4);
 }
@@ -381,7 +385,7 @@ async fn preallocated_space_stays_writable_on_a_full_disk() {
     };
     let dir = disk.path().join("audit");
     let audit = start(options(&dir));
-    until("a reserve", || dir.join("reserve").exists()).await;
+    until_reserved(&dir).await;
     // Another program fills the disk.
     let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
     while filler.write_all(&[0; 4_096]).is_ok() {}
@@ -408,7 +412,7 @@ async fn preallocation_grows_with_the_trail_up_to_two_segments() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(Options { segment_bytes: 12 << 20, ..options(dir.path()) });
     let files = [pi_audit::files::segment_path(dir.path(), 1), dir.path().join("reserve")];
-    let mib = |path: &Path| std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) / 2_048;
+    let mib = |path: &Path| path.metadata().unwrap().blocks() / 2_048;
     for expected in [4, 8, 12] {
         until("space is preallocated", || files.iter().all(|path| mib(path) == expected)).await;
         (0..6_000).for_each(|at| audit.record(body(at)));

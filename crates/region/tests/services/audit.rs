@@ -18,10 +18,20 @@ pub fn trail(node: &Harness) -> PathBuf {
     node.dir.path().join("data/audit")
 }
 
+/// The text of a trail, without a line that the node is still writing.
+pub fn complete_lines(dir: &Path) -> String {
+    let mut text = Vec::new();
+    for segment in pi_audit::files::segments(dir).unwrap() {
+        let bytes = std::fs::read(segment.path).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        text.extend_from_slice(&bytes[..end]);
+    }
+    String::from_utf8(text).unwrap()
+}
+
 /// (principal, action, outcome) of each record, except those about the trail itself.
 pub fn records(dir: &Path) -> Vec<(String, String, String)> {
-    let segments = pi_audit::files::segments(dir).unwrap();
-    let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
+    let text = complete_lines(dir);
     let values = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     let fields = |value: serde_json::Value| {
         let text = |key: &str| value[key].as_str().unwrap_or("null").to_owned();
@@ -32,8 +42,7 @@ pub fn records(dir: &Path) -> Vec<(String, String, String)> {
 
 /// The hashed secret names in the records with these outcomes.
 fn secrets_of(dir: &Path, outcomes: &[&str]) -> Vec<String> {
-    let segments = pi_audit::files::segments(dir).unwrap();
-    let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
+    let text = complete_lines(dir);
     let values = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     let wanted = values.filter(|value| outcomes.contains(&value["outcome"].as_str().unwrap_or_default()));
     wanted.map(|value| value["resource"]["secret"].as_str().unwrap_or_default().to_owned()).collect()
@@ -101,13 +110,11 @@ async fn requests_are_audited_and_tampering_is_detected() {
         ("operator:root", "set_quota", "OK"),
         ("tenant:acme/insecure", "update_secret", "VALIDATED"),
     ];
-    for _ in 0..200 {
-        if records(&dir).len() >= wanted.len() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    let found = records(&dir);
+    let found = retry("write all audit records", || async {
+        let found = records(&dir);
+        if found.len() >= wanted.len() { Ok(found) } else { Err(found) }
+    })
+    .await;
     let found: Vec<_> = found.iter().map(|(p, a, o)| (p.as_str(), a.as_str(), o.as_str())).collect();
     assert_eq!(found, wanted);
 

@@ -11,7 +11,7 @@ use pi_proto::secrets::v1::{
 use pi_types::docker_config::{self, Credential};
 use tonic::{Code, Status};
 
-use crate::audit::trail;
+use crate::audit::{complete_lines, trail};
 use crate::harness::*;
 
 const HOST: &str = "127.0.0.1:5000";
@@ -247,8 +247,7 @@ async fn access_image_is_audited_with_the_image_and_no_password() {
     access_image(&node, "no image", &[]).await.unwrap_err();
     let dir = trail(&node);
     let records = retry("write all audit records", || async {
-        let segments = pi_audit::files::segments(&dir).unwrap();
-        let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
+        let text = complete_lines(&dir);
         let records = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
         let records: Vec<_> = records.filter(|record| record["action"] == "access_image").collect();
         if records.len() == 5 { Ok(records) } else { Err(text) }

@@ -10,7 +10,7 @@ use pi_runtime::time::now_ms;
 use serde_json::Value;
 use tonic::{Code, Request, Status};
 
-use crate::audit::{trail, wait_for_record};
+use crate::audit::{complete_lines, trail, wait_for_record};
 use crate::group::{depose, take_leader};
 use crate::harness::*;
 
@@ -77,8 +77,7 @@ async fn each_credential_and_method_has_its_last_generation() {
     assert!(listed.readers.iter().all(|it| it.uid == listed.uid && it.time_ms >= listed.complete_since_ms));
 
     wait_for_record(&node, ["tenant:acme/ci", "access_secret", "PERMISSION_DENIED"]).await;
-    let segments = pi_audit::files::segments(&trail(&node)).unwrap();
-    let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
+    let text = complete_lines(&trail(&node));
     let records: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let generations = |field: &str, value: &str| -> Vec<_> {
         let found = records.iter().filter(|it| it[field] == value);

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::audit::trail;
+use crate::audit::{complete_lines, trail};
 use crate::group::take_leader;
 use crate::harness::*;
 use crate::restrictions::{limited, stored};
@@ -34,8 +34,7 @@ async fn dev_and_prod(node: &Harness) -> (Holder, Holder) {
 /// Stops the node, which writes all records and counts, and returns them.
 async fn final_records(node: Harness) -> Vec<Value> {
     let node = node.restart().await;
-    let segments = pi_audit::files::segments(&trail(&node)).unwrap();
-    let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
+    let text = complete_lines(&trail(&node));
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
