@@ -1,7 +1,7 @@
 //! Tests the gateway with real clients, and fake nodes that fail on demand.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::fake::{Act, Fake, dead_address};
 use crate::support;
@@ -18,7 +18,7 @@ use pi_proto::secrets::v1::{CreateRequest, GetRequest, WatchRequest};
 use pi_proto::status::decode;
 use pi_runtime::shutdown::Shutdown;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -219,6 +219,7 @@ async fn a_leader_hint_is_followed_and_never_shown() {
 
 #[tokio::test]
 async fn no_leader_is_retried_and_then_returned_without_markers() {
+    support::ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[LONG_DEADLINE]).await;
     let mut raw = gateway.raw().await;
@@ -235,6 +236,7 @@ async fn no_leader_is_retried_and_then_returned_without_markers() {
 
 #[tokio::test]
 async fn a_broken_connection_is_repeated_under_the_same_request_id() {
+    support::ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::ApplyThenCut, Act::Cut]);
@@ -349,6 +351,7 @@ async fn an_interrupted_stream_ends_with_an_error() {
 
 #[tokio::test]
 async fn a_stream_outlives_every_deadline() {
+    support::ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let settings = [("limits.deadline_default_ms", "200"), ("limits.deadline_max_ms", "200")];
     let gateway = Gateway::with(&[&node], &settings).await;
@@ -401,6 +404,7 @@ async fn an_unknown_or_missing_region_is_refused_with_the_known_ones() {
 
 #[tokio::test]
 async fn a_write_that_exceeds_its_deadline_has_an_unknown_outcome() {
+    support::ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.deadline_default_ms", "300")]).await;
     node.script([Act::Hang]);
@@ -506,6 +510,7 @@ async fn list_regions_reports_availability_without_a_credential() {
 
 #[tokio::test]
 async fn shutdown_reports_not_serving_ends_streams_and_drains_requests() {
+    support::ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::for_nodes(&[&node]).await;
     let mut health = HealthClient::new(gateway.channel().await);
@@ -558,8 +563,10 @@ async fn reflection_can_be_turned_off() {
 #[tokio::test]
 async fn the_clients_error_for_a_dead_region_says_that_nothing_changed() {
     let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
-    let options = CallOptions { deadline: Some(Duration::from_millis(2_500)), ..CallOptions::default() };
-    let error = gateway.client().create(create("eu", "a"), options).await.unwrap_err();
+    // A client that retries until its deadline may miss the last answer: an unknown outcome.
+    let client = gateway.client().without_waiting_for_regions();
+    let options = CallOptions { deadline: Some(HANG_GUARD), ..CallOptions::default() };
+    let error = client.create(create("eu", "a"), options).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error}");
     assert!(error.to_string().ends_with("Nothing changed"), "{error}");
     let options = CallOptions { deadline: Some(Duration::from_secs(1)), ..CallOptions::default() };

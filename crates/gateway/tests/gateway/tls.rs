@@ -106,11 +106,13 @@ async fn both_hops_of_a_request_use_tls() {
 
 #[tokio::test]
 async fn a_server_without_the_regions_node_certificate_gets_no_request() {
+    support::ignore_pauses();
     for uri in ["pi://prod/region/us/node/1", "pi://prod/gateway/gw-2"] {
         let authority = Authority::new();
         let stranger = authority.node(1, "stranger", uri).await;
         let gateway = authority.gateway(stranger.address).await;
-        let error = authority.client(gateway).create(create(), long_deadline()).await.unwrap_err();
+        let client = authority.client(gateway).without_waiting_for_regions();
+        let error = client.create(create(), CallOptions::default()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{uri}: {error}");
         assert!(error.to_string().contains(uri), "{error}");
         assert_eq!(stranger.seen().len(), 0, "{uri}");
@@ -122,7 +124,8 @@ async fn a_server_without_the_regions_node_certificate_gets_no_request() {
     for stranger in [plain, impostor] {
         let pair = authority.pair(&format!("gateway-{}", stranger.address.port()), GATEWAY, &["127.0.0.1"]);
         let gateway = start(authority.config(&pair, stranger.address, "")).await;
-        let error = authority.client(gateway).create(create(), long_deadline()).await.unwrap_err();
+        let client = authority.client(gateway).without_waiting_for_regions();
+        let error = client.create(create(), CallOptions::default()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
         assert_eq!(stranger.seen().len(), 0);
     }
