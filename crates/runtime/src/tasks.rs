@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_request_to_stop_ends_without_error() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         let shutdown = supervisor.shutdown.clone();
@@ -117,7 +117,7 @@ mod tests {
         supervisor.run(DRAIN).await.unwrap();
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_failing_task_stops_the_others_and_is_reported() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         let shutdown = supervisor.shutdown.clone();
@@ -128,7 +128,7 @@ mod tests {
         assert!(shutdown.is_requested());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_panic_and_an_early_end_are_failures() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         supervisor.spawn("panics", async { if true { panic!("boom") } else { anyhow::Ok(()) } });
@@ -138,7 +138,7 @@ mod tests {
         assert!(matches!(supervisor.run(DRAIN).await, Err(Error::EndedEarly("ends"))));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_task_that_ignores_the_request_is_named() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         supervisor.spawn("deaf", std::future::pending::<anyhow::Result<()>>());

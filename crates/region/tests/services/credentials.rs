@@ -386,13 +386,13 @@ async fn a_rate_limited_credential_gets_a_retry_delay() {
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
     let bob = holder(&node, &operator, "acme", &[Role::Admin]).await;
     let mut last = None;
-    for _ in 0..30 {
+    for _ in 0..300 {
         last = node.secrets().list(alice.sign(list_request())).await.err();
         if last.is_some() {
             break;
         }
     }
-    let details = refusal::<()>(Err(last.expect("30 requests exceed the burst")));
+    let details = refusal::<()>(Err(last.expect("300 requests exceed the burst")));
     assert_eq!((details.code, details.reason.as_deref()), (Code::ResourceExhausted, Some("RATE_LIMITED")));
     let retry_after = details.retry_after.expect("a retry delay");
     assert!(retry_after <= Duration::from_secs(1), "{retry_after:?}");

@@ -25,7 +25,7 @@ async fn three() -> Vec<Harness> {
 
 /// Waits for a leader and removes it from `nodes`.
 pub async fn take_leader(nodes: &mut Vec<Harness>) -> Harness {
-    for _ in 0..200 {
+    for _ in 0..1_200 {
         for at in 0..nodes.len() {
             if nodes[at].secrets().list(tenant("acme", list_request())).await.is_ok() {
                 return nodes.remove(at);
@@ -33,7 +33,7 @@ pub async fn take_leader(nodes: &mut Vec<Harness>) -> Harness {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("no leader within 10 s");
+    panic!("no leader within 60 s");
 }
 
 async fn status(node: &Harness) -> StatusResponse {

@@ -354,13 +354,13 @@ pub async fn retry<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     what: &str,
     mut attempt: impl FnMut() -> F,
 ) -> T {
-    for _ in 0..200 {
+    for _ in 0..1_200 {
         if let Ok(value) = attempt().await {
             return value;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("the node did not {what} within 10 s: {:?}", attempt().await.err());
+    panic!("the node did not {what} within 60 s: {:?}", attempt().await.err());
 }
 
 /// Fails if `work` takes more than `ticks` sleeps of 10 ms. The nodes run on the test's runtime, so

@@ -133,32 +133,56 @@ async fn a_pending_pod_has_a_reason_and_is_bound_when_a_machine_fits() {
     assert_eq!(listed, [("m1".to_owned(), 2, true), ("m2".to_owned(), 2, true)]);
 }
 
+fn heartbeat(machine: &str) -> HeartbeatRequest {
+    HeartbeatRequest { region: REGION.into(), node_name: machine.into(), instance: INSTANCE.into() }
+}
+
+/// Sends a machine's heartbeats until `work` is done.
+async fn with_heartbeats<T>(
+    node: &Harness,
+    kubelet: &Holder,
+    machine: &str,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = Box::pin(work);
+    loop {
+        nodes(node).heartbeat(kubelet.sign(heartbeat(machine))).await.unwrap();
+        if let Ok(value) = tokio::time::timeout(Duration::from_millis(50), &mut work).await {
+            return value;
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_heartbeat_timeout_makes_pods_unknown_until_the_kubelet_returns() {
-    let node = Harness::start_with(Limits { machine_grace_ms: 1_000, ..Limits::default() }).await;
-    let holder = kubelet(&node, "m1").await;
-    let heartbeat =
-        || HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: INSTANCE.into() };
-    let early = nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap_err();
-    assert_eq!(code_and_reason(&early), (Code::NotFound, Some("MACHINE_NOT_FOUND".to_owned())));
-    register(&node, &holder, "m1", &[]).await;
-    let pod = create(&node, "a", "").await;
-    wait_for_pod(&node, "a", |pod| machine_of(pod) == "m1").await;
-    // Heartbeats keep the machine ready without writing to the log.
-    let before = get(&node, "a").await.revision;
-    for _ in 0..8 {
-        let answer = nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap().into_inner();
-        assert_eq!((answer.heartbeat_ms, answer.grace_ms), (250, 1_000));
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-    assert_eq!(get(&node, "a").await.revision, before);
-    wait_for_pod(&node, "a", |pod| pod.status.clone().unwrap().phase() == Phase::Unknown).await;
-    create(&node, "b", "").await;
-    let why = "0/1 machines are available: 1 not sending heartbeats";
-    wait_for_pod(&node, "b", |pod| pod.status.clone().unwrap().conditions[0].message == why).await;
+    const ON_M1: &str = r#","nodeSelector":{"is":"one"}"#;
 
-    nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap();
-    wait_for_pod(&node, "b", |pod| machine_of(pod) == "m1").await;
+    let node = Harness::start_with(Limits { machine_grace_ms: 2_600, ..Limits::default() }).await;
+    let (holder, other) = (kubelet(&node, "m1").await, kubelet(&node, "m2").await);
+    let early = nodes(&node).heartbeat(holder.sign(heartbeat("m1"))).await.unwrap_err();
+    assert_eq!(code_and_reason(&early), (Code::NotFound, Some("MACHINE_NOT_FOUND".to_owned())));
+
+    let pod = create(&node, "a", ON_M1).await;
+    create(&node, "kept", "").await;
+    register(&node, &other, "m2", &[]).await;
+    let lose_m1 = async {
+        let kept = wait_for_pod(&node, "kept", |pod| machine_of(pod) == "m2").await;
+        register(&node, &holder, "m1", &[("is", "one")]).await;
+        with_heartbeats(&node, &holder, "m1", wait_for_pod(&node, "a", |pod| machine_of(pod) == "m1")).await;
+
+        wait_for_pod(&node, "a", |pod| pod.status.clone().unwrap().phase() == Phase::Unknown).await;
+        create(&node, "b", ON_M1).await;
+        let why =
+            "0/2 machines are available: 1 not sending heartbeats, 1 not matching the pod's nodeSelector";
+        wait_for_pod(&node, "b", |pod| pod.status.clone().unwrap().conditions[0].message == why).await;
+        // m2 registered before m1, so only its heartbeats have kept its pod unchanged.
+        assert_eq!(get(&node, "kept").await.revision, kept.revision);
+    };
+    with_heartbeats(&node, &other, "m2", lose_m1).await;
+
+    let answer = nodes(&node).heartbeat(holder.sign(heartbeat("m1"))).await.unwrap().into_inner();
+    assert_eq!((answer.heartbeat_ms, answer.grace_ms), (650, 2_600));
+    with_heartbeats(&node, &holder, "m1", wait_for_pod(&node, "b", |pod| machine_of(pod) == "m1")).await;
     let status = PodStatus { phase: Phase::Pending.into(), reason: "Pulling".into(), ..Default::default() };
     let report = report(&pod, status);
     assert!(nodes(&node).report_pod(holder.sign(report.clone())).await.unwrap().into_inner().changed);

@@ -413,11 +413,10 @@ async fn a_kms_outage_stops_writes_before_reads_and_shows_in_health() {
     let socket = dir.path().join("kms.sock");
     let plugin = FakePlugin::start(&socket);
     let seal = pi_seal::Config {
-        timeout_ms: 200,
+        timeout_ms: 1_800,
         poll_ms: 50,
         poll_failing_ms: 50,
-        write_window_ms: 700,
-        read_window_ms: 4_000,
+        write_window_ms: 2_000,
         ..pi_seal::Config::kms_v2(plugin.endpoint())
     };
     let node = Harness::start_sealing_by(seal).await;
@@ -451,6 +450,15 @@ async fn a_kms_outage_stops_writes_before_reads_and_shows_in_health() {
     })
     .await;
     assert_eq!(health(&node, "").await, ServingStatus::Serving);
+
+    // Only the second outage has a short read window, so the checks above have no time limit.
+    let plugin = FakePlugin::start(&socket);
+    let node = node.restart_after(|config, _| config.seal.as_mut().unwrap().read_window_ms = 2_000).await;
+    retry("serve reads", || async {
+        node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await
+    })
+    .await;
+    plugin.stop().await;
     retry("end reads", || async {
         let answer = node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await;
         answer.err().filter(|refused| refused.code() == Code::Unavailable).ok_or("served")

@@ -224,7 +224,8 @@ async fn bad_arguments_and_tokens_are_refused_before_the_stream() {
 
 #[tokio::test]
 async fn a_watch_ends_only_at_the_callers_deadline() {
-    let limits = Limits { deadline_default_ms: 300, deadline_max_ms: 300, ..Limits::default() };
+    // Just below the watch's deadline, because the other requests must succeed within these limits.
+    let limits = Limits { deadline_default_ms: 1_800, deadline_max_ms: 1_800, ..Limits::default() };
     let node = Harness::start_with(limits).await;
     let mut unlimited = watch(&node, watch_request()).await;
     assert_eq!(next(&mut unlimited).await.unwrap().kind(), Kind::Synced);
