@@ -54,6 +54,8 @@ pub struct Fake {
     /// If set, regions that are down request a retry delay above every timeout, so that the client
     /// gives up after one attempt.
     pub fails_fast: Arc<AtomicBool>,
+    /// Set by the first request to create the secret `lost`, whose outcome is unknown.
+    has_lost: Arc<AtomicBool>,
     revision: Arc<AtomicU64>,
     names: Vec<String>,
     pub address: String,
@@ -166,6 +168,15 @@ impl Secrets for Fake {
         if request.name == "hangs" {
             self.hanging.store(true, Ordering::Relaxed);
             std::future::pending::<()>().await;
+        }
+        if request.name == "lost" {
+            // This refusal of the retry ends the call, and leaves the first outcome unknown.
+            let (code, why) = if self.has_lost.swap(true, Ordering::Relaxed) {
+                (Code::PermissionDenied, reason::PERMISSION_DENIED)
+            } else {
+                (Code::Unavailable, reason::OUTCOME_UNKNOWN)
+            };
+            return Err(status(code, why, "refused by the fake", &[]).build());
         }
         if request.name == "refused" {
             let id = metadata.get("pi-request-id").and_then(|it| it.to_str().ok()).unwrap_or("none");

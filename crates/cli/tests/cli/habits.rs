@@ -291,14 +291,12 @@ fn deleting_secrets_but_not_pods_is_a_partial_success() {
 fn an_unknown_outcome_ends_with_the_command_that_completes_it() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
-    // On a busy machine, the timeout can expire before the request is sent.
-    let mut runs = (0..20).map(|_| create(&home, "hangs", &["--request-timeout=500ms", "-n", "prod"]));
-    let ran = runs.find(|_| fake.hanging.load(Ordering::Relaxed)).expect("a request reaches the gateway");
+    let ran = create(&home, "lost", &["--request-timeout=60s", "-n", "prod"]);
     ran.fails(5, "To retry the request safely and see its outcome, run this command within 10 minutes:\n");
     let command = ran.err.lines().last().unwrap().trim();
     assert!(
         command.starts_with(
-            "pi secret create hangs --docker-username=bob --docker-password-stdin --request-timeout=500ms -n prod \
+            "pi secret create lost --docker-username=bob --docker-password-stdin --request-timeout=60s -n prod \
              -r us-central1 --request-id "
         ),
         "{command}"
