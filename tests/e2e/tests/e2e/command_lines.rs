@@ -7,7 +7,8 @@
 //! `> LINE` runs a line in `sh`. Its directory is the script's own `$HOME`, with a copy of `files/`
 //! and a configuration for the admin of `$TENANT` on the shared cluster. Two tags can precede `>`:
 //!
-//! - `[retry]` repeats the line until it succeeds.
+//! - `[retry]` repeats the line until it succeeds. Warnings of slow nodes, disks or links are
+//!   left out.
 //! - `[help]` runs a program and all of its subcommands with `--help`.
 
 mod help;
@@ -161,12 +162,27 @@ impl Shell {
     fn execute_until_success(&self, line: &str) -> CommandOutput {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let ran = self.execute(line);
+            let ran = without_load_warnings(self.execute(line));
             if ran.code == 0 || Instant::now() > deadline {
                 return ran;
             }
             std::thread::sleep(Duration::from_millis(100));
         }
+    }
+}
+
+/// Removes the warnings of `pi cluster status` that a busy machine causes, and their exit code.
+fn without_load_warnings(ran: CommandOutput) -> CommandOutput {
+    const EXIT_WARNED: i32 = 6;
+
+    // An empty line precedes each alarm.
+    match ran.out.split_once("\n\n") {
+        Some((table, alarms))
+            if ran.code == EXIT_WARNED && alarms.split("\n\n").all(|it| it.starts_with("SLOW_")) =>
+        {
+            CommandOutput { code: 0, out: format!("{table}\n"), err: ran.err }
+        }
+        _ => ran,
     }
 }
 

@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,8 +24,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 const USER: &str = "bob";
-/// The longest that a plugin may take.
-const PATIENCE: Duration = Duration::from_secs(5);
 const NOT_FOUND: &str = "credentials not found in native keychain\n";
 
 /// A machine that pulls images: a home directory, with the plugins in `PATH`.
@@ -105,9 +103,9 @@ impl Machine {
 
     /// Expects a plugin to fail in time, with consistent stdout and stderr. Returns the message.
     async fn fault(&self, words: &[&str], input: &str) -> String {
-        let started = Instant::now();
         let ran = self.run(words, input).await;
-        assert!(started.elapsed() < PATIENCE, "{words:?} took {:?}", started.elapsed());
+        // A plugin reports when it reaches its time limit, which excludes a slow process start.
+        assert!(!ran.err.contains("Pi did not respond within"), "{words:?}: {ran:#?}");
         assert_eq!(ran.code, 1, "{words:?}: {ran:#?}");
         let printed = ran.err.strip_prefix(&format!("{}: ", words[0])).unwrap_or_else(|| panic!("{ran:#?}"));
         let expected = if words[0] == "pi-credential-provider" { "" } else { printed };
@@ -434,16 +432,14 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     let chosen = machine.ask_provider(&["--secret=two"], "r.example.com/app").await;
     assert_eq!(chosen.password(), Some(format!("{secret}two").as_str()));
     // The caller never closes stdin.
-    let started = Instant::now();
-    let waits =
-        format!("sleep 10 | ({}/docker-credential-pi get; echo $? >code)", bin_dir().unwrap().display());
-    let mut shell = Command::new("sh").args(["-c", &waits]).current_dir(machine.home.path()).spawn().unwrap();
-    while !machine.at("code").exists() && started.elapsed() < PATIENCE {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    assert_eq!(std::fs::read_to_string(machine.at("code")).unwrap().trim(), "1");
-    shell.kill().unwrap();
-    shell.wait().unwrap();
+    let mut helper = tokio::process::Command::new(bin_dir().unwrap().join("docker-credential-pi"));
+    helper.arg("get").env_clear().env("HOME", machine.home.path()).kill_on_drop(true);
+    let mut helper =
+        helper.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let _open = helper.stdin.take();
+    let ended = tokio::time::timeout(pi_e2e::PATIENCE, helper.wait_with_output()).await.unwrap().unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("timed out after 4 s"), "{ended:?}");
 
     let credential = machine.at("credential.yaml");
     let key = &machine.access_key();

@@ -50,13 +50,15 @@ async fn a_retry_after_a_lost_response_gets_the_first_response() {
     let to_leader = direct(&cluster, cluster.await_leader(US).await.unwrap(), &tenant).await;
     all(&to_leader).await;
 
+    // The timeouts grow until a call succeeds, so they cover a whole call on any machine.
+    let mut patience = Duration::ZERO;
     let mut ids = Vec::new();
     for number in 0..60_u64 {
         let id = new_request_id();
         let name = format!("s-{number}");
-        let patience = Duration::from_micros(number * 150);
         // Dropping the call resets its stream, which cancels the node's handler.
-        let _ = tokio::time::timeout(patience, to_leader.create(create(&name), with_id(id))).await;
+        let ended = tokio::time::timeout(patience, to_leader.create(create(&name), with_id(id))).await;
+        patience = if ended.is_ok() { patience / 2 } else { patience * 5 / 4 + Duration::from_micros(150) };
         ids.push((name, id));
     }
     let before = all(&through_gateway).await;

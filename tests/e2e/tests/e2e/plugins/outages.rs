@@ -1,6 +1,7 @@
 //! Pulls while parts of Pi, or all of it, are unavailable.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use pi_e2e::EU;
 use rustix::process::Signal;
