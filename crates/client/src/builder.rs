@@ -8,6 +8,7 @@ use pi_auth::Token;
 use pi_net::{Connector, Pair, Paths, Security, ServerAuth};
 use pi_runtime::causes;
 use pi_runtime::host;
+use pi_runtime::platform::CA_BUNDLE;
 use pi_runtime::proxy::{Protocol, Proxy};
 use pi_types::RegionName;
 use tonic::transport::Endpoint;
@@ -115,8 +116,10 @@ impl Builder {
 }
 
 fn connector(authority: Option<Authority>, pair: Option<Pair>) -> Result<Connector, Error> {
-    let missing = "no CA certificate is set to verify the server. Provide a PEM file; for a public CA, use the system \
-         bundle, such as /etc/ssl/certs/ca-certificates.crt";
+    let missing = format!(
+        "no CA certificate is set to verify the server. Provide a PEM file; for a public CA, use the system \
+         bundle, such as {CA_BUNDLE}"
+    );
     let security = match authority.ok_or_else(|| Error::invalid(missing))? {
         Authority::None => Ok(Security::Plaintext),
         Authority::File(file) => Security::load(Paths { ca: Some(file), pair }),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pi_auth::AccessKeyId;
 use pi_auth::oidc::Unverified;
+use pi_runtime::platform::CA_BUNDLE;
 use pi_types::terminal::{set_off, shell_word};
 use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
@@ -200,7 +201,7 @@ impl Settings {
             Unusable::configured(format!(
                 "no CA certificate is set{name}, so the gateway cannot be verified. To set it: {set}. If \
                  the gateway uses a public CA, pass the system's CA bundle, such as \
-                 /etc/ssl/certs/ca-certificates.crt"
+                 {CA_BUNDLE}"
             ))
         })
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
+use pi_runtime::platform;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio_util::either::Either;
@@ -115,21 +116,18 @@ impl Socket {
     /// Makes the kernel accept only a little more data than it can send. By default it queues
     /// megabytes, and on a slow link a keepalive ping would expire behind them. Needs Linux.
     pub(crate) fn keep_queue_short(&self) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
         if let Self::Kernel(socket) = self {
             const UNSENT_BYTES_MAX: u32 = 32 * 1024;
-            socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+            platform::limit_unsent_bytes(socket, UNSENT_BYTES_MAX)?;
         }
         Ok(())
     }
 
     /// Makes the connection fail if the peer takes none of the waiting data for `timeout`. Needs
     /// Linux.
-    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "the option does not exist"))]
     pub fn set_stall_timeout(&self, timeout: Duration) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
         if let Self::Kernel(socket) = self {
-            socket2::SockRef::from(socket).set_tcp_user_timeout(Some(timeout))?;
+            platform::set_stall_timeout(socket, timeout)?;
         }
         Ok(())
     }

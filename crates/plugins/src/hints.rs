@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pi_client::settings::Settings;
+use pi_runtime::platform::CACHE_IN_HOME;
 
 use crate::Fault;
 use crate::regions::Wait;
@@ -37,7 +38,7 @@ impl Hint {
     pub(crate) fn load(settings: &Settings, subject: &str) -> Self {
         let var = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let base = var("XDG_RUNTIME_DIR").or_else(|| var("XDG_CACHE_HOME"));
-        let base = base.or_else(|| Some(var("HOME")?.join(".cache")));
+        let base = base.or_else(|| Some(var("HOME")?.join(CACHE_IN_HOME)));
 
         let searched = (settings.namespace(), settings.pull_secrets().ok(), settings.login_secret().ok());
         let mut hasher = DefaultHasher::new();

@@ -17,6 +17,7 @@ pub mod host;
 pub mod notify;
 pub mod partial;
 pub mod permits;
+pub mod platform;
 pub mod process;
 pub mod proxy;
 pub mod rate;

@@ -41,8 +41,7 @@ impl Partial {
 
         // With an ACL, the group's bits of a mode are only a mask. Without it they grant access, so
         // the ACL comes first. It sets the mode too, and NFS may drop it on a later change of mode.
-        #[cfg(target_os = "linux")]
-        copy_acl(original, &self.file)?;
+        crate::platform::copy_acl(original, &self.file)?;
         if self.file.metadata()?.mode() != metadata.mode() {
             self.file.set_permissions(metadata.permissions())?;
         }
@@ -63,28 +62,4 @@ impl Drop for Partial {
         // This fails harmlessly after the rename.
         let _ = remove_file(&self.temporary);
     }
-}
-
-/// Copies an access control list, or removes the one that `to` has inherited from its directory.
-#[cfg(target_os = "linux")]
-fn copy_acl(from: &File, to: &File) -> io::Result<()> {
-    use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
-    use rustix::io::Errno;
-
-    /// Linux's limit for an extended attribute.
-    const ACL_BYTES_MAX: usize = 64 * 1024;
-
-    let mut acl = vec![0_u8; ACL_BYTES_MAX];
-    for name in ["system.posix_acl_access", "system.nfs4_acl"] {
-        match fgetxattr(from, name, &mut acl[..]) {
-            Ok(length) => fsetxattr(to, name, &acl[..length], XattrFlags::empty())?,
-            Err(Errno::NODATA | Errno::NOTSUP) => {
-                if fgetxattr(to, name, &mut acl[..]).is_ok() {
-                    fremovexattr(to, name)?;
-                }
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
 }

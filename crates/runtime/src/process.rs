@@ -9,25 +9,22 @@ use std::path::Path;
 
 use rustix::fs::Mode;
 use rustix::io::Errno;
-use rustix::process::{
-    DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit, umask,
-};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 
 /// A hardening step failed. The process must exit.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {0}")]
 pub struct Error(&'static str, #[source] Errno);
 
-/// Disables core dumps, which would contain payloads and keys. Prevents other processes of the same
-/// user from reading this one's memory, and sets the umask to 077.
+/// Disables core dumps, which would contain payloads and keys. Sets the umask to 077. On Linux,
+/// prevents other processes of the same user from reading this one's memory.
 ///
 /// Call it once, before starting threads or creating files.
 pub fn harden() -> Result<(), Error> {
     let failed = |measure| move |source| Error(measure, source);
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .map_err(failed("disable core dumps"))?;
-    // Core dumps to a pipe (systemd-coredump) ignore the resource limit, but not this flag.
-    set_dumpable_behavior(DumpableBehavior::NotDumpable)
+    crate::platform::protect_memory()
         .map_err(failed("protect process memory from core dumps and debuggers"))?;
     umask(Mode::RWXG | Mode::RWXO);
     Ok(())

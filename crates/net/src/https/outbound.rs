@@ -160,12 +160,16 @@ impl Clients {
         let again = self.listed.as_ref().zip(request.try_clone());
         match (self.client.execute(request).await, again) {
             // Retrying is safe, because the handshake failed before the request was sent.
-            (Err(error), Some((listed, request))) if Cause::of(&error) == Cause::UnknownAuthority => {
-                listed.execute(request).await
-            }
+            (Err(error), Some((listed, request))) if is_untrusted(&error) => listed.execute(request).await,
             (sent, _) => sent,
         }
     }
+}
+
+/// Whether the system does not trust the server's certificate. macOS reports some self-signed and
+/// long-lived certificates as invalid, although they are listed.
+fn is_untrusted(error: &reqwest::Error) -> bool {
+    matches!(Cause::of(error), Cause::UnknownAuthority | Cause::InvalidCertificate)
 }
 
 pub(super) fn choose<'a>(proxies: &'a Rules, url: &Url) -> Option<&'a Chosen> {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use pi_runtime::platform::PROGRAM_DIR;
 use pi_types::terminal::shell_word;
 use serde::Deserialize;
 use tokio::process::Command;
@@ -86,7 +87,9 @@ pub(super) fn executable(name: &str, directories: &[PathBuf], place: &str) -> Re
             let path = path.to_string_lossy();
             Err(format!("{path} is not executable. Run `chmod 0755 {}`", shell_word(&path)))
         }
-        (None, None) => Err(format!("{name} was not found in {place}. Install it, for example in /usr/bin")),
+        (None, None) => {
+            Err(format!("{name} was not found in {place}. Install it, for example in {PROGRAM_DIR}"))
+        }
     }
 }
 

@@ -2,9 +2,9 @@
 //! library: containers-registries.conf(5) and containers-auth.json(5).
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use pi_runtime::platform::podman_login_file;
 use pi_types::terminal::shell_word;
 use serde::Deserialize;
 
@@ -246,14 +246,16 @@ fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
     let directory = |variable: &str, in_home: &str| {
         cx.var(variable).map(PathBuf::from).or_else(|| cx.home().map(|home| home.join(in_home)))
     };
-    let paths = match cx.var("REGISTRY_AUTH_FILE") {
+    let mut paths = match cx.var("REGISTRY_AUTH_FILE") {
         Some(only) => vec![Some(PathBuf::from(only))],
         None => vec![
-            login_file(cx),
+            podman_login_file(|name| cx.var(name).map(PathBuf::from)),
             directory("XDG_CONFIG_HOME", ".config").map(|base| base.join("containers/auth.json")),
             directory("DOCKER_CONFIG", ".docker").map(|base| base.join("config.json")),
         ],
     };
+    // On macOS, the first two are usually one file.
+    paths.dedup();
 
     let mut files = Vec::new();
     for path in paths.into_iter().flatten() {
@@ -267,13 +269,4 @@ fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
         files.push(AuthFile { config: parse(&path, &text)?, path });
     }
     Ok(files)
-}
-
-/// The file that `podman login` writes.
-fn login_file(cx: &Context) -> Option<PathBuf> {
-    if let Some(directory) = cx.var("XDG_RUNTIME_DIR") {
-        return Some(Path::new(directory).join("containers/auth.json"));
-    }
-    let uid = std::fs::metadata("/proc/self").ok()?.uid();
-    Some(format!("/run/containers/{uid}/auth.json").into())
 }

@@ -1,0 +1,13 @@
+//! What differs between Linux and macOS. Only the clients are built for macOS.
+//!
+//! **Invariant:** the clients' other modules have no code for one operating system.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+
+#[cfg(target_os = "linux")]
+pub use linux::*;
+#[cfg(target_os = "macos")]
+pub use macos::*;
