@@ -159,7 +159,7 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
 
     let Some(Some(stream)) = gateway.draining.run(handshake(socket, users)).await else { return };
     let peer = stream.info().remote;
-    let remote = peer.map(|remote| remote.ip().to_canonical());
+    let remote = peer.map(|remote| remote.ip());
     let (outside, source) = (outside_address(remote), SourceAddress::of(remote));
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
     let client = gateway.clients.add(source, peer);

@@ -66,7 +66,7 @@ pub fn incoming(
             let (acceptor, refused) = (acceptor.clone(), refused.clone());
             let remote = socket.peer_addr().ok();
             // Checked before the costly handshake. A socket without an address is already closed.
-            let permit = remote.map(|remote| permits.take(remote.ip().to_canonical()));
+            let permit = remote.map(|remote| permits.take(remote.ip()));
             async move {
                 let accepted = match permit? {
                     Some(permit) => acceptor.accept(socket).await.map(|stream| stream.holding(permit)),

@@ -122,7 +122,7 @@ pub struct Listener {
 pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
     let Some(Address { socket: address, tls }) = address else { return Ok(None) };
     let guard = tls.map(Guard::load).transpose().map_err(io::Error::other)?.map(Arc::new);
-    let socket = TcpListener::bind(address).await.map_err(|error| {
+    let socket = crate::socket::listen(address).map_err(|error| {
         let why = "another process may be using the port. Choose another port, or \"\" to disable monitoring";
         io::Error::new(error.kind(), format!("cannot listen on {KEY} {address} ({error}): {why}"))
     })?;
@@ -160,7 +160,7 @@ async fn accept(listener: &Listener, process: Arc<dyn Monitored>) {
         let accepted = tokio::select! {
             Some(_) = tasks.join_next(), if !tasks.is_empty() => continue,
             // Above the limit, a task was aborted and is about to close its socket.
-            accepted = listener.socket.accept(), if tasks.len() <= CONNECTIONS_MAX => accepted,
+            accepted = crate::socket::accept(&listener.socket), if tasks.len() <= CONNECTIONS_MAX => accepted,
         };
         let Some((stream, remote)) = or_pause(KEY, accepted).await else { continue };
         make_room(&mut open);

@@ -2,10 +2,12 @@
 //!
 //! They use the kernel unless [`simulate`] has installed another network. That lets `tests/sim` run
 //! unmodified nodes, gateways and clients in one process.
+//!
+//! **Invariant:** the remote address of an IPv4 peer is an IPv4 address, on every listener.
 
 use std::fmt::{self, Debug};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use pi_runtime::platform;
+use socket2::SockRef;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio_util::either::Either;
@@ -69,6 +72,42 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<Route>> {
     } else {
         Ok(routes)
     }
+}
+
+/// Listens on a socket of the kernel. `[::]` means all addresses of both families, or those of IPv4
+/// on a host without IPv6.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    listen_with(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }, address)
+}
+
+/// `created` is the result of creating a socket of the address's family.
+fn listen_with(created: io::Result<TcpSocket>, address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        match &created {
+            // The default depends on `net.ipv6.bindv6only`.
+            Ok(socket) => SockRef::from(socket).set_only_v6(false)?,
+            Err(error) => {
+                tracing::info!(%address, %error, "IPv6 is not available: the listener uses only IPv4");
+                return listen((Ipv4Addr::UNSPECIFIED, address.port()).into());
+            }
+        }
+    }
+
+    let socket = created?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Returns the next connection and its [`canonical`] remote address.
+pub(crate) async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    listener.accept().await.map(|(socket, remote)| (socket, canonical(remote)))
+}
+
+/// Converts `::ffff:192.0.2.1`, as a listener on `[::]` sees an IPv4 client, to `192.0.2.1`.
+fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 /// A TCP connection before its handshake.
@@ -134,7 +173,7 @@ impl Socket {
 
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::Kernel(socket) => socket.peer_addr(),
+            Self::Kernel(socket) => socket.peer_addr().map(canonical),
             Self::Simulated(_, remote) => Ok(*remote),
         }
     }
@@ -162,10 +201,7 @@ impl Listener {
             return network.bind(address).await.map(Self::Simulated);
         }
 
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG).map(Self::Kernel)
+        listen(address).map(Self::Kernel)
     }
 
     /// The bound address, with the actual port if 0 was requested.
@@ -179,7 +215,7 @@ impl Listener {
     /// Returns the next connection and its remote address.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
-            Self::Kernel(listener) => listener.accept().await.map(|(socket, remote)| (socket.into(), remote)),
+            Self::Kernel(listener) => accept(listener).await.map(|(socket, remote)| (socket.into(), remote)),
             Self::Simulated(listener) => listener.accept().await,
         }
     }
@@ -218,6 +254,43 @@ mod tests {
 
     use super::*;
     use crate::Acceptor;
+
+    async fn assert_accepts(listener: &Listener, host: &str) {
+        let client = TcpStream::connect((host, listener.local_addr().unwrap().port())).await.unwrap();
+        let (socket, remote) = listener.accept().await.unwrap();
+        assert_eq!(remote, client.local_addr().unwrap());
+
+        let stream = Acceptor { tls: None }.accept(socket).await.unwrap();
+        assert_eq!(stream.info().remote, Some(remote));
+    }
+
+    #[tokio::test]
+    async fn the_ipv6_wildcard_accepts_both_families_and_reports_each_clients_own_address() {
+        // New sockets have this option if `net.ipv6.bindv6only` is 1.
+        let created = TcpSocket::new_v6().inspect(|socket| SockRef::from(socket).set_only_v6(true).unwrap());
+        let listener = Listener::from(listen_with(created, "[::]:0".parse().unwrap()).unwrap());
+
+        assert_accepts(&listener, "127.0.0.1").await;
+        if TcpListener::bind("[::1]:0").await.is_ok() {
+            assert_accepts(&listener, "::1").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_ipv6_only_the_wildcard_falls_back_to_ipv4() {
+        // A bound socket keeps the port from other tests, and allows a listener.
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("0.0.0.0:0".parse().unwrap()).unwrap();
+        let expected = reserved.local_addr().unwrap();
+        let without_ipv6 =
+            |ip: Ipv6Addr| listen_with(Err(io::ErrorKind::Unsupported.into()), (ip, expected.port()).into());
+
+        assert_eq!(without_ipv6(Ipv6Addr::LOCALHOST).unwrap_err().kind(), io::ErrorKind::Unsupported);
+        let listener = Listener::from(without_ipv6(Ipv6Addr::UNSPECIFIED).unwrap());
+        assert_eq!(listener.local_addr().unwrap(), expected);
+        assert_accepts(&listener, "127.0.0.1").await;
+    }
 
     #[tokio::test]
     async fn little_data_waits_for_a_stopped_client_and_its_connection_fails() {
