@@ -21,7 +21,15 @@ pub use pi_client::config::Config;
 
 /// Merges the settings of a run. Options override the environment, which overrides the file.
 pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
-    let (file, path) = load_current(cx)?;
+    // Options and variables can replace the file, so they need no HOME.
+    let has_server = cx.global.server.is_some() || cx.var("PI_SERVER").is_some();
+    let file = if has_server && cx.global.config.is_none() && path(cx).is_err() {
+        ConfigFile::default()
+    } else {
+        let (file, path) = load_current(cx)?;
+        file.resolved(&path)
+    };
+
     let global = cx.global.clone();
     let options = Options {
         access_key: global.access_key,
@@ -40,7 +48,7 @@ pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
         request_id: global.request_id,
     };
 
-    let settings = file.resolved(&path).settings(&options, &|name| cx.var(name).map(str::to_owned), side)?;
+    let settings = file.settings(&options, &|name| cx.var(name).map(str::to_owned), side)?;
     if !settings.is_editable() && settings.has_login_command() {
         // The command is refused, with the advice to import this file into another.
         cx.typed.forget_config();
@@ -54,8 +62,8 @@ pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
 /// Merges the settings, and checks that they have a server, a credential and a region.
 pub(crate) fn complete_settings(side: Side, cx: &Context) -> Result<Settings> {
     let settings = settings(side, cx)?;
-    let path = path(cx)?;
     let Err(failure) = settings.check().map_err(Failure::from) else { return Ok(settings) };
+    let Ok(path) = path(cx) else { return Err(failure) };
     let missing = if path.exists() {
         ""
     } else if path.to_string_lossy().contains(':') {

@@ -61,7 +61,16 @@ impl Arguments {
     /// Merges the options with the environment and the configuration.
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let path = self.config.clone().map_or_else(|| config::path(&var), Ok)?;
+        let path = match self.config.clone().map_or_else(|| config::path(&var), Ok) {
+            // Variables can replace the file, so they need no HOME.
+            Err(_) if var("PI_SERVER").is_some() => {
+                let settings = ConfigFile::default().settings(&self.options, &var, Side::Tenant)?;
+                settings.check()?;
+                return Ok(settings);
+            }
+            path => path?,
+        };
+
         let file = ConfigFile::load(&path, |_| None)?.resolved(&path);
         if let Some(warning) = file.warning(&path) {
             warn(warning);

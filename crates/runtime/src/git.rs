@@ -79,7 +79,8 @@ fn is_ignored(dir: &Path, name: &Path, options: &[&str]) -> io::Result<bool> {
     // In a hook, these describe the hook's repository.
     git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
 
-    let output = git.stdin(Stdio::null()).output();
+    // An empty pipe, because `/dev/null` may not exist.
+    let output = git.stdin(Stdio::piped()).output();
     let output = output.map_err(|error| io::Error::other(format!("cannot run git: {error}")))?;
     match output.status.code() {
         Some(0) => Ok(true),

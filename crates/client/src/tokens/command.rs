@@ -145,9 +145,9 @@ fn spawn(command: &LoginCommand, gateway: &Gateway, audience: Option<String>) ->
 
     // Standard input may hold a password for this program. A kubelet waits until standard error is
     // closed, so the command's children must not inherit it.
-    process.stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() });
+    process.stdin(if is_interactive { Stdio::inherit() } else { Stdio::piped() });
     process.stderr(if io::stderr().is_terminal() { Stdio::inherit() } else { Stdio::piped() });
-    process.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(|cause| {
+    let mut child = process.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(|cause| {
         let advice = match command.install_hint.trim() {
             _ if cause.kind() != io::ErrorKind::NotFound => {
                 return format!("cannot be run: {}", plain(&cause));
@@ -157,7 +157,11 @@ fn spawn(command: &LoginCommand, gateway: &Gateway, audience: Option<String>) ->
             hint => hint,
         };
         format!("was not found. {advice}")
-    })
+    })?;
+
+    // A closed pipe replaces `/dev/null`, which may not exist.
+    child.stdin = None;
+    Ok(child)
 }
 
 /// Waits for the command, passes on its standard error, and returns its standard output.

@@ -79,7 +79,7 @@ impl Oci {
         });
         let connections = connections.context(match settings.registry_ca {
             Some(_) => "configuration key `pull.registry_ca`",
-            None => "cannot verify registry certificates: install the package ca-certificates",
+            None => "cannot verify registry certificates",
         })?;
         Ok(Self { dir, connections, settings: settings.clone(), index: Mutex::new(()) })
     }

@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use pi_runtime::proxy::{Chosen, Rules};
 use reqwest::{Certificate, Client, ClientBuilder, Proxy, Request, Response, Url, redirect};
 
@@ -17,6 +18,10 @@ const PROBES: u32 = 3;
 
 /// How long a request waits for the proxy of `ALL_PROXY` before it also tries a direct connection.
 const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+
+/// The only reason why a client for [`Trust::System`] cannot be built.
+const NO_SYSTEM_CAS: &str =
+    "no CA bundle was found. Install the package ca-certificates, or set SSL_CERT_FILE to a PEM file";
 
 /// The proxy variables of this process. The first call logs those that are invalid.
 pub fn proxies() -> Rules {
@@ -146,7 +151,7 @@ impl Clients {
             |pem: &[u8]| anyhow::Ok(builder().tls_backend_preconfigured(certificate::listed(pem)?).build()?);
 
         Ok(match policy.trust {
-            Trust::System => Self { client: builder().build()?, listed: None },
+            Trust::System => Self { client: builder().build().ok().context(NO_SYSTEM_CAS)?, listed: None },
             Trust::Only(pem) => Self { client: listed(pem)?, listed: None },
             Trust::SystemAnd(pem) => {
                 let extra = Certificate::from_pem_bundle(pem)?;

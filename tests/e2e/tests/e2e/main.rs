@@ -14,6 +14,7 @@ mod credentials;
 mod deploy;
 mod dry_runs;
 mod durable_files;
+mod empty_root;
 mod faults;
 mod fitness;
 mod generate;

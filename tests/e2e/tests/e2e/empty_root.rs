@@ -1,0 +1,245 @@
+//! The static clients in a root without libraries, `/dev`, `/proc`, `/tmp`, users, public CAs or
+//! time zones, and without `HOME`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Seek as _, Write as _};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use pi_auth::pki::{Ca, Validity, issue};
+use pi_dev::{Role, bin_dir};
+use pi_e2e::{
+    CommandOutput, Registry, Supervised, TestCluster, US, canary, eventually, one_region, shared, tenant,
+};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+const CLIENTS: [&str; 3] = ["pi", "docker-credential-pi", "pi-credential-provider"];
+const NAME_IN_HOSTS: &str = "hosts.pi.test";
+const NAME_IN_DNS: &str = "dns.pi.test";
+
+/// A root directory with the clients and a cluster's CA. Variables are its only configuration.
+struct Root {
+    dir: tempfile::TempDir,
+    env: BTreeMap<&'static str, String>,
+    /// The start of each command line.
+    emulator: &'static str,
+    /// The secret `app` has a login for it.
+    registry: Registry,
+}
+
+impl Root {
+    /// Creates the root and its secret, or reports a skip.
+    async fn create(cluster: &TestCluster) -> Option<Self> {
+        let can_chroot = Command::new("chroot").args(["/", "true"]).output().await;
+        if !can_chroot.is_ok_and(|output| output.status.success()) {
+            pi_test_report::skip("chroot needs root");
+            return None;
+        }
+
+        let keys = cluster.tenant_keys(&tenant("empty-root")).await.unwrap();
+        let env = BTreeMap::from([
+            ("PATH", std::env::var("PATH").unwrap()),
+            ("PI_SERVER", cluster.gateways().remove(0)),
+            ("PI_CERTIFICATE_AUTHORITY", "/ca.crt".to_owned()),
+            ("PI_REGION", US.to_owned()),
+            ("PI_ACCESS_KEY", keys.access_key_id.to_string()),
+            ("PI_SECRET_KEY", keys.secret_key.to_text().as_str().to_owned()),
+        ]);
+        let registry = Registry::start(&[("bob", canary::PASSWORD)]).await.unwrap();
+        let root = Self { dir: tempfile::tempdir().unwrap(), env, emulator: "", registry };
+        root.copy(&cluster.ca().unwrap(), "ca.crt").await;
+        for client in CLIENTS {
+            root.copy(&bin_dir().unwrap().join("static").join(client), client).await;
+        }
+
+        let payload = json!({"auths": {root.registry.address(): login()}});
+        root.ok("/pi secret create app --from-file -", &payload.to_string()).await;
+        Some(root)
+    }
+
+    fn at(&self, path: &str) -> PathBuf {
+        self.dir.path().join(path)
+    }
+
+    /// Uses `cp`. If this process wrote a program, another test's child could inherit the open
+    /// file, and the program would not start (`ETXTBSY`).
+    async fn copy(&self, from: &Path, to: &str) {
+        let copied = Command::new("cp").arg(from).arg(self.at(to)).output().await.unwrap();
+        assert!(copied.status.success(), "{copied:?}");
+    }
+
+    async fn run(&self, line: &str, input: &str) -> CommandOutput {
+        let mut stdin = tempfile::tempfile().unwrap();
+        stdin.write_all(input.as_bytes()).unwrap();
+        stdin.rewind().unwrap();
+
+        let mut command = Command::new("chroot");
+        command.arg(self.dir.path()).args(self.emulator.split_whitespace()).args(line.split_whitespace());
+        let output = command.env_clear().envs(&self.env).stdin(stdin).output().await.unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        CommandOutput {
+            code: output.status.code().unwrap_or(-1),
+            out: text(output.stdout),
+            err: text(output.stderr),
+        }
+    }
+
+    async fn ok(&self, line: &str, input: &str) -> String {
+        let ran = self.run(line, input).await;
+        assert_eq!(ran.code, 0, "{line}: {ran:#?}");
+        ran.out
+    }
+
+    async fn fails(&self, line: &str, input: &str, message: &str) {
+        let ran = self.run(line, input).await;
+        assert!(ran.code > 0 && ran.err.contains(message), "{line}: {ran:#?}");
+    }
+
+    async fn assert_all_clients_get_the_login(&self) {
+        let registry = self.registry.address();
+        let parse = |text: String| serde_json::from_str::<Value>(&text).unwrap();
+
+        let shown = self.ok("/pi secret get app --reveal", "").await;
+        assert!(shown.contains(canary::PASSWORD), "{shown}");
+
+        let answer = parse(self.ok("/docker-credential-pi get", registry).await);
+        assert_eq!(json!({"username": answer["Username"], "password": answer["Secret"]}), login());
+
+        let request = json!({
+            "kind": "CredentialProviderRequest",
+            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+            "image": format!("{registry}/team/app"),
+        });
+        let answer = parse(self.ok("/pi-credential-provider", &request.to_string()).await);
+        assert_eq!(answer["auth"].as_object().unwrap().values().next(), Some(&login()));
+    }
+
+    /// Starts a server outside the root, and waits until it logs `ready`.
+    async fn start_server(&self, program: &str, arguments: &[&str], ready: &str) -> Supervised {
+        let server = Supervised::start(&self.at("server.log"), Path::new(program), arguments).unwrap();
+        let started = eventually(program, || async { server.output().find(ready) }).await;
+        assert!(started.is_ok(), "{program} did not start: {}", server.output());
+        server
+    }
+}
+
+fn login() -> Value {
+    json!({"username": "bob", "password": canary::PASSWORD})
+}
+
+/// A loopback address that only this process uses, for servers with a fixed port.
+fn own_address() -> Ipv4Addr {
+    // A process id has at most 22 bits.
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 64, 0, 0).to_bits() + std::process::id())
+}
+
+/// Starts a cluster whose gateway has a certificate for both test names.
+async fn cluster_with_names() -> TestCluster {
+    let started = TestCluster::start("names", |spec| {
+        one_region(spec);
+        spec.nodes = 1;
+    });
+    let mut cluster = started.await.unwrap();
+    cluster.stop(Role::Gateway, "", 1).await.unwrap();
+
+    let pki = cluster.dir().join("pki");
+    let stem = cluster.process(Role::Gateway, "", 1).name().replace('/', "-");
+    for ending in ["crt", "key"] {
+        fs::remove_file(pki.join(format!("{stem}.{ending}"))).unwrap();
+    }
+    let identity = "pi://pi-dev/gateway/gateway-1".parse().unwrap();
+    let names = ["127.0.0.1", NAME_IN_HOSTS, NAME_IN_DNS].map(str::to_owned);
+    let issued = issue(&Ca::open(&pki).unwrap(), &identity, &names, Validity::days(SystemTime::now(), 60));
+    issued.unwrap().write(&pki, &stem).unwrap();
+
+    cluster.start(Role::Gateway, "", 1).unwrap();
+    cluster.ready().await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn static_clients_get_a_login_directly_and_through_a_proxy() {
+    let cluster = shared().await.unwrap();
+    let Some(mut root) = Root::create(&cluster).await else { return };
+    root.assert_all_clients_get_the_login().await;
+
+    let config = root.at("proxy.conf");
+    fs::write(&config, format!("Listen {}\nPort 888\n", own_address())).unwrap();
+    let proxy = root
+        .start_server("tinyproxy", &["-d", "-c", config.to_str().unwrap()], "Accepting connections")
+        .await;
+    root.env.insert("PI_PROXY", format!("http://{}:888", own_address()));
+    root.assert_all_clients_get_the_login().await;
+
+    let log = proxy.output();
+    assert!(log.matches(&format!("CONNECT {}", root.env["PI_SERVER"])).count() >= CLIENTS.len(), "{log}");
+}
+
+#[tokio::test]
+async fn static_clients_resolve_names_from_hosts_and_dns_and_ignore_nsswitch_conf() {
+    let cluster = cluster_with_names().await;
+    let Some(mut root) = Root::create(&cluster).await else { return };
+
+    // This server forwards no query.
+    let options = format!(
+        "--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/#/ --bind-interfaces \
+         --listen-address={} --host-record={NAME_IN_DNS},127.0.0.1",
+        own_address()
+    );
+    let _dns = root.start_server("dnsmasq", &Vec::from_iter(options.split(' ')), "started").await;
+    fs::create_dir(root.at("etc")).unwrap();
+    fs::write(root.at("etc/resolv.conf"), format!("nameserver {}\n", own_address())).unwrap();
+    fs::write(root.at("etc/hosts"), format!("127.0.0.1 {NAME_IN_HOSTS}\n")).unwrap();
+
+    for nsswitch in [None, Some("passwd: sss systemd\nhosts: mdns4_minimal resolve myhostname\n")] {
+        if let Some(text) = nsswitch {
+            fs::write(root.at("etc/nsswitch.conf"), text).unwrap();
+        }
+        for name in [NAME_IN_HOSTS, NAME_IN_DNS] {
+            root.env.insert("PI_SERVER", cluster.gateways()[0].replace("127.0.0.1", name));
+            root.assert_all_clients_get_the_login().await;
+        }
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[tokio::test]
+async fn static_clients_run_on_a_cpu_without_sse_4_2() {
+    let cluster = shared().await.unwrap();
+    let Some(mut root) = Root::create(&cluster).await else { return };
+
+    root.copy(Path::new("/usr/bin/qemu-x86_64-static"), "qemu").await;
+    root.emulator = "/qemu -cpu qemu64";
+    root.assert_all_clients_get_the_login().await;
+}
+
+#[tokio::test]
+async fn static_clients_name_what_an_empty_root_lacks() {
+    let cluster = shared().await.unwrap();
+    let Some(mut root) = Root::create(&cluster).await else { return };
+
+    root.fails("/pi secret verify app", "", "ca-certificates, or set SSL_CERT_FILE").await;
+    root.copy(&root.registry.ca(), "registry.crt").await;
+    root.ok("/pi secret verify app --registry-ca /registry.crt", "").await;
+    root.env.insert("SSL_CERT_FILE", "/registry.crt".to_owned());
+    root.ok("/pi secret verify app", "").await;
+
+    root.env.remove("PI_SERVER");
+    root.fails("/pi secret list", "", "set HOME, or set PI_CONFIG").await;
+    root.fails("/docker-credential-pi get", root.registry.address(), "set HOME, or set PI_CONFIG").await;
+}
+
+#[tokio::test]
+async fn a_login_command_starts_without_dev_null() {
+    let cluster = shared().await.unwrap();
+    let Some(mut root) = Root::create(&cluster).await else { return };
+    root.env.retain(|name, _| !name.ends_with("_KEY"));
+    root.env.insert("PI_CONFIG", "/config".to_owned());
+
+    // The provider serves as a command that reads its input to the end, and then prints an error.
+    root.ok("/pi config set-credentials job --exec-command /pi-credential-provider", "").await;
+    root.fails("/pi secret list --user job", "", "expected a JSON CredentialProviderRequest").await;
+}
