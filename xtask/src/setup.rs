@@ -6,6 +6,7 @@
 //! - prometheus evaluates the dashboard and the alerts.
 //! - PyJWT signs the tokens of an OIDC issuer.
 //! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
+//! - The static clients are tested with dnsmasq, tinyproxy and an old CPU that qemu emulates.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 //! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node. Its
 //!   Services need nft, and its pod network the CNI plugins.
@@ -81,6 +82,14 @@ const NEEDS: &[Need] = &[
     Need { purpose: Test, what: "busybox", package: "busybox-static", present: || step::on_path("busybox") },
     Need { purpose: Test, what: "runc", package: "runc", present: || is_program("runc") },
     Need { purpose: Test, what: "ip", package: "iproute2", present: || is_program("ip") },
+    Need { purpose: Test, what: "dnsmasq", package: "dnsmasq-base", present: || is_program("dnsmasq") },
+    Need { purpose: Test, what: "tinyproxy", package: "tinyproxy-bin", present: || is_program("tinyproxy") },
+    Need {
+        purpose: Test,
+        what: "qemu",
+        package: "qemu-user-static",
+        present: || is_program("qemu-x86_64-static"),
+    },
     Need { purpose: Cluster, what: "nft", package: "nftables", present: || is_program("nft") },
     Need {
         purpose: Cluster,
