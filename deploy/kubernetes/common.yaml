@@ -130,9 +130,9 @@ data:
     region = "$REGION"
     node_id = $id
     data_dir = "/data/pi-region"
-    client_listen = "0.0.0.0:7101"
-    raft_listen = "0.0.0.0:7102"
-    monitor_listen = "0.0.0.0:7103"
+    client_listen = "[::]:7101"
+    raft_listen = "[::]:7102"
+    monitor_listen = "[::]:7103"
     client_address = "$host:7101"
     raft_address = "$host:7102"
     END

@@ -6,8 +6,8 @@ metadata:
   namespace: pi
 data:
   pi-gateway.toml: |
-    listen = "0.0.0.0:7100"
-    monitor_listen = "0.0.0.0:7104"
+    listen = "[::]:7100"
+    monitor_listen = "[::]:7104"
     [tls]
     ca = "/run/pi/ca.crt"
     certificate = "/run/pi/gateway-gw.crt"
@@ -163,3 +163,5 @@ spec:
             matchLabels: {app: pi-region}
       ports: [{port: 7101}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # OpenShift's DNS pods.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]

@@ -23,7 +23,7 @@ data:
     credential = "/etc/pi-kubelet/kubelet.yaml"
     ca = "/etc/pi-kubelet/ca.crt"
     cri = "unix:///run/containerd/containerd.sock"
-    monitor_listen = "0.0.0.0:7105"
+    monitor_listen = "[::]:7105"
     [monitor]
     # A kubelet has no certificate, and its metrics are counts of pods and pulls. The NetworkPolicy
     # below admits only Prometheus. For TLS instead: `pi-region cert monitor`.
@@ -111,3 +111,5 @@ spec:
             matchLabels: {app: pi-gateway}
       ports: [{port: 7100}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # OpenShift's DNS pods.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]

@@ -192,5 +192,7 @@ spec:
     - to: *peers
       ports: [{port: 7102}, {port: 7101}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # OpenShift's DNS pods.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
     # With [[issuers]], nodes fetch their keys over HTTPS:
     # - ports: [{port: 443}]

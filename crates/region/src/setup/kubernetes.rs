@@ -27,6 +27,8 @@ const ROLLOUT: &str = "pi-rollout";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
 
 /// Adds the settings and names that servers need in pods. The operator's settings win.
+///
+/// A listener on `[::]` serves IPv4 and IPv6, so the values fit every cluster.
 pub(super) fn adapt(cluster: &mut Cluster) {
     let Some((_, kubernetes)) = cluster.in_kubernetes() else { return };
     // The loopback address is for `kubectl port-forward`.
@@ -36,8 +38,8 @@ pub(super) fn adapt(cluster: &mut Cluster) {
     // A load balancer keeps sending connections for some seconds after SIGTERM. A rollout of
     // gateways that do not reach the region stalls, and the old ones keep serving.
     let gateway = toml! {
-        listen = "0.0.0.0:7100"
-        monitor_listen = "0.0.0.0:7104"
+        listen = "[::]:7100"
+        monitor_listen = "[::]:7104"
         limits.stop_delay_ms = 10_000
         nodes.ready_needs = "every-region"
         log.format = "json"
@@ -47,6 +49,9 @@ pub(super) fn adapt(cluster: &mut Cluster) {
     // A pod has no volume for scheduled backups, unless the operator adds one.
     for region in cluster.regions.values_mut() {
         let node = toml! {
+            client_listen = "[::]:7101"
+            raft_listen = "[::]:7102"
+            monitor_listen = "[::]:7103"
             backup.dir = ""
             log.format = "json"
         };

@@ -25,6 +25,9 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
+        # OpenShift's DNS pods.
+        - {port: 5353, protocol: UDP}
+        - {port: 5353, protocol: TCP}
         {{- range .Values.networkPolicy.egressPorts }}
         - {port: {{ . }}, protocol: TCP}
         {{- end }}
@@ -48,4 +51,6 @@ spec:
     - to: [{podSelector: {matchLabels: {app: pi-region}}}]
       ports: [{port: 7101}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # OpenShift's DNS pods.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
 {{- end }}
