@@ -1,12 +1,14 @@
 //! `pi cluster rollout`: the Jobs of the Helm chart. `pods` talks to Kubernetes, `order` chooses
-//! the next pod to restart, and [`super::apply`] changes the members.
+//! the next pod to restart, `revision` cleans up after earlier revisions, and [`super::apply`]
+//! changes the members.
 //!
 //! The command keeps no state, so it can be interrupted at any point.
 //!
-//! **Invariant:** it never forms a region, and deletes nothing but outdated pods of nodes.
+//! **Invariant:** it never forms a region, and of a member's objects it deletes only outdated pods.
 
 mod order;
 mod pods;
+mod revision;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use pi_cluster_file::{Kubernetes, Region};
 
 use self::order::Next;
 use self::pods::{Namespace, Pods};
+use self::revision::Revision;
 use super::ClusterFile;
 use super::apply::FileRegion;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
@@ -66,19 +69,34 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
 }
 
 async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> Result<Step> {
+    let revision = Revision::take_over(namespace, cx).await?;
+
     // This needs no answer from the region, so a release can repair one that is down.
     let pods = namespace.pods(target.region).await?;
     if let Some(id) = order::stopped(&pods) {
         return restart(id, &pods, namespace, cx).await;
     }
 
-    let Some(seen) = target.ask_leader().await? else {
+    let answer = target.ask_leader().await;
+    if answer.as_ref().is_err_and(may_be_unformed)
+        && let Some(id) = order::blocking(&pods)
+    {
+        return restart(id, &pods, namespace, cx).await;
+    }
+
+    let Some(seen) = answer? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
     let change = match plan::next(target.region, &seen) {
         Ok(change) => change,
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
+
+    // This comes before the change, because a new node may need the machine of a forgotten one.
+    if let Some(revision) = revision {
+        let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
+        revision.delete_other_nodes(&needed, cx).await?;
+    }
 
     let Some(status) = target.leader_status().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
@@ -116,7 +134,12 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
 /// the region whose pods would be deleted.
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
-    let deployed = Namespace::in_cluster(kubernetes)?.nodes().await?;
+    let namespace = Namespace::in_cluster(kubernetes)?;
+    revision::check_volumes(&namespace, region, cx).await?;
+    // An earlier Job could add a node after this check has seen the members.
+    Revision::take_over(&namespace, cx).await?;
+
+    let deployed = namespace.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
     if deployed.is_empty() || deployed == wanted {
         cx.line("no node is added or removed".to_owned());
@@ -183,8 +206,12 @@ fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kuber
 }
 
 /// A region without data knows no credential, so the Job cannot tell these causes apart.
+fn may_be_unformed(failure: &Failure) -> bool {
+    failure.is_unknown_credential() || failure.is(reason::NOT_BOOTSTRAPPED)
+}
+
 fn explain(failure: &Failure, region: &Region) -> String {
-    if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
+    if !may_be_unformed(failure) {
         return cause_of(failure);
     }
     format!(

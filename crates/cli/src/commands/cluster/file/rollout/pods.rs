@@ -1,4 +1,4 @@
-//! Reads the StatefulSets and pods of a region's nodes, and deletes a pod. The names and labels are
+//! Reads and deletes the pods and the other objects of a release. The names and labels are
 //! those of `deploy/helm/pi-secrets`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,18 @@ use crate::failure::{Failure, Result};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
+pub(super) const JOBS: Kind = Kind { group: "apis/batch/v1", plural: "jobs" };
+pub(super) const PODS: Kind = Kind { group: "api/v1", plural: "pods" };
+pub(super) const SERVICES: Kind = Kind { group: "api/v1", plural: "services" };
+pub(super) const STATEFUL_SETS: Kind = Kind { group: "apis/apps/v1", plural: "statefulsets" };
+
+/// A kind of objects, as the paths of the API name it.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
+    group: &'static str,
+    pub plural: &'static str,
+}
+
 /// The pod of each node of the cluster file.
 pub(super) type Pods = BTreeMap<u64, Pod>;
 
@@ -23,6 +35,18 @@ pub(super) struct Pod {
     pub is_outdated: bool,
     /// False while it is pending, held, or waits after a crash.
     pub runs_node: bool,
+    pub readiness: Readiness,
+}
+
+/// How far a pod is from serving.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Readiness {
+    /// The scheduler has found no machine.
+    Unschedulable,
+    #[default]
+    NotReady,
+    /// Its node is a member of a region that has a leader.
+    Ready,
 }
 
 /// The namespace of a release.
@@ -46,41 +70,61 @@ impl Namespace {
 
     /// The ids of the nodes that have a StatefulSet.
     pub(super) async fn nodes(&self) -> Result<BTreeSet<u64>> {
-        Ok(self.list("apis/apps/v1", "statefulsets").await?.into_keys().collect())
+        Ok(self.list(STATEFUL_SETS).await?.into_keys().collect())
     }
 
     pub(super) async fn pods(&self, region: &Region) -> Result<Pods> {
-        let sets = self.list("apis/apps/v1", "statefulsets").await?;
-        let pods = self.list("api/v1", "pods").await?;
+        let sets = self.list(STATEFUL_SETS).await?;
+        let pods = self.list(PODS).await?;
         let pod = |id| describe(sets.get(id)?, pods.get(id)?);
         Ok(region.nodes.keys().map(|id| (*id, pod(id).unwrap_or_default())).collect())
     }
 
     /// Deletes a node's pod, but not one that has replaced it.
     pub(super) async fn delete(&self, id: u64, pod: &Pod) -> Result {
-        let name = pod_name(id);
-        let path = format!("/api/v1/namespaces/{}/pods/{name}", self.name);
-        let options = json!({"preconditions": {"uid": pod.uid}}).to_string();
-        self.send(&format!("delete the pod {name}"), Method::DELETE, &path, options).await.map(drop)
+        self.delete_object(PODS, &json!({"metadata": {"name": pod_name(id), "uid": pod.uid}})).await
+    }
+
+    /// Deletes an object with its pods, but not one that has replaced it.
+    pub(super) async fn delete_object(&self, kind: Kind, object: &Value) -> Result {
+        let name = name_of(object);
+        let path = format!("{}/{name}", self.path(kind));
+        let uid = &object["metadata"]["uid"];
+        let options = json!({"preconditions": {"uid": uid}, "propagationPolicy": "Background"}).to_string();
+        self.send(&format!("delete {}/{name}", kind.plural), Method::DELETE, &path, options).await.map(drop)
     }
 
     /// The objects of a kind that belong to nodes, by id.
-    async fn list(&self, group: &str, kind: &str) -> Result<BTreeMap<u64, Value>> {
+    pub(super) async fn list(&self, kind: Kind) -> Result<BTreeMap<u64, Value>> {
         let label = Kubernetes::NODE_LABEL;
-        let path = format!("/{group}/namespaces/{}/{kind}?labelSelector={label}", self.name);
-        let list = self.send(&format!("list the {kind}"), Method::GET, &path, String::new()).await?;
+        let with_id = |item: Value| {
+            let id: u64 = item["metadata"]["labels"][label].as_str()?.parse().ok()?;
+            Some((id, item))
+        };
+        Ok(self.select(kind, label).await?.into_iter().filter_map(with_id).collect())
+    }
 
-        let with_id =
-            |item: &Value| Some((item["metadata"]["labels"][label].as_str()?.parse().ok()?, item.clone()));
-        Ok(list["items"].as_array().into_iter().flatten().filter_map(with_id).collect())
+    /// The objects that match a label selector, which must be encoded for a URL.
+    pub(super) async fn select(&self, kind: Kind, selector: &str) -> Result<Vec<Value>> {
+        let path = format!("{}?labelSelector={selector}", self.path(kind));
+        let list = self.send(&format!("list the {}", kind.plural), Method::GET, &path, String::new()).await?;
+        Ok(list["items"].as_array().cloned().unwrap_or_default())
+    }
+
+    fn path(&self, kind: Kind) -> String {
+        format!("/{}/namespaces/{}/{}", kind.group, self.name, kind.plural)
     }
 
     async fn send(&self, action: &str, method: Method, path: &str, body: String) -> Result<Value> {
+        let is_deletion = method == Method::DELETE;
         let request = http::Request::builder().method(method).uri(path);
         let request = request.header("content-type", "application/json").body(body.into_bytes());
         let sent = self.client.request(request.map_err(|error| failed(action, &error))?);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, sent).await;
-        answer.map_err(|error| failed(action, &error))?.map_err(|error| failed(action, &error))
+        match answer.map_err(|error| failed(action, &error))? {
+            Err(kube::Error::Api(status)) if is_deletion && status.code == 404 => Ok(Value::Null),
+            answer => answer.map_err(|error| failed(action, &error)),
+        }
     }
 }
 
@@ -101,7 +145,24 @@ fn describe(set: &Value, pod: &Value) -> Option<Pod> {
         uid: pod["metadata"]["uid"].as_str()?.to_owned(),
         is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
         runs_node: containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object()),
+        readiness: readiness(pod),
     })
+}
+
+fn readiness(pod: &Value) -> Readiness {
+    let conditions = || pod["status"]["conditions"].as_array().into_iter().flatten();
+    if conditions().any(|it| it["type"] == "Ready" && it["status"] == "True") {
+        Readiness::Ready
+    } else if conditions().any(|it| it["reason"] == "Unschedulable") {
+        Readiness::Unschedulable
+    } else {
+        Readiness::NotReady
+    }
+}
+
+/// The name of any object.
+pub(super) fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 fn failed(action: &str, error: &(dyn std::error::Error + 'static)) -> Failure {

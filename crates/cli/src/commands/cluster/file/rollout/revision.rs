@@ -1,0 +1,143 @@
+//! Deletes what earlier revisions of the release have left. Helm compares an upgrade with the last
+//! successful revision, so it forgets the Jobs and nodes that a failed one has created.
+//!
+//! **Invariant:** it deletes no member, no volume, and nothing that is newer than its own Job.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use pi_cluster_file::Region;
+use serde_json::Value;
+
+use super::pods::{JOBS, Namespace, PODS, SERVICES, STATEFUL_SETS, name_of};
+use super::{CHECK_WAIT, RETRY_AFTER};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+const OF_CHART: &str = "app.kubernetes.io/name%3Dpi-secrets";
+const ROLLOUT_PREFIX: &str = "pi-rollout-";
+const CHECK_PREFIX: &str = "pi-check-";
+
+/// The revision whose Job runs this command.
+pub(super) struct Revision<'a> {
+    namespace: &'a Namespace,
+    job: Value,
+}
+
+impl<'a> Revision<'a> {
+    /// Stops the Jobs of earlier revisions, and fails if a later revision is being rolled out.
+    /// `None` with the chart of 0.4.0, whose Jobs lack the permissions.
+    pub(super) async fn take_over(namespace: &'a Namespace, cx: &Context) -> Result<Option<Self>> {
+        let Some(name) = cx.var("CHART_JOB") else { return Ok(None) };
+        let jobs = namespace.select(JOBS, OF_CHART).await?;
+        let replaced = || Failure::local(format!("a later revision has replaced the Job {name}"));
+        let job = jobs.iter().find(|job| name_of(job) == name).ok_or_else(replaced)?;
+
+        let earlier = earlier_jobs(job, &jobs).ok_or_else(replaced)?;
+        for job in &earlier {
+            namespace.delete_object(JOBS, job).await?;
+            cx.line(format!("job/{} of an earlier revision deleted", name_of(job)));
+        }
+
+        // A pod on a lost machine never ends, and must not block the repair.
+        let until = Instant::now() + CHECK_WAIT;
+        for job in earlier {
+            let selector = format!("job-name%3D{}", name_of(job));
+            while Instant::now() < until && !namespace.select(PODS, &selector).await?.is_empty() {
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+        Ok(Some(Self { namespace, job: job.clone() }))
+    }
+
+    /// Deletes the StatefulSets and Services of earlier revisions whose ids are not `needed`.
+    pub(super) async fn delete_other_nodes(&self, needed: &BTreeSet<u64>, cx: &Context) -> Result {
+        for kind in [SERVICES, STATEFUL_SETS] {
+            for (id, object) in self.namespace.list(kind).await? {
+                if !needed.contains(&id) && is_left_before(&object, &self.job) {
+                    self.namespace.delete_object(kind, &object).await?;
+                    cx.line(format!("{}/{} of an earlier revision deleted", kind.plural, name_of(&object)));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses another size or class of the volumes. The chart does that too, but cannot see the
+/// cluster under Argo CD.
+pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &Context) -> Result {
+    let Some(wanted_size) = cx.var("CHART_STORAGE") else { return Ok(()) };
+    let wanted_class = cx.var("CHART_STORAGE_CLASS").unwrap_or_default();
+
+    for (id, set) in namespace.list(STATEFUL_SETS).await? {
+        let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
+        let size = claim["resources"]["requests"]["storage"].as_str().unwrap_or_default();
+        let class = claim["storageClassName"].as_str().unwrap_or_default();
+        if region.nodes.contains_key(&id) && (size != wanted_size || class != wanted_class) {
+            return Err(Failure::local(format!(
+                "`node.storage` and `node.storageClassName` cannot change: node {id} has {size:?} and \
+                 {class:?}, not {wanted_size:?} and {wanted_class:?}. Set them back. To grow a volume, edit \
+                 its claim"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The Jobs of revisions before that of `own`. `None` if a later revision has a rollout.
+fn earlier_jobs<'j>(own: &Value, jobs: &'j [Value]) -> Option<Vec<&'j Value>> {
+    let others = || jobs.iter().filter(|job| revision(job).is_some() && revision(job) != revision(own));
+    if others().any(|job| name_of(job).starts_with(ROLLOUT_PREFIX) && created(job) > created(own)) {
+        return None;
+    }
+    Some(others().filter(|job| created(job) < created(own)).collect())
+}
+
+/// Whether the chart created an object before this Job.
+fn is_left_before(object: &Value, job: &Value) -> bool {
+    object["metadata"]["labels"]["app.kubernetes.io/name"] == "pi-secrets" && created(object) < created(job)
+}
+
+/// The suffix that both Jobs of a revision share.
+fn revision(job: &Value) -> Option<&str> {
+    [ROLLOUT_PREFIX, CHECK_PREFIX].into_iter().find_map(|prefix| name_of(job).strip_prefix(prefix))
+}
+
+/// The API server's time in UTC, which sorts as text.
+fn created(object: &Value) -> &str {
+    object["metadata"]["creationTimestamp"].as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn object(name: &str, second: u8) -> Value {
+        json!({"metadata": {
+            "name": name,
+            "creationTimestamp": format!("2026-01-01T00:00:{second:02}Z"),
+            "labels": {"app.kubernetes.io/name": "pi-secrets"},
+        }})
+    }
+
+    #[test]
+    fn a_job_deletes_only_what_earlier_revisions_have_left() {
+        let names = ["backup", "pi-check-a", "pi-rollout-a", "pi-check-b", "pi-rollout-b", "pi-check-c"];
+        let jobs: Vec<_> = names.into_iter().zip(0..).map(|(name, second)| object(name, second)).collect();
+        for own in [1, 2] {
+            assert_eq!(earlier_jobs(&jobs[own], &jobs), None);
+        }
+        for own in [3, 4] {
+            assert_eq!(earlier_jobs(&jobs[own], &jobs), Some(vec![&jobs[1], &jobs[2]]));
+        }
+
+        let mut node = object("pi-node-4", 3);
+        assert!(is_left_before(&node, &jobs[4]));
+        assert!(!is_left_before(&node, &jobs[2]));
+        node["metadata"]["labels"] = json!({});
+        assert!(!is_left_before(&node, &jobs[4]));
+    }
+}
