@@ -14,6 +14,12 @@ generated: {}
 # While a node is held, no Job changes the region.
 hold: []
 
+# For a parent chart's `condition`. This chart does not read it.
+enabled: true
+
+# For all objects and pods. The chart's own labels, such as `app` and `region`, are ignored here.
+commonLabels: {}
+
 # For all pods. On OpenShift, set the three ids to null.
 podSecurityContext:
   runAsNonRoot: true
@@ -29,6 +35,15 @@ node:
   storageClassName: ""
   # Each node needs a machine of its own. Turn this off only to try the chart on fewer machines.
   ownMachine: true
+  # Applies in addition to `ownMachine`.
+  affinity: {}
+  # Replaces the default, which prefers different zones. The pods have the label `app: pi-region`.
+  topologySpreadConstraints: []
+  # For the cloud identity of a KMS plugin. A created account's default name is pi-node.
+  serviceAccount:
+    create: false
+    name: ""
+    annotations: {}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 4Gi}
@@ -53,6 +68,16 @@ gateway:
   service:
     type: LoadBalancer
     annotations: {}
+    # Only for the type LoadBalancer. Kubernetes does not let an upgrade change the class.
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ""
+    # With 0, Kubernetes chooses the port.
+    nodePort: 0
+    # PreferDualStack gives the Service an IPv4 and an IPv6 address.
+    ipFamilyPolicy: ""
+  affinity: {}
+  # Replaces the default, which prefers different machines. The pods have `app: pi-gateway`.
+  topologySpreadConstraints: []
   resources:
     requests: {cpu: 250m, memory: 128Mi}
     limits: {memory: 1Gi}
@@ -68,6 +93,7 @@ gateway:
 
 # The Jobs that add, remove and restart nodes.
 rollout:
+  affinity: {}
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 256Mi}
@@ -76,6 +102,12 @@ rollout:
   tolerations: []
   podAnnotations: {}
   podLabels: {}
+
+# For the Prometheus Operator.
+podMonitor:
+  enabled: false
+  # Those that the podMonitorSelector of your Prometheus requires.
+  labels: {}
 
 networkPolicy:
   enabled: true

@@ -2,6 +2,44 @@
 {{- define "pi.labels" -}}
 app.kubernetes.io/name: pi-secrets
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- with include "pi.commonLabels" . | fromYaml }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* The value `commonLabels`, without the labels that select objects. */}}
+{{- define "pi.commonLabels" -}}
+{{- omit (.Values.commonLabels | default dict) "app" "region" "secrets.pi/node" "app.kubernetes.io/name" "app.kubernetes.io/instance" | toYaml }}
+{{- end }}
+
+{{/* A pod's labels. Takes the root context, the values of the pod's kind, and its selector. */}}
+{{- define "pi.podLabels" -}}
+{{- merge (dict) (index . 2) (index . 1).podLabels (include "pi.commonLabels" (index . 0) | fromYaml) | toYaml }}
+{{- end }}
+
+{{/* The value `node.storage` as Kubernetes stores it: 1024Gi becomes 1Ti. */}}
+{{- define "pi.storage" -}}
+{{- $size := .Values.node.storage }}
+{{- $number := regexFind "^[0-9]+" $size | int64 }}
+{{- if and (hasSuffix "Gi" $size) (eq (mod $number 1024) 0) }}
+{{- div $number 1024 }}Ti
+{{- else }}
+{{- regexReplaceAll "000G$" $size "T" }}
+{{- end }}
+{{- end }}
+
+{{/* The value `node.affinity`, with the rule of `node.ownMachine` added. */}}
+{{- define "pi.nodeAffinity" -}}
+{{- $affinity := .Values.node.affinity | default dict | deepCopy }}
+{{- if .Values.node.ownMachine }}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $selector := dict "matchLabels" (include "pi.nodes" . | fromYaml) }}
+{{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- $anti := $affinity.podAntiAffinity | default dict }}
+{{- $_ := set $anti $required (append (get $anti $required | default list) $rule) }}
+{{- $_ = set $affinity "podAntiAffinity" $anti }}
+{{- end }}
+{{- toYaml $affinity }}
 {{- end }}
 
 {{/* Selects the region's nodes. The alerts expect `app` as the name of the job. */}}
@@ -21,7 +59,7 @@ securityContext:
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" }}
+{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
 {{- with get $own $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
@@ -70,7 +108,7 @@ A Job of `pi cluster rollout` with its permissions. Takes `root`, `name`, `optio
 `jobSpec`, and the annotations `ofJob` and `ofAccess`.
 
 A Job cannot be changed, and runs once, so its name changes with the values and the revision.
-`helm template` always has the revision 1.
+`helm template` always has the revision 1. Each Job first deletes those of earlier revisions.
 */}}
 {{- define "pi.job" -}}
 {{- $root := .root }}
@@ -86,6 +124,8 @@ kind: Role
 metadata:
   {{- include "pi.access" . | nindent 2 }}
 rules:
+  - {apiGroups: [batch], resources: [jobs], verbs: [list, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
   {{- toYaml .rules | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -113,7 +153,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- toYaml (merge (dict "app" .name) $values.rollout.podLabels) | nindent 8 }}
+        {{- include "pi.podLabels" (list $root $values.rollout (dict "app" .name)) | nindent 8 }}
       annotations:
         {{- include "pi.annotations" (list $values.rollout $values.generated.clusterFile) | nindent 8 }}
     spec:
@@ -125,7 +165,12 @@ spec:
       containers:
         - name: rollout
           command: {{ concat (list "pi" "cluster" "rollout" "-f" "/etc/pi/cluster.toml") .options | toJson }}
-          env: [{name: PI_CONFIG, value: /etc/pi/config}]
+          # An older image ignores unknown variables, but would refuse unknown options.
+          env:
+            - {name: PI_CONFIG, value: /etc/pi/config}
+            - {name: CHART_JOB, value: {{ .name }}-{{ $hash }}}
+            - {name: CHART_STORAGE, value: {{ include "pi.storage" $root | quote }}}
+            - {name: CHART_STORAGE_CLASS, value: {{ $values.node.storageClassName | default "" | quote }}}
           {{- include "pi.container" (list $root $values.rollout) | nindent 10 }}
           volumeMounts:
             - {name: files, mountPath: /etc/pi, readOnly: true}
@@ -138,7 +183,7 @@ spec:
               - {{ include "pi.config" "cluster.toml" | indent 16 | trim }}
 {{- end }}
 
-{{/* The metadata of a Job's account, role and binding. */}}
+{{/* The metadata of an account, a role or a binding. */}}
 {{- define "pi.access" -}}
 name: {{ .name }}
 namespace: {{ .root.Release.Namespace | quote }}

@@ -6,6 +6,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "pi.labels" . | nindent 4 }}
+    {{- if $gateway.service.loadBalancerClass }}
+    secrets.pi/class-from-values: "true"
+    {{- end }}
   {{- with $gateway.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -16,9 +19,24 @@ spec:
   # Preserves the clients' IP addresses, which gateways use for rate limits.
   externalTrafficPolicy: Local
   {{- end }}
+  {{- if eq $gateway.service.type "LoadBalancer" }}
+  {{- range $key := list "loadBalancerClass" "loadBalancerSourceRanges" }}
+  {{- with get $gateway.service $key }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- end }}
+  {{- with $gateway.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {app: pi-gateway}
   ports:
-    - {name: grpc, port: {{ .Values.generated.gatewayPort }}, targetPort: grpc}
+    - name: grpc
+      port: {{ .Values.generated.gatewayPort }}
+      targetPort: grpc
+      {{- if and $gateway.service.nodePort (ne $gateway.service.type "ClusterIP") }}
+      nodePort: {{ $gateway.service.nodePort }}
+      {{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -36,7 +54,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- toYaml (merge (dict "app" "pi-gateway") $gateway.podLabels) | nindent 8 }}
+        {{- include "pi.podLabels" (list . $gateway (dict "app" "pi-gateway")) | nindent 8 }}
       annotations:
         {{- include "pi.annotations" (list $gateway .Values.generated.gatewayConfig) | nindent 8 }}
     spec:
@@ -44,12 +62,14 @@ spec:
       # More than limits.stop_delay_ms (10 s) and limits.drain_ms (10 s) together.
       terminationGracePeriodSeconds: 30
       {{- include "pi.pod" (list . $gateway) | nindent 6 }}
+      {{- if not $gateway.topologySpreadConstraints }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: pi-gateway}
+      {{- end }}
       containers:
         - name: gateway
           command: [pi-gateway, --config, /etc/pi-gateway/pi-gateway.toml]

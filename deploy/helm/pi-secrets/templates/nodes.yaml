@@ -2,7 +2,16 @@
 Each node has its own Service, StatefulSet, volume and Secret, named by its id. An id is never used
 again, so a replacement cannot get the address, the disk or the key of another node.
 */}}
-{{- $node := .Values.node }}
+{{- $node := set (deepCopy .Values.node) "affinity" (include "pi.nodeAffinity" . | fromYaml) }}
+{{- $account := $node.serviceAccount | default dict }}
+{{- $accountName := $account.name }}
+{{- if $account.create }}
+{{- $accountName = $accountName | default "pi-node" }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "pi.access" (dict "root" . "name" $accountName "ofAccess" $account.annotations) | nindent 2 }}
+{{- end }}
 {{- range $id, $config := .Values.generated.nodes }}
 {{- $isHeld := false }}
 {{- range $.Values.hold }}{{ $isHeld = or $isHeld (eq (toString (int64 .)) $id) }}{{ end }}
@@ -47,7 +56,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- toYaml (merge (deepCopy $labels) $node.podLabels) | nindent 8 }}
+        {{- include "pi.podLabels" (list $ $node $labels) | nindent 8 }}
       annotations:
         {{- include "pi.annotations" (list $node $config) | nindent 8 }}
     spec:
@@ -55,15 +64,10 @@ spec:
       # Long enough for a node to transfer leadership and finish running requests.
       terminationGracePeriodSeconds: 30
       {{- include "pi.pod" (list $ $node) | nindent 6 }}
-      {{- if $node.ownMachine }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "pi.nodes" $ | nindent 18 }}
+      {{- with $accountName }}
+      serviceAccountName: {{ . | quote }}
       {{- end }}
+      {{- if not $node.topologySpreadConstraints }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -71,6 +75,7 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "pi.nodes" $ | nindent 14 }}
+      {{- end }}
       {{- if or $node.sidecars (not $isHeld) }}
       initContainers:
         {{- with $node.sidecars }}

@@ -9,7 +9,7 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, eventually, tenant};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::released::directories::Directories;
 
@@ -195,6 +195,70 @@ async fn the_values_of_0_4_0_install_and_an_upgrade_changes_no_key() {
 
     released.generate("kubernetes");
     assert!(roll_out("upgrade").await == before, "the node's keys have changed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_kubernetes_would_refuse_halfway_changes_nothing() {
+    let Some(release) = Release::new().await else { return };
+    // Kubernetes stores this size as 1Ti.
+    let usual = "--set=node.storage=1024Gi,gateway.service.loadBalancerClass=example.com/a";
+    succeeded(release.helm("install", &[usual]).await);
+
+    for change in [
+        "--set=node.storage=50Gi",
+        "--set=node.storageClassName=fast",
+        "--set=gateway.service.loadBalancerClass=example.com/b",
+        "--set=gateway.service.loadBalancerClass=",
+    ] {
+        let ran = release.helm("upgrade", &["--no-hooks", "--set=gateway.replicas=5", usual, change]).await;
+        assert!(ran.code != 0 && ran.err.contains("cannot change"), "{change}: {ran:?}");
+    }
+    assert_eq!(release.get("apis/apps/v1", "deployments/pi-gateway").await["spec"]["replicas"], 2);
+    succeeded(release.helm("upgrade", &["--no-hooks", usual]).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_values_for_placement_labels_and_the_service_reach_their_objects() {
+    let Some(release) = Release::new().await else { return };
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let spread = json!([{"maxSkew": 2, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}]);
+    let values = json!({
+        "enabled": true,
+        "commonLabels": {"team": "a", "app": "other"},
+        "node": {
+            "serviceAccount": {"create": true, "annotations": {"role": "kms"}},
+            "affinity": {"podAntiAffinity": {required: [{"topologyKey": "rack"}]}},
+            "topologySpreadConstraints": spread,
+        },
+        "gateway": {"service": {
+            "loadBalancerSourceRanges": ["192.0.2.0/24"], "nodePort": 30010, "ipFamilyPolicy": "PreferDualStack",
+        }},
+    });
+    fs::write(release.path("own.json"), values.to_string()).unwrap();
+    succeeded(release.helm("install", &["-f", &release.path("own.json")]).await);
+
+    let pod = release.first_node().await;
+    let rules = &pod["spec"]["affinity"]["podAntiAffinity"][required];
+    assert_eq!(rules[0]["topologyKey"], "rack");
+    assert_eq!(rules[1]["topologyKey"], "kubernetes.io/hostname");
+    assert_eq!(pod["spec"]["topologySpreadConstraints"], spread);
+    assert_eq!(pod["metadata"]["labels"]["team"], "a");
+    assert_eq!(pod["metadata"]["labels"]["app"], "pi-region");
+    assert_eq!(pod["spec"]["serviceAccountName"], "pi-node");
+    let account = release.get("api/v1", "serviceaccounts/pi-node").await;
+    assert_eq!(account["metadata"]["annotations"]["role"], "kms");
+
+    let service = release.get("api/v1", "services/pi-gateway").await;
+    assert_eq!(service["metadata"]["labels"]["team"], "a");
+    assert_eq!(service["spec"]["loadBalancerSourceRanges"][0], "192.0.2.0/24");
+    assert_eq!(service["spec"]["ports"][0]["nodePort"], 30010);
+    assert_eq!(service["spec"]["ipFamilyPolicy"], "PreferDualStack");
+
+    let monitor = "--set=podMonitor.enabled=true,podMonitor.labels.release=prometheus";
+    let rendered = succeeded(release.helm("template", &[monitor]).await);
+    assert!(rendered.contains("kind: PodMonitor") && rendered.contains("release: prometheus"));
+    assert_eq!(rendered.matches("{port: 5353, protocol: UDP}").count(), 2);
+    assert!(rendered.contains("[::]:7102") && !rendered.contains("0.0.0.0"), "a listener has only IPv4");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
