@@ -6,13 +6,26 @@ use anyhow::Result;
 
 use crate::{setup, step};
 
-/// Builds everything and runs `pi-chart`.
+const HELM_3: &str = "--helm3";
+
+/// Builds everything and runs `pi-chart`. A full run repeats the failed upgrades with Helm 3.
 ///
 /// # Errors
 /// The build or a stage failed.
 pub fn run(args: &[String]) -> Result<()> {
     setup::tools::kubernetes()?;
     step::build(&["--bins"])?;
+    run_stages(args)?;
+    if args.is_empty() {
+        run_stages(&[HELM_3, "trial", "abandoned", "atomic", "refused"].map(str::to_owned))?;
+    }
+    Ok(())
+}
+
+fn run_stages(args: &[String]) -> Result<()> {
     let mut program = Command::new(step::bin_dir("debug")?.join("pi-chart"));
-    step::run("chart", program.args(args).current_dir(step::root()))
+    if args.iter().any(|arg| arg == HELM_3) {
+        program.env("PI_HELM_BIN", setup::tools::helm_3()?);
+    }
+    step::run("chart", program.args(args.iter().filter(|arg| *arg != HELM_3)).current_dir(step::root()))
 }

@@ -48,7 +48,7 @@ Tasks:
                       --cost searches for the costliest valid requests instead
   chaos [--minutes N] [--seed N] [--fault NAME]
                       a cluster under load and faults, every answer checked (docs/testing.md)
-  chart [--keep] [STAGE…]
+  chart [--keep] [--helm3] [STAGE…]
                       the region's Helm chart on a real Kubernetes, under load (docs/testing.md)
   sim [--seeds N] [--first-seed S] [--planted BUG]
                       simulated worlds, one a seed, every answer checked (docs/testing.md)

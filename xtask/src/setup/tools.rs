@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use crate::step;
 
 /// `tests/e2e/src/control_plane.rs` looks for this version in the same place.
 const KUBERNETES: &str = "1.34";
 const HELM: &str = "4.2";
+const HELM_3: &str = "3.19";
 /// One program of each package.
 const KUBERNETES_PROGRAMS: [&str; 6] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm", "coredns"];
 const BUF: &str = "1.66";
@@ -38,6 +39,15 @@ pub fn kubernetes() -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// The directory of Helm 3, which is installed if it is missing.
+///
+/// # Errors
+/// micromamba is missing or fails.
+pub fn helm_3() -> Result<PathBuf> {
+    from_conda_forge(&format!("helm-{HELM_3}"), &[format!("kubernetes-helm={HELM_3}")], &["helm"])?
+        .context("cannot install Helm 3, because micromamba is not on PATH")
 }
 
 /// The path of `buf`, or `None` if neither it nor micromamba is available.

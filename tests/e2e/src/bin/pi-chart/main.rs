@@ -3,7 +3,9 @@
 //!
 //! `site.rs` is the operator's directory, `guide.rs` finds the commands, and `stages.rs` has the
 //! steps and checks. A full run takes too long for CI, which only runs `region_chart.rs`.
+//! `PI_HELM_BIN` names the directory of another Helm.
 
+mod failures;
 mod guide;
 mod pulls;
 mod site;
@@ -16,7 +18,7 @@ use anyhow::{Result, ensure};
 use pi_e2e::{KubeCluster, Sandbox};
 
 use self::site::Site;
-use self::stages::STAGES;
+use self::stages::{INSTALLATIONS, STAGES};
 
 /// Keeps the cluster after the last stage or a failure.
 const KEEP: &str = "--keep";
@@ -39,10 +41,12 @@ fn run() -> Result<bool> {
     }
     let Some(sandbox) = Sandbox::current() else { return Ok(Sandbox::run_this_program()?.success()) };
 
-    // Every run begins with the installation.
+    // Every run begins with one installation.
     let chosen =
         if chosen.is_empty() { STAGES.to_vec() } else { chosen.iter().map(String::as_str).collect() };
-    let names = [STAGES[0]].into_iter().chain(chosen.into_iter().filter(|name| *name != STAGES[0]));
+    let (first, rest): (Vec<&str>, Vec<&str>) =
+        chosen.into_iter().partition(|name| INSTALLATIONS.contains(name));
+    let names = [first.first().copied().unwrap_or(STAGES[0])].into_iter().chain(rest);
     tokio::runtime::Runtime::new()?.block_on(async {
         let cluster = KubeCluster::start(&sandbox, &[("pi.example.com", "pi-gateway.pi")]).await?;
         let mut site = Site::new(&cluster).await?;

@@ -106,6 +106,26 @@ impl<'a> Site<'a> {
         Ok(output)
     }
 
+    /// Runs one command until `event` is complete, and then sends it SIGTERM. It must fail.
+    pub async fn interrupt(
+        &self,
+        command: &str,
+        event: impl Future<Output = Result<String>>,
+    ) -> Result<String> {
+        println!("$ {command}");
+        let log = self.dir.path().join("interrupted.log");
+        let mut process = self.shell(&format!("exec {command}"))?.stdout(fs::File::create(&log)?).spawn()?;
+        let happened = event.await;
+        self.output(&format!("kill {}", process.id())).await?;
+        let status = tokio::task::spawn_blocking(move || process.wait()).await??;
+
+        let output = fs::read_to_string(log)?;
+        print!("{output}");
+        happened?;
+        ensure!(!status.success(), "the command has succeeded");
+        Ok(output)
+    }
+
     fn shell(&self, commands: &str) -> Result<Command> {
         let mut bash = Command::new("bash");
         bash.args(["-e", "-o", "pipefail", "-c", &format!("exec 2>&1\n{commands}")]);
@@ -115,7 +135,8 @@ impl<'a> Site<'a> {
 
     fn environment(&self) -> Result<[(&str, String); 5]> {
         let text = |path: &Path| path.display().to_string();
-        let path = [text(&pi_dev::bin_dir()?), text(&KubeCluster::clients()), std::env::var("PATH")?];
+        let mut path = Vec::from_iter(std::env::var("PI_HELM_BIN").ok());
+        path.extend([text(&pi_dev::bin_dir()?), text(&KubeCluster::clients()), std::env::var("PATH")?]);
         Ok([
             ("PATH", path.join(":")),
             ("HOME", text(self.dir.path())),

@@ -6,15 +6,19 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::guide;
 use crate::site::Site;
+use crate::{failures, guide};
 
 /// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 12] = [
+pub const STAGES: [&str; 16] = [
     "install",
+    "trial",
     "upgrade",
     "broken",
     "scale",
+    "abandoned",
+    "atomic",
+    "refused",
     "volume",
     "issuers",
     "renew",
@@ -25,18 +29,23 @@ pub const STAGES: [&str; 12] = [
     "template",
 ];
 
-const CHANGE: &str = "Change the region";
+/// The stages that install the region. A run has only the first one that is chosen.
+pub const INSTALLATIONS: [&str; 2] = ["install", "trial"];
+
+/// The heading of the ordinary upgrade.
+pub const CHANGE: &str = "Change the region";
 const RESTORE: &str = "Restore a region";
 const ROLLED_OUT: &str = "is rolled out";
-const UID: &str = "/metadata/uid";
+/// Where a pod has its unique id.
+pub const UID: &str = "/metadata/uid";
 const IMAGE: &str = "/spec/containers/0/image";
 /// Long enough for a Job that would wrongly restart another pod to do so.
 const OBSERVE_FOR: Duration = Duration::from_secs(20);
 
 /// Runs a stage, and checks that no write of any stage so far is lost.
 pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
-    if name == "install" {
-        return install(site).await;
+    if INSTALLATIONS.contains(&name) {
+        return install(name, site).await;
     }
 
     let load = site.start_load().await?;
@@ -47,6 +56,9 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
         under_load(name, site).await?;
         site.stop_load(load).await?;
     }
+    if name == "refused" {
+        failures::uninstall_after_refusal(site).await?;
+    }
     site.verify().await
 }
 
@@ -55,6 +67,9 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "upgrade" => upgrade_and_roll_back(site).await,
         "broken" => roll_back_a_broken_release(site).await,
         "scale" => grow_and_shrink(site).await,
+        "abandoned" => failures::abandon_a_new_node(site).await,
+        "atomic" => failures::roll_back_automatically(site).await,
+        "refused" => failures::refuse_upgrades(site).await,
         "volume" => replace_a_lost_volume(site).await,
         "issuers" => trust_issuers(site).await,
         "renew" => renew_certificates(site).await,
@@ -73,12 +88,22 @@ async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
     }
 }
 
-async fn install(site: &Site<'_>) -> Result<()> {
+async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
     site.cluster
         .control_plane
         .create_namespace("pi", &[("pod-security.kubernetes.io/enforce", "restricted")])
         .await?;
+    let is_trial = name == "trial";
+    site.values["node"]["ownMachine"] = is_trial.into();
     site.follow("Install", 1).await?;
+    if is_trial {
+        let running =
+            "kubectl get pods -n pi -l app=pi-region --field-selector status.phase=Running -o name | wc -l";
+        site.await_output(running, "1").await?;
+        site.values["node"]["ownMachine"] = false.into();
+        site.follow("Try it on one machine", 0).await?;
+        site.await_output(running, "3").await?;
+    }
     site.follow("Install", 2).await?;
     site.await_rollout(ROLLED_OUT).await?;
     site.await_output("pi --config acme.yaml secret list", "regcred").await.map(drop)
