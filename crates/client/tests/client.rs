@@ -12,11 +12,14 @@ mod gateways;
 mod literals;
 #[path = "support/logins.rs"]
 mod logins;
+#[path = "support/pauses.rs"]
+mod pauses;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use fake::{Act, Fake, dead_address};
+use pauses::ignore_pauses;
 use pi_auth::jwt::{Audience, Signer, Verifier};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, Token};
 use pi_client::{CallOptions, Client, Credential, Error, Link, explain};
@@ -319,6 +322,7 @@ async fn a_watch_resumes_after_the_last_answer_and_reports_lost_history() {
 
 #[tokio::test]
 async fn a_watch_reports_a_timeout_and_can_continue() {
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     node.script([Act::Stream(vec![1]), Act::Hang, Act::Stream(vec![2])]);
     let mut watch = client_of(&[node.address]).watch(WatchRequest::default(), within(2_000)).unwrap();

@@ -17,6 +17,7 @@ async fn three() -> ([Fake; 3], Client) {
 
 #[tokio::test]
 async fn a_client_passes_two_frozen_gateways_and_stays_with_the_third() {
+    ignore_pauses();
     let ([a, b, c], client) = three().await;
     a.freeze(true);
     b.freeze(true);
@@ -57,6 +58,7 @@ async fn a_mutation_and_a_watch_leave_a_gateway_that_freezes() {
 
 #[tokio::test]
 async fn a_slow_region_gets_a_request_only_once() {
+    ignore_pauses();
     let ([a, b, c], client) = three().await;
     a.script([Act::Slow(Duration::from_millis(1_200))]);
     client.create(named("a"), CallOptions::default()).await.unwrap();
@@ -65,6 +67,7 @@ async fn a_slow_region_gets_a_request_only_once() {
 
 #[tokio::test]
 async fn a_gateway_that_reaches_no_node_is_left_without_its_retry_delay() {
+    ignore_pauses();
     let ([a, b, c], client) = three().await;
     let details = Problem::in_region("eu", Kind::RegionUnreachable("x".into())).into_details();
     a.script([Act::Fail(details.retry_after(2 * DEADLINE).build())]);
@@ -75,6 +78,7 @@ async fn a_gateway_that_reaches_no_node_is_left_without_its_retry_delay() {
 
 #[tokio::test]
 async fn a_client_with_another_region_gives_up_after_it_has_asked_each_gateway_once() {
+    ignore_pauses();
     let (near, far) = (Fake::start(1, "eu").await, Fake::start(2, "eu").await);
     near.script(vec![down(); 10]);
     let client = client_of(&[near.address, far.address]).without_waiting_for_regions();
@@ -89,19 +93,28 @@ async fn a_client_with_another_region_gives_up_after_it_has_asked_each_gateway_o
 
 #[tokio::test]
 async fn an_error_blames_the_region_if_any_gateway_answers() {
-    let unconfirmed = Problem::in_region("eu", Kind::LeadershipUnconfirmed(())).into_details().build();
+    ignore_pauses();
+    let unreachable = Kind::RegionUnreachable("x".into());
+    let unconfirmed = Kind::LeadershipUnconfirmed(());
     for (first, second, expected) in [
-        (down(), down(), "region eu is down"),
-        (Act::NotLeader(None), down(), "region eu has had no leader"),
-        (Act::Fail(unconfirmed.clone()), Act::Fail(unconfirmed), "the leader of region eu could not"),
+        (&unreachable, &unreachable, "region eu is down"),
+        (&Kind::NoLeader(()), &unreachable, "region eu has had no leader"),
+        (&unconfirmed, &unconfirmed, "the leader of region eu could not"),
     ] {
-        let (b, c) = (Fake::start(1, "eu").await, Fake::start(2, "eu").await);
-        b.script(vec![first; 100]);
-        c.script(vec![second; 100]);
-        let client = client_of(&[dead_address().await, b.address, c.address]);
-        let error = client.get(GetRequest::default(), within(2_000)).await.unwrap_err();
-        let text = explain::text(&error, None);
-        assert!(text.starts_with(expected), "{text}");
+        // The last retry delay ends the call. A second round asks the gateways in reverse order.
+        for delays in [&[DEADLINE][..], &[Duration::from_millis(200), DEADLINE]] {
+            let (b, c) = (Fake::start(1, "eu").await, Fake::start(2, "eu").await);
+            for (gateway, kind) in [(&b, first), (&c, second)] {
+                let details = Problem::in_region("eu", kind.clone()).into_details();
+                let fail = |delay: &Duration| Act::Fail(details.clone().retry_after(*delay).build());
+                gateway.script(delays.iter().chain(&[DEADLINE]).map(fail));
+            }
+
+            let client = client_of(&[dead_address().await, b.address, c.address]);
+            let error = client.get(GetRequest::default(), CallOptions::default()).await.unwrap_err();
+            let text = explain::text(&error, None);
+            assert!(text.starts_with(expected), "{delays:?}: {text}");
+        }
     }
 }
 

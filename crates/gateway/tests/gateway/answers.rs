@@ -29,6 +29,7 @@ use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use crate::pauses::ignore_pauses;
 use crate::support;
 
 const GET_MEMBERS: &str = "/pi.raft.v1.Routing/GetMembers";
@@ -306,7 +307,7 @@ fn timeout_of(request: &HeaderMap) -> Duration {
 
 #[tokio::test]
 async fn the_gateways_deadline_applies_only_to_the_first_message() {
-    support::ignore_pauses();
+    ignore_pauses();
     let [node] = nodes().await;
     let mut raw = gateway(std::slice::from_ref(&node), &[("limits.deadline_max_ms", "300")]).await;
     let with_timeout = |seconds| {

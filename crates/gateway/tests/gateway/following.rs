@@ -13,8 +13,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::fake::{Act, Fake};
+use crate::pauses::ignore_pauses;
 use crate::routing::{Gateway, HANG_GUARD, LONG_DEADLINE, assert_refused, create, three};
-use crate::support;
 
 pub(crate) const QUICK_SILENCE: (&str, &str) = ("nodes.silent_after_ms", "100");
 
@@ -33,7 +33,7 @@ pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 
 #[tokio::test]
 async fn a_region_whose_answers_take_700_ms_is_served() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     node.delay_polls(Duration::from_millis(700));
     let mut raw = Gateway::with(&[&node], &[QUICK_SILENCE]).await.raw().await;
@@ -45,7 +45,7 @@ async fn a_region_whose_answers_take_700_ms_is_served() {
 
 #[tokio::test]
 async fn a_write_and_a_watch_leave_a_hanging_leader_that_still_claims_to_lead() {
-    support::ignore_pauses();
+    ignore_pauses();
     let nodes = three("eu").await;
     let all = nodes.each_ref();
     let gateway = Gateway::with(&all, &[LONG_DEADLINE, ("nodes.unavailable_after_ms", "200")]).await;
@@ -71,7 +71,7 @@ async fn a_write_and_a_watch_leave_a_hanging_leader_that_still_claims_to_lead() 
 
 #[tokio::test]
 async fn a_region_whose_nodes_answer_without_a_leader_is_not_down() {
-    support::ignore_pauses();
+    ignore_pauses();
     let nodes = three("eu").await;
     let all = nodes.each_ref();
     let gateway = Gateway::with(&all, &[("limits.deadline_default_ms", "500")]).await;

@@ -6,6 +6,8 @@ mod defaults;
 mod fake;
 mod floods;
 mod following;
+#[path = "../../../client/tests/support/pauses.rs"]
+mod pauses;
 mod reloading;
 mod routing;
 mod support;

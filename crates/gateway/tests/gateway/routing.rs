@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::fake::{Act, Fake, dead_address};
+use crate::pauses::ignore_pauses;
 use crate::support;
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Error};
@@ -219,7 +220,7 @@ async fn a_leader_hint_is_followed_and_never_shown() {
 
 #[tokio::test]
 async fn no_leader_is_retried_and_then_returned_without_markers() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[LONG_DEADLINE]).await;
     let mut raw = gateway.raw().await;
@@ -236,7 +237,7 @@ async fn no_leader_is_retried_and_then_returned_without_markers() {
 
 #[tokio::test]
 async fn a_broken_connection_is_repeated_under_the_same_request_id() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::ApplyThenCut, Act::Cut]);
@@ -288,6 +289,41 @@ async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
             assert!(error.message().contains("nodes is reachable (the gateway tried 127."), "{error}");
             assert!(decode(&error).retry_after.is_some());
         }
+    }
+}
+
+#[tokio::test]
+async fn a_region_is_served_without_any_wait_while_others_are_dead_or_hang() {
+    let (us, hung) = (Fake::start(1, "us").await, Fake::start(1, "hung").await);
+    let regions =
+        [("us", vec![us.address]), ("hung", vec![hung.address]), ("dead", vec![dead_address().await])];
+    let gateway = Gateway::start(&regions, &[("limits.public_per_address_per_s", "0")]).await;
+    gateway.until_available("hung").await;
+    let mut raw = gateway.raw().await;
+    hung.freeze(true);
+
+    for when in ["before the gateway notices the faults", "afterwards"] {
+        gateway.until_available("us").await;
+        // The paused clock stands still until the blocking task ends.
+        tokio::time::pause();
+        let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
+        tokio::task::spawn_blocking(move || released.recv_timeout(HANG_GUARD));
+        let started = Instant::now();
+
+        let mut failing = JoinSet::new();
+        for region in ["hung", "dead"].repeat(32) {
+            let mut raw = raw.clone();
+            let get = GetRequest { region: region.to_owned(), ..GetRequest::default() };
+            failing.spawn(async move { raw.get(get).await.unwrap_err() });
+        }
+        for turn in 0..60 {
+            raw.create(create("us", &turn.to_string())).await.unwrap();
+        }
+        assert_eq!(started.elapsed(), Duration::ZERO, "{when}");
+
+        tokio::time::resume();
+        drop(release);
+        failing.join_all().await;
     }
 }
 
@@ -351,7 +387,7 @@ async fn an_interrupted_stream_ends_with_an_error() {
 
 #[tokio::test]
 async fn a_stream_outlives_every_deadline() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let settings = [("limits.deadline_default_ms", "200"), ("limits.deadline_max_ms", "200")];
     let gateway = Gateway::with(&[&node], &settings).await;
@@ -404,7 +440,7 @@ async fn an_unknown_or_missing_region_is_refused_with_the_known_ones() {
 
 #[tokio::test]
 async fn a_write_that_exceeds_its_deadline_has_an_unknown_outcome() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.deadline_default_ms", "300")]).await;
     node.script([Act::Hang]);
@@ -510,7 +546,7 @@ async fn list_regions_reports_availability_without_a_credential() {
 
 #[tokio::test]
 async fn shutdown_reports_not_serving_ends_streams_and_drains_requests() {
-    support::ignore_pauses();
+    ignore_pauses();
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::for_nodes(&[&node]).await;
     let mut health = HealthClient::new(gateway.channel().await);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use crate::fake::{self, Fake};
+use crate::pauses::ignore_pauses;
 use crate::support;
 use pi_auth::Token;
 use pi_auth::pki::{self, Ca, Validity};
@@ -106,7 +107,7 @@ async fn both_hops_of_a_request_use_tls() {
 
 #[tokio::test]
 async fn a_server_without_the_regions_node_certificate_gets_no_request() {
-    support::ignore_pauses();
+    ignore_pauses();
     for uri in ["pi://prod/region/us/node/1", "pi://prod/gateway/gw-2"] {
         let authority = Authority::new();
         let stranger = authority.node(1, "stranger", uri).await;

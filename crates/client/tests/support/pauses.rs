@@ -1,0 +1,29 @@
+//! A clock for tests that combine real sockets with short timeouts. Several crates include it.
+
+use std::time::{Duration, Instant};
+
+/// Makes tokio's clock follow real time, except while the test's thread does not run. A pause of
+/// the machine then cannot use up a short timeout. The runtime must have a single thread.
+///
+/// The deadlines of `pi_client` use the system's clock, so they still count pauses. Each of its
+/// retry delays grows by all pauses so far, so this does not suit a call with many retries.
+pub fn ignore_pauses() {
+    const STEP_MAX: Duration = Duration::from_millis(10);
+
+    tokio::time::pause();
+    let (tick, mut ticks) = tokio::sync::mpsc::channel(1);
+    // While a blocking task runs, tokio does not skip ahead to its next timer.
+    tokio::task::spawn_blocking(move || {
+        while tick.blocking_send(()).is_ok() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+    tokio::spawn(async move {
+        let mut last = Instant::now();
+        while ticks.recv().await.is_some() {
+            let step = last.elapsed().min(STEP_MAX);
+            last = Instant::now();
+            tokio::time::advance(step).await;
+        }
+    });
+}
