@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::pauses::ignore_pauses;
 use crate::support::{self, Group, State, eventually};
 use pi_raft::{Options, Timing};
 
@@ -89,13 +90,15 @@ async fn rejoins_without_an_election(state: State) {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_with_broken_links_rejoins_without_an_election() {
+    ignore_pauses();
     rejoins_without_an_election(State::Broken).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_with_stalled_links_rejoins_without_an_election() {
+    ignore_pauses();
     rejoins_without_an_election(State::Stalled).await;
 }
 
@@ -113,8 +116,9 @@ async fn a_lost_leader_is_replaced_and_follows_when_it_returns() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leadership_can_be_handed_over() {
+    ignore_pauses();
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let old = group.leader(None).await;
@@ -137,8 +141,9 @@ async fn shutdown_does_not_wait_for_open_peer_streams() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_that_the_leader_cannot_reach_does_not_depose_it() {
+    ignore_pauses();
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;
@@ -169,8 +174,9 @@ async fn a_dead_leader_is_replaced_before_its_lease_expires() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_wrongly_suspected_leader_is_not_deposed() {
+    ignore_pauses();
     let mut group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;

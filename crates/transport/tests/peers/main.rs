@@ -3,6 +3,8 @@
 mod disk;
 mod group;
 mod operations;
+#[path = "../../../client/tests/support/pauses.rs"]
+mod pauses;
 mod slow;
 mod streams;
 mod support;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use pi_raft::{NodeId, Options, ProposeError, ReadError, Role};
 use tokio::time::{Instant, sleep};
 
+use crate::pauses::ignore_pauses;
 use crate::support::{Group, State, eventually, set_quota};
 
 const SLOW_SYNC: Duration = Duration::from_millis(500);
@@ -75,8 +76,9 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn slow_disks_keep_their_leader_and_replace_a_dead_one_in_one_term() {
+    ignore_pauses();
     let mut serving = Serving::start().await;
     serving.set_disks(&[1, 2, 3], SLOW_SYNC);
     serving.group.write(1, None).await;
@@ -88,8 +90,9 @@ async fn slow_disks_keep_their_leader_and_replace_a_dead_one_in_one_term() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn slow_disks_and_slow_links_together_replace_a_frozen_leader() {
+    ignore_pauses();
     let serving = Serving::start().await;
     serving.set_disks(&[1, 2, 3], SLOW_SYNC);
     serving.set_links(FAR);
@@ -99,8 +102,9 @@ async fn slow_disks_and_slow_links_together_replace_a_frozen_leader() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn one_slow_follower_helps_to_replace_a_dead_leader() {
+    ignore_pauses();
     // The slow node is the candidate in one case and the voter in the other.
     let cases = [0, 1].map(async |slow| {
         let mut serving = Serving::start().await;
@@ -113,8 +117,9 @@ async fn one_slow_follower_helps_to_replace_a_dead_leader() {
     futures::future::join_all(cases).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn links_that_become_slow_and_fast_again_cause_no_election() {
+    ignore_pauses();
     let serving = Serving::start().await;
     for (number, state) in (1..).zip([FAR, State::Open, FAR]) {
         serving.set_links(state);
@@ -126,8 +131,9 @@ async fn links_that_become_slow_and_fast_again_cause_no_election() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn reads_continue_while_all_disks_stall() {
+    ignore_pauses();
     let serving = Serving::start().await;
     serving.set_disks(&[1, 2, 3], HANGS);
     let replica = serving.group.nodes[&serving.leader].replica.clone();
@@ -144,8 +150,9 @@ async fn reads_continue_while_all_disks_stall() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_whose_disk_hangs_hands_over_and_serves_nothing_more() {
+    ignore_pauses();
     let serving = Serving::start().await;
     let (old, new) = (serving.leader, serving.followers[1]);
     serving.set_disks(&[old], HANGS);
@@ -162,8 +169,9 @@ async fn a_leader_whose_disk_hangs_hands_over_and_serves_nothing_more() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_that_is_saving_a_newer_vote_confirms_no_read() {
+    ignore_pauses();
     let serving = Serving::start().await;
     let [target, voter] = serving.followers;
     serving.set_disks(&[voter], HANGS);
@@ -182,8 +190,9 @@ async fn a_follower_that_is_saving_a_newer_vote_confirms_no_read() {
     serving.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_whose_disk_hangs_disturbs_neither_requests_nor_a_transfer() {
+    ignore_pauses();
     let serving = Serving::start().await;
     let [hanging, healthy] = serving.followers;
     serving.set_disks(&[hanging], HANGS);

@@ -19,6 +19,7 @@ use pi_raft::types::{EncodedCommand, Entry, EntryPayload, LogId, SnapshotMeta, T
 use pi_transport::frames::Encoder;
 use tonic::Code;
 
+use crate::pauses::ignore_pauses;
 use crate::support::{Link, Node, State, eventually};
 use crate::wire::{assert_unchanged, member, network, option, peer, raft, short_option};
 
@@ -66,8 +67,9 @@ async fn a_request_larger_than_a_message_arrives_in_pieces() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn requests_are_sent_without_waiting_for_answers() {
+    ignore_pauses();
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_client(2, &member(&link.address)).await;
@@ -158,8 +160,9 @@ async fn the_answer_to_a_superseded_request_is_withheld() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
+    ignore_pauses();
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_client(2, &member(&link.address)).await;

@@ -18,7 +18,7 @@ use pi_transport::{Identity, LocalNode, Network, Operations, ReportedHead, liste
 use pi_types::{PrincipalName, RequestId, TenantId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -236,6 +236,10 @@ impl Node {
         let id = Identity { group: store.group(), ..identity(node_id) };
         let address = listener.local_addr().unwrap().to_string();
         let direct = Network::new(id.clone(), security.clone(), Threads::Real);
+        // A group on a single thread may have a paused clock. It gets no standby heartbeats,
+        // because their thread would pass the system's time to the elections.
+        let is_single_thread = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
+        let threads = if is_single_thread && !addresses.is_empty() { Threads::Inline } else { Threads::Real };
         let network = ProxiedNetwork { network: direct.clone(), addresses };
         let (cluster, region) = (id.cluster.clone(), id.region.clone());
         let replica =
@@ -243,8 +247,7 @@ impl Node {
         let fatal = FatalSignal::default();
         let (raft, elections, disk) =
             (replica.raft().clone(), replica.elections().clone(), Arc::clone(&store));
-        let node =
-            LocalNode { identity: id, raft, elections, store, fatal: fatal.clone(), threads: Threads::Real };
+        let node = LocalNode { identity: id, raft, elections, store, fatal: fatal.clone(), threads };
         let handler = Arc::new(FakeHandler::default());
         let (audit_heads, reported_heads) = mpsc::channel(1);
         let operations = Operations { handler: handler.clone(), network: direct, audit_heads };
