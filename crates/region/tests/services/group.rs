@@ -15,10 +15,10 @@ use tonic::Code;
 
 use crate::harness::*;
 
-async fn three() -> Vec<Harness> {
+async fn three(deadline_default_ms: u64) -> Vec<Harness> {
     let mut nodes = Vec::new();
     for id in 1..=3 {
-        nodes.push(Harness::pristine_node(id, Limits::default()).await);
+        nodes.push(Harness::pristine_node(id, Limits { deadline_default_ms, ..Limits::default() }).await);
     }
     formed(nodes).await
 }
@@ -95,14 +95,11 @@ async fn a_follower_names_the_leader_and_serves_stale_reads() {
         assert_eq!((members.leader_id, members.nodes.len()), (leader.member.id, 3));
 
         let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
-        let mut answer = follower.secrets().list(tenant("acme", stale())).await.unwrap().into_inner();
-        for _ in 0..100 {
-            if !answer.secrets.is_empty() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            answer = follower.secrets().list(tenant("acme", stale())).await.unwrap().into_inner();
-        }
+        let answer = retry("apply the write", || async {
+            let answer = follower.secrets().list(tenant("acme", stale())).await.unwrap().into_inner();
+            if answer.secrets.is_empty() { Err("no secret") } else { Ok(answer) }
+        })
+        .await;
         assert!(answer.stale && answer.secrets.len() == 1);
         let (ours, theirs) = (status(&leader).await, status(follower).await);
         assert_eq!((theirs.role.as_str(), theirs.voters.len()), ("follower", 3));
@@ -174,14 +171,14 @@ async fn stored_answers_and_resume_tokens_survive_a_leader_change() {
 
 #[tokio::test]
 async fn without_a_majority_no_write_or_read_succeeds() {
-    let mut nodes = three().await;
+    // The requests have no timeout, as tonic would cancel them 50 ms after the node's deadline.
+    let mut nodes = three(800).await;
     let leader = take_leader(&mut nodes).await;
     for node in nodes {
         node.stop().await.unwrap();
     }
     let id = new_id();
-    let mut request = with_id(&id, tenant("acme", create_request("db")));
-    request.set_timeout(Duration::from_millis(800));
+    let request = with_id(&id, tenant("acme", create_request("db")));
     let details = refusal(leader.secrets().create(request).await);
     match details.reason.as_deref() {
         Some("OUTCOME_UNKNOWN") => {
@@ -192,18 +189,26 @@ async fn without_a_majority_no_write_or_read_succeeds() {
         Some("NO_LEADER") => assert!(details.not_proposed),
         other => panic!("{other:?}: {}", details.message),
     }
-    let mut request = tenant("acme", list_request());
-    request.set_timeout(Duration::from_millis(800));
+    let request = tenant("acme", list_request());
     let details = refusal(leader.secrets().list(request).await);
     assert!(matches!(details.reason.as_deref(), Some("REGION_UNAVAILABLE" | "NO_LEADER")), "{details:?}");
 }
 
 #[tokio::test]
 async fn a_leader_cut_from_its_majority_ends_its_watches() {
-    let mut nodes = three().await;
-    let leader = take_leader(&mut nodes).await;
-    let request = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut stream = leader.secrets().watch(tenant("acme", request)).await.unwrap().into_inner();
+    let mut nodes = three(Limits::default().deadline_default_ms).await;
+    // The leader is the node that accepts the watch, so no election can come between the two.
+    let (at, mut stream) = retry("accept a watch", || async {
+        for (at, node) in nodes.iter().enumerate() {
+            let request = WatchRequest { region: REGION.into(), ..Default::default() };
+            if let Ok(stream) = node.secrets().watch(tenant("acme", request)).await {
+                return Ok((at, stream.into_inner()));
+            }
+        }
+        Err("no leader")
+    })
+    .await;
+    let _leader = nodes.remove(at);
     for node in nodes {
         node.stop().await.unwrap();
     }

@@ -269,8 +269,9 @@ pub async fn three_steady() -> Vec<Harness> {
 /// Bootstraps a region of three nodes, and waits until each knows the membership.
 pub async fn formed(nodes: Vec<Harness>) -> Vec<Harness> {
     let members = nodes.iter().map(|node| node.member.clone()).collect();
-    let request = BootstrapRequest { region: REGION.into(), members };
-    nodes[0].admin().bootstrap(operator(request)).await.unwrap();
+    let mut request = operator(BootstrapRequest { region: REGION.into(), members });
+    request.set_timeout(PATIENCE);
+    nodes[0].admin().bootstrap(request).await.unwrap();
     for node in &nodes {
         retry("learn its membership", || async {
             let request = GetMembersRequest { region: REGION.into(), ..Default::default() };
