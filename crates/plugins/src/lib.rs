@@ -155,3 +155,19 @@ fn print(answer: &[u8]) -> bool {
     let mut out = std::io::stdout();
     out.write_all(answer).and_then(|()| out.flush()).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_gives_up_within_5_s() {
+        let outcome = run(async {
+            tokio::time::pause();
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            Ok(())
+        });
+        let fault = outcome.unwrap_err();
+        assert!(fault.text().starts_with("Pi did not respond within 4.5 s."), "{fault:?}");
+    }
+}
