@@ -62,14 +62,15 @@ mod tests {
 
     #[test]
     fn cpu_time_and_memory_of_this_process_are_read() {
-        let before = (cpu_seconds(std::process::id()).expect("own"), machine_cpu_seconds().expect("machine"));
-        let until = std::time::Instant::now() + std::time::Duration::from_millis(200);
-        while std::time::Instant::now() < until {
-            std::hint::black_box(0);
+        let read =
+            || (cpu_seconds(std::process::id()).expect("own"), machine_cpu_seconds().expect("machine"));
+        let (before, began) = (read(), std::time::Instant::now());
+        // Reading the times is the work that raises them.
+        let mut after = before;
+        while after.0 <= before.0 || after.1 <= before.1 {
+            assert!(began.elapsed().as_secs() < 60, "work left no trace: {before:?}, then {after:?}");
+            after = read();
         }
-        let after = (cpu_seconds(std::process::id()).expect("own"), machine_cpu_seconds().expect("machine"));
-        assert!(after.0 > before.0, "200 ms of work left no trace in the process's CPU time");
-        assert!(after.1 > before.1, "200 ms of work left no trace in the machine's CPU time");
         assert!(resident_bytes(std::process::id()).expect("memory") > 100_000);
     }
 

@@ -283,19 +283,21 @@ mod tests {
         assert!(shortfall(500, 500).unwrap().contains("skipped"));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stall_of_the_load_program_counts_as_latency() {
-        // The first operation blocks the thread, so the next ones are sent late and end instantly.
-        let stall = |number| {
-            std::thread::sleep(if number == 0 { 200 * MS } else { Duration::ZERO });
-            async { Ok(()) }
+        // The clock jumps in the first operation, so the next ones are sent late and end instantly.
+        let stall = |number: u64| async move {
+            if number == 0 {
+                tokio::time::advance(200 * MS).await;
+            }
+            Ok(())
         };
         let window = Window::new(5 * MS, 995 * MS);
-        let tally = open_loop(window, 100.0, stall).await.unwrap();
+        let tally = open_loop(window, 1_000.0, stall).await.unwrap();
         assert!(tally.latency_ms(1.0) >= 189.0, "{} ms", tally.latency_ms(1.0));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_open_loop_does_not_wait_for_answers_but_bounds_them() {
         let window = Window::new(Duration::ZERO, 1_500 * MS);
         let unanswered = move |_| async move {
@@ -307,7 +309,7 @@ mod tests {
         assert!(tally.shortfall(100_000.0).is_some());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_closed_loop_keeps_its_number_of_operations_in_flight() {
         let counts = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
         let operation = |_| {
