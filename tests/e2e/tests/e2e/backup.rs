@@ -9,6 +9,7 @@ use pi_dev::{Process, Role};
 use pi_e2e::{
     Load, Pi, TestCluster, US, await_equal_replicas, eventually, one_region, payload, pi_region, tenant,
 };
+use pi_proto::secrets::v1::secrets_client::SecretsClient;
 
 use super::readiness::alarm;
 use super::scale::status;
@@ -210,10 +211,19 @@ async fn a_node_that_is_wiped_again_after_a_restore_elects_no_outdated_leader() 
     // Alone, the restored node would keep a write on one disk only.
     cluster.start(Role::Region, US, 1).unwrap();
     assert!(alarm(&pi, "NO_QUORUM", 0).await["remedy"].as_str().unwrap().contains("just restored"));
-    let alone =
-        "--context tenant secret create alone --docker-username=u --docker-password=p --request-timeout=1s";
-    let refused = pi.run(&Vec::from_iter(alone.split(' '))).await.unwrap();
-    assert!(refused.code != 0 && refused.err.contains("leader"), "{refused:?}");
+    let to_one = pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &one.address).await.unwrap();
+    let refuses = || async {
+        let mut request = tonic::Request::new(secrets::CreateRequest {
+            region: US.to_owned(),
+            name: "alone".to_owned(),
+            payload: payload("x"),
+            ..secrets::CreateRequest::default()
+        });
+        request.metadata_mut().insert("authorization", "Bearer insecure:acme".parse().unwrap());
+        let refused = SecretsClient::new(to_one.clone()).create(request).await.unwrap_err();
+        pi_proto::status::decode(&refused).reason.filter(|why| why == reason::NO_LEADER)
+    };
+    eventually("the restored node reports that it has no leader", refuses).await.unwrap();
 
     // Node 3 is down when the store of node 2 is recorded, and misses a write.
     cluster.start(Role::Region, US, 3).unwrap();

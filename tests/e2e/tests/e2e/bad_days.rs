@@ -112,7 +112,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     let second = eventually("a node with room leads", other).await.unwrap();
     println!("node {first}'s disk is full; node {second} leads after {:.1?}", filled.elapsed());
     load.progress(100).await.unwrap();
-    assert!(alarms(&pi).await.contains(&("DISK_FULL".to_owned(), first)));
+    super::readiness::alarm(&pi, "DISK_FULL", first).await;
 
     // With two full disks, creates are refused.
     disk(second).fill().unwrap();
@@ -120,9 +120,8 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     println!("{message}");
     assert!(message.contains("2 of its 3 nodes have less than 64 MiB of free disk space"), "{message}");
     reads_and_deletes(&client, "s-0").await;
-    let found = alarms(&pi).await;
     for node in [0, first, second] {
-        assert!(found.contains(&("DISK_FULL".to_owned(), node)), "{node}: {found:?}");
+        super::readiness::alarm(&pi, "DISK_FULL", node).await;
     }
     // Leadership may have moved since the refusal, and a new leader must poll its peers first.
     let reported = || async {

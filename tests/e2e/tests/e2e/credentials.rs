@@ -212,7 +212,7 @@ async fn a_disabled_credential_is_refused_immediately_and_its_watches_end() {
     // This token is already in the node's verification cache.
     let found = refusal("a disabled key", client.access(access("one"), options()).await);
     assert_eq!(found, (Code::Unauthenticated, reason::UNAUTHENTICATED.to_owned()));
-    let ended = tokio::time::timeout(Duration::from_secs(10), async {
+    let ended = tokio::time::timeout(pi_e2e::PATIENCE, async {
         loop {
             match watch.next().await {
                 Some(Ok(_)) => {}

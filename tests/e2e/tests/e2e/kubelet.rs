@@ -148,11 +148,13 @@ async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
 }
 
 /// Measures the time from a secret's creation to the first registry request. Set `PI_E2E_RUNS=100`
-/// for a distribution.
+/// for a distribution. `promised_times` in `tests/sim` checks the bound, on a simulated clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
     let runs = std::env::var("PI_E2E_RUNS").ok().and_then(|it| it.parse().ok()).unwrap_or(10_usize);
-    let fixture = Fixture::start("latency").await;
+    // Without a resync, only the event of the creation can start the pull.
+    let resync = ("secrets.resync_ms".to_owned(), "3600000".to_owned());
+    let fixture = Fixture::start_with("latency", |spec| spec.kubelet_settings.push(resync)).await;
     let mut took = Vec::new();
     for run in 0..runs {
         let repository = format!("run-{run}/app");
@@ -175,14 +177,13 @@ async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
         at(0.99),
         at(1.0)
     );
-    // A busy machine delays a few runs. Polling or a back-off would delay most.
-    let late = took.iter().filter(|took| **took >= Duration::from_secs(1)).count();
-    assert!(late <= runs / 3, "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
-    let fixture = Fixture::start("wrong").await;
+    // The back-off outlasts the test, so only the update can end it.
+    let back_off = ("pull.retry_initial_ms".to_owned(), "300000".to_owned());
+    let fixture = Fixture::start_with("wrong", |spec| spec.kubelet_settings.push(back_off)).await;
     let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
     fixture.create_secret("regcred", fixture.payload("wrong")).await;
     fixture.create_pod("app", "team/app", &["regcred"]).await;
@@ -198,10 +199,7 @@ async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
         ..secrets::UpdateRequest::default()
     };
     fixture.client.update(request, CallOptions::default()).await.unwrap();
-    let pod = fixture.is_pulled("app", &digest).await;
-    let last = |reason: &str| pod.events.iter().rfind(|it| it.reason == reason).unwrap().last_time_ms;
-    let back_off_ends = last("Failed") + 10_000;
-    assert!(last("Pulled") < back_off_ends, "{:?}", pod.events);
+    fixture.is_pulled("app", &digest).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

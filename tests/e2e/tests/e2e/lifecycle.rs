@@ -264,7 +264,11 @@ async fn a_second_up_restarts_only_dead_processes() {
     let client = cluster.client(&tenant("resume"), US).await.unwrap();
     client.create(create("kept"), CallOptions::default()).await.unwrap();
 
-    let before = processes(dir).await;
+    let settled = || async {
+        let all = processes(dir).await;
+        (all.iter().filter(|p| p["leader"] == true).count() == 1).then_some(all)
+    };
+    let before = eventually("no election is in progress", settled).await.unwrap();
     assert_eq!(before.len(), 4);
     for process in &before {
         let keys: Vec<&String> = process.as_object().unwrap().keys().collect();

@@ -65,7 +65,8 @@ async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(u32, St
     callers
 }
 
-/// Sends the signal `down` to one region's nodes and checks both regions.
+/// Sends the signal `down` to one region's nodes and checks both regions. The gateway's test
+/// `a_region_is_served_without_any_wait_while_others_are_dead_or_hang` bounds the latency.
 async fn the_other_region_is_unaffected(name: &str, down: Signal) {
     let cluster = TestCluster::start(name, |_| {}).await.unwrap();
     let client = cluster.client(&tenant("other"), EU).await.unwrap();
@@ -83,9 +84,6 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
          down and 64 clients called it",
         before[half], before[last], during[half], during[last]
     );
-    // The callers take their share of two cores; waiting for the dead region would show as seconds.
-    let bound = before[half] * 5 + Duration::from_millis(150);
-    assert!(during[half] < bound, "half took more than {bound:?}");
 
     // A gateway that waited for the request's deadline would refuse each caller only once.
     assert!(refusals.iter().all(|count| *count >= 2), "{refusals:?}");

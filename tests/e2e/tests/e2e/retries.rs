@@ -43,7 +43,14 @@ async fn raise_quota(cluster: &TestCluster, tenant: &str) {
 /// The caller cancels its requests at varying points, then retries them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_after_a_lost_response_gets_the_first_response() {
-    let cluster = TestCluster::start("retry", one_region).await.unwrap();
+    // The test calls the leader directly, so a pause of the machine must not cause an election.
+    let steady = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        for (key, value) in [("raft.election_min_ms", "3000"), ("raft.election_max_ms", "6000")] {
+            spec.region_settings.push((key.to_owned(), value.to_owned()));
+        }
+    };
+    let cluster = TestCluster::start("retry", steady).await.unwrap();
     let tenant = tenant("retry");
     raise_quota(&cluster, &tenant).await;
     let through_gateway = cluster.client(&tenant, US).await.unwrap();

@@ -1,11 +1,12 @@
 //! Files that one build's `pi` writes and the other's reads, and the JSON that scripts parse.
 
-use pi_e2e::{Pi, US, tenant};
+use pi_e2e::{Pi, US, eventually, tenant};
 use serde_json::Value;
 
 use super::build::{Build, Gap};
 use super::plugins;
 use super::site::{Site, await_pulled, json_of, refused};
+use crate::scale::is_from_load;
 
 /// Hands a credential file, configuration files and an exported secret from `writer` to `reader`.
 pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
@@ -91,7 +92,7 @@ pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
     await_pulled(&admins[0], "app", &digest).await;
 
     let operators = [site.operator(released), site.operator(current)];
-    let commands: [(&[Pi; 2], &[&str]); 10] = [
+    let commands: [(&[Pi; 2], &[&str]); 9] = [
         (&admins, &["secret", "get", "regcred", "--reveal"]),
         (&admins, &["secret", "list"]),
         (&admins, &["pod", "list"]),
@@ -100,13 +101,27 @@ pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
         (&operators, &["config", "view"]),
         (&operators, &["credential", "list", "--tenant", &tenant]),
         (&operators, &["machine", "list", "-r", US]),
-        (&operators, &["cluster", "status", "-r", US]),
         (&operators, &["cluster", "keys", "-r", US]),
     ];
     for ([old, new], args) in commands {
         let path = format!("pi {}: ", args.join(" "));
         assert_keeps_fields(&json_of(old, args).await, &json_of(new, args).await, &path);
     }
+
+    let [old, new] = &operators;
+    assert_keeps_fields(&healthy_status(old).await, &healthy_status(new).await, "pi cluster status: ");
+}
+
+/// The JSON of `pi cluster status` once it has no alarm, apart from those of a busy machine.
+async fn healthy_status(pi: &Pi) -> Value {
+    let healthy = || async {
+        let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
+        let mut status: Value = serde_json::from_str(&ran.out).ok()?;
+        let alarms = std::mem::take(status.pointer_mut("/regions/0/alarms")?.as_array_mut()?);
+        let code = if alarms.is_empty() { 0 } else { 6 };
+        (ran.code == code && alarms.iter().all(is_from_load)).then_some(status)
+    };
+    eventually("the region is healthy", healthy).await.unwrap()
 }
 
 fn assert_keeps_fields(old: &Value, new: &Value, path: &str) {

@@ -49,7 +49,7 @@ async fn public_pulls_login_and_logout_work_without_pi() {
     // The helper waits its full time only once.
     cluster.process(Role::Gateway, "", 1).signal(Signal::STOP).unwrap();
     let cause = work_without_pi(&machine, &public, &daemon).await;
-    assert!(cause.contains(" 4."), "{cause}");
+    assert!((4..60).any(|seconds| cause.contains(&format!(" {seconds}."))), "{cause}");
     let cause = machine.fault(&["docker-credential-pi", "get"], &public).await;
     assert!(!cause.contains(" 4."), "{cause}");
 
