@@ -155,10 +155,11 @@ check() {
             fail "$program does not start in the image. Pack it on the machine that built it"
     done
 
-    # The kernel refuses a connection to this address without sending anything.
+    # The kernel reports this address as unreachable without sending anything. A failed lookup has
+    # many texts, so any other cause counts, except a timeout on a busy machine.
     echo '255.255.255.255 gateway.test' >"$root/etc/hosts"
     if inside /usr/bin/pi version --server gateway.test:1 --insecure-plaintext --request-timeout 2s 2>&1 |
-        grep 'failed to lookup' >&2; then
+        grep 'cannot connect' | grep -v -e 'unreachable' -e 'no response' >&2; then
         fail "pi cannot resolve a name in the image. Pack it with glibc 2.34 or later, as on Debian 12"
     fi
 }
