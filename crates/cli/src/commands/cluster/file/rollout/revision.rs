@@ -85,9 +85,13 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
     Ok(())
 }
 
-/// The Jobs of revisions before that of `own`. `None` if a later revision has a rollout.
+/// The Jobs that are older than `own`, except its check. `None` if a later revision has a rollout.
+///
+/// A rollback repeats the names of its target revision. Its check must delete that revision's
+/// rollout too: Helm 3 fails if it finds an object that the failed revision does not list.
 fn earlier_jobs<'j>(own: &Value, jobs: &'j [Value]) -> Option<Vec<&'j Value>> {
-    let others = || jobs.iter().filter(|job| revision(job).is_some() && revision(job) != revision(own));
+    let own_check = format!("{CHECK_PREFIX}{}", revision(own).unwrap_or_default());
+    let others = || jobs.iter().filter(|job| revision(job).is_some() && name_of(job) != own_check);
     if others().any(|job| name_of(job).starts_with(ROLLOUT_PREFIX) && created(job) > created(own)) {
         return None;
     }
@@ -130,14 +134,19 @@ mod tests {
         for own in [1, 2] {
             assert_eq!(earlier_jobs(&jobs[own], &jobs), None);
         }
-        for own in [3, 4] {
-            assert_eq!(earlier_jobs(&jobs[own], &jobs), Some(vec![&jobs[1], &jobs[2]]));
-        }
+        assert_eq!(earlier_jobs(&jobs[3], &jobs[..4]), Some(vec![&jobs[1], &jobs[2]]));
+        assert_eq!(earlier_jobs(&jobs[4], &jobs), Some(vec![&jobs[1], &jobs[2]]));
 
         let mut node = object("pi-node-4", 3);
         assert!(is_left_before(&node, &jobs[4]));
         assert!(!is_left_before(&node, &jobs[2]));
         node["metadata"]["labels"] = json!({});
         assert!(!is_left_before(&node, &jobs[4]));
+    }
+
+    #[test]
+    fn the_check_of_a_rollback_deletes_the_rollout_of_its_target() {
+        let jobs = [object("pi-rollout-a", 0), object("pi-check-b", 1), object("pi-check-a", 2)];
+        assert_eq!(earlier_jobs(&jobs[2], &jobs), Some(vec![&jobs[0], &jobs[1]]));
     }
 }
