@@ -71,7 +71,7 @@ gateway:
     # Only for the type LoadBalancer. Kubernetes does not let an upgrade change the class.
     loadBalancerSourceRanges: []
     loadBalancerClass: ""
-    # With 0, Kubernetes chooses the port.
+    # With 0, Kubernetes chooses the port. Most clusters allow only 30000 to 32767.
     nodePort: 0
     # PreferDualStack gives the Service an IPv4 and an IPv6 address.
     ipFamilyPolicy: ""
