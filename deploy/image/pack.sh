@@ -156,9 +156,10 @@ check() {
     done
 
     # The kernel reports this address as unreachable without sending anything. A failed lookup has
-    # many texts, so any other cause counts, except a timeout on a busy machine.
-    echo '255.255.255.255 gateway.test' >"$root/etc/hosts"
-    if inside /usr/bin/pi version --server gateway.test:1 --insecure-plaintext --request-timeout 2s 2>&1 |
+    # many texts, so any other cause counts, except a timeout on a busy machine. Only the name
+    # localhost needs no CA.
+    echo '255.255.255.255 localhost' >"$root/etc/hosts"
+    if inside /usr/bin/pi version --server localhost:1 --insecure-plaintext --request-timeout 2s 2>&1 |
         grep 'cannot connect' | grep -v -e 'unreachable' -e 'no response' >&2; then
         fail "pi cannot resolve a name in the image. Pack it with glibc 2.34 or later, as on Debian 12"
     fi
