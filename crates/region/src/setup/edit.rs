@@ -128,12 +128,13 @@ impl<'a> Edit<'a> {
 
         let mut settings = region.nodes.values().map(|node| &node.settings).chain([&region.settings]);
         let is_announced = settings.any(|settings| setting(settings, "raft.moved").is_some());
+        let is_one_of_several = moved.len() == 1 && record.voters.len() > 1;
         ensure!(
-            moved.len() <= 1 || 2 * moved.len() < record.voters.len() || is_announced,
+            moved.is_empty() || is_one_of_several || 2 * moved.len() < record.voters.len() || is_announced,
             "the nodes {moved:?} get other addresses, and the rest is no majority. For new machines, use new \
              ids, and add the old ones to `removed`. To move nodes with their data, move one at a time, and run \
-             `pi cluster apply -f {}` after each. If they have moved already, set `raft.moved` \
-             (/usr/share/doc/pi-secrets/reference/members.md)",
+             `pi cluster apply -f {}` after each. For a region's only node, or if they have moved already, set \
+             `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md)",
             self.file.display()
         );
         Ok(())

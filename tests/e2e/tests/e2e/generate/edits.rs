@@ -51,6 +51,19 @@ async fn an_edit_that_would_stop_the_region_is_refused_with_the_steps() {
 }
 
 #[tokio::test]
+async fn the_only_node_of_a_region_moves_only_with_the_setting_that_announces_it() {
+    let cluster = generated("nodes.1 = '@1'").await;
+    fs::create_dir(cluster.path("formed")).unwrap();
+    fs::write(cluster.path("formed/us-central1"), "This region was formed.\n").unwrap();
+
+    cluster.write_file("nodes.1 = '@2'").unwrap();
+    assert_refused(&cluster, &[], "For a region's only node").await;
+
+    cluster.write_file("nodes.1 = '@2'\nsettings.raft.moved = ['1=127.0.0.2:7102']").unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+}
+
+#[tokio::test]
 async fn new_nodes_take_the_machines_of_a_majority_only_after_a_recovery() {
     let mut cluster = Generated::formed().await.unwrap();
     assert_ends(&run(&cluster, "apply").await, 0, "matches");
