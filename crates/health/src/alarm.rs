@@ -76,6 +76,8 @@ names! {
     CertificateRefused = "CERTIFICATE_REFUSED",
     /// A server trusts a CA that another one does not.
     TrustDiffers = "TRUST_DIFFERS",
+    /// A node encrypts with a seal key that another one lacks.
+    SealKeysDiffer = "SEAL_KEYS_DIFFER",
     /// A server refused its new configuration, and runs with the earlier one.
     ReloadRefused = "RELOAD_REFUSED",
     /// A server has changed settings that take effect only after a restart.
@@ -110,6 +112,7 @@ impl Name {
                 | IssuerUnreachable
                 | IssuersDiffer
                 | TrustDiffers
+                | SealKeysDiffer
         )
     }
 }

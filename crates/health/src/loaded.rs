@@ -1,4 +1,4 @@
-//! The alarms about servers that do not run with what is installed, or that missed a new CA.
+//! The alarms about servers that do not run with what is installed, or that missed a rotation.
 
 use pi_proto::admin::v1::{Alarm, Loaded};
 use pi_raft::NodeId;
@@ -20,7 +20,27 @@ pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let of = |it: &Server<'_>| {
         [it.check_reload(seen.setup), it.check_restart(), it.check_trust(&servers, seen.setup)]
     };
-    servers.iter().flat_map(of).flatten().chain(check_same_cas(&servers, seen.setup)).collect()
+    let of_region = [check_same_cas(&servers, seen.setup), check_seal_keys(seen)];
+    servers.iter().flat_map(of).flatten().chain(of_region.into_iter().flatten()).collect()
+}
+
+/// A leader wraps the seeds with its first key. A node that lacks it cannot open them after a
+/// restart. A KMS and nodes of 0.4.0 report no keys.
+fn check_seal_keys(seen: &Inspection) -> Option<Alarm> {
+    let nodes = seen.answering().filter_map(|(id, status)| Some((id, &status.seal.as_ref()?.key_ids)));
+    let nodes: Vec<_> = nodes.filter(|(_, keys)| !keys.is_empty()).collect();
+
+    nodes.iter().find_map(|(id, keys)| {
+        let active = &keys[0];
+        let (lacking, _) = nodes.iter().find(|(_, others)| !others.contains(active))?;
+        let text = format!(
+            "node {id} encrypts with the seal key {active}, which node {lacking} lacks. One of them has an \
+             outdated key file"
+        );
+        let remedy = "restart no node. Give every node the latest key file \
+                      (/usr/share/doc/pi-secrets/operating/sealing.md)";
+        Some(alarm(Name::SealKeysDiffer, 0, text, remedy))
+    })
 }
 
 /// A server that missed the retirement of a CA still accepts its stolen certificates.

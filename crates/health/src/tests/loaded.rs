@@ -11,6 +11,15 @@ pub(super) fn with_extra_ca(setup: Setup) -> Inspection {
     Inspection { setup, ..changed(|it| it.trusted_cas.push(8)) }
 }
 
+/// The key files of the nodes 1 and 2 have these keys. Node 3 is too old to report its own.
+pub(super) fn with_seal_keys(first: &[&str], second: &[&str]) -> Inspection {
+    let mut seen = three();
+    for (id, keys) in [(1, first), (2, second)] {
+        status(&mut seen, id).seal.as_mut().unwrap().key_ids = keys.iter().map(|&key| key.into()).collect();
+    }
+    seen
+}
+
 /// Node 1 is healthy, node 2 has the change, and node 3 is too old to report.
 pub(super) fn changed(change: impl FnOnce(&mut Loaded)) -> Inspection {
     let healthy = Loaded { trusted_cas: vec![7], signing_cas: vec![7], ..Loaded::default() };
