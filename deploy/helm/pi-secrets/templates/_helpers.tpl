@@ -28,12 +28,16 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The value `node.affinity`, with the rule of `node.ownMachine` added. */}}
+{{/*
+The value `node.affinity`, with the rule of `node.ownMachine` added. The rule of a running pod also
+repels new pods, so it leaves out those that were created with the value turned off.
+*/}}
 {{- define "pi.nodeAffinity" -}}
 {{- $affinity := .Values.node.affinity | default dict | deepCopy }}
 {{- if .Values.node.ownMachine }}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
-{{- $selector := dict "matchLabels" (include "pi.nodes" . | fromYaml) }}
+{{- $notSharing := dict "key" "secrets.pi/shares-machine" "operator" "DoesNotExist" }}
+{{- $selector := dict "matchLabels" (include "pi.nodes" . | fromYaml) "matchExpressions" (list $notSharing) }}
 {{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
 {{- $anti := $affinity.podAntiAffinity | default dict }}
 {{- $_ := set $anti $required (append (get $anti $required | default list) $rule) }}

@@ -57,6 +57,9 @@ spec:
     metadata:
       labels:
         {{- include "pi.podLabels" (list $ $node $labels) | nindent 8 }}
+        {{- if not $node.ownMachine }}
+        secrets.pi/shares-machine: "true"
+        {{- end }}
       annotations:
         {{- include "pi.annotations" (list $node $config) | nindent 8 }}
     spec:

@@ -241,6 +241,9 @@ async fn the_values_for_placement_labels_and_the_service_reach_their_objects() {
     let rules = &pod["spec"]["affinity"]["podAntiAffinity"][required];
     assert_eq!(rules[0]["topologyKey"], "rack");
     assert_eq!(rules[1]["topologyKey"], "kubernetes.io/hostname");
+    let sharing = &rules[1]["labelSelector"]["matchExpressions"][0]["key"];
+    assert_eq!(sharing, "secrets.pi/shares-machine");
+    assert!(pod["metadata"]["labels"].get("secrets.pi/shares-machine").is_none());
     assert_eq!(pod["spec"]["topologySpreadConstraints"], spread);
     assert_eq!(pod["metadata"]["labels"]["team"], "a");
     assert_eq!(pod["metadata"]["labels"]["app"], "pi-region");

@@ -77,14 +77,7 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
         return restart(id, &pods, namespace, cx).await;
     }
 
-    let answer = target.ask_leader().await;
-    if answer.as_ref().is_err_and(may_be_unformed)
-        && let Some(id) = order::blocking(&pods)
-    {
-        return restart(id, &pods, namespace, cx).await;
-    }
-
-    let Some(seen) = answer? else {
+    let Some(seen) = target.ask_leader().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
     let change = match plan::next(target.region, &seen) {
@@ -206,12 +199,8 @@ fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kuber
 }
 
 /// A region without data knows no credential, so the Job cannot tell these causes apart.
-fn may_be_unformed(failure: &Failure) -> bool {
-    failure.is_unknown_credential() || failure.is(reason::NOT_BOOTSTRAPPED)
-}
-
 fn explain(failure: &Failure, region: &Region) -> String {
-    if !may_be_unformed(failure) {
+    if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
         return cause_of(failure);
     }
     format!(

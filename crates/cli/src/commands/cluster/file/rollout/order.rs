@@ -1,11 +1,11 @@
 //! Chooses the next pod to restart, as a pure function of the pods and the region's status.
 //!
 //! **Invariant:** no pod is restarted while an updated one is down, so a broken release stops one
-//! node at most. The exception is a region that is not formed.
+//! node at most.
 
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
 
-use super::pods::{Pods, Readiness, pod_name};
+use super::pods::{Pods, pod_name};
 
 /// Compares a node with the others, and can last. The drain decides whether it matters.
 const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
@@ -30,16 +30,6 @@ pub(super) fn stopped(pods: &Pods) -> Option<u64> {
         return None;
     }
     stopped.next().map(|(id, _)| *id)
-}
-
-/// An outdated pod of a region without data, whose anti-affinity may keep an updated pod from its
-/// machine. A ready pod shows that the region does have data, and only lacks the Job's credential.
-pub(super) fn blocking(pods: &Pods) -> Option<u64> {
-    let is_blocked = pods.values().any(|pod| !pod.is_outdated && pod.readiness == Readiness::Unschedulable);
-    if !is_blocked || pods.values().any(|pod| pod.readiness == Readiness::Ready) {
-        return None;
-    }
-    pods.iter().find(|(_, pod)| pod.is_outdated).map(|(id, _)| *id)
 }
 
 /// An outdated pod that the region does not need, and that cannot be drained because its node is no
@@ -132,7 +122,6 @@ mod tests {
             uid: String::new(),
             is_outdated: state.eq_ignore_ascii_case(&'o'),
             runs_node: state.is_lowercase(),
-            readiness: Readiness::NotReady,
         };
         (1..).zip(states.chars().map(pod)).collect()
     }
@@ -184,18 +173,6 @@ mod tests {
 
         // Node 3 might recover by itself, but not with the release that stopped node 2.
         assert_eq!(stopped(&pods("oUO")), None);
-    }
-
-    #[test]
-    fn a_pod_frees_its_machine_only_while_no_node_serves() {
-        let mut pods = pods("oUo");
-        assert_eq!(blocking(&pods), None);
-
-        pods.get_mut(&2).unwrap().readiness = Readiness::Unschedulable;
-        assert_eq!(blocking(&pods), Some(1));
-
-        pods.get_mut(&3).unwrap().readiness = Readiness::Ready;
-        assert_eq!(blocking(&pods), None);
     }
 
     #[test]

@@ -35,18 +35,6 @@ pub(super) struct Pod {
     pub is_outdated: bool,
     /// False while it is pending, held, or waits after a crash.
     pub runs_node: bool,
-    pub readiness: Readiness,
-}
-
-/// How far a pod is from serving.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Readiness {
-    /// The scheduler has found no machine.
-    Unschedulable,
-    #[default]
-    NotReady,
-    /// Its node is a member of a region that has a leader.
-    Ready,
 }
 
 /// The namespace of a release.
@@ -145,19 +133,7 @@ fn describe(set: &Value, pod: &Value) -> Option<Pod> {
         uid: pod["metadata"]["uid"].as_str()?.to_owned(),
         is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
         runs_node: containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object()),
-        readiness: readiness(pod),
     })
-}
-
-fn readiness(pod: &Value) -> Readiness {
-    let conditions = || pod["status"]["conditions"].as_array().into_iter().flatten();
-    if conditions().any(|it| it["type"] == "Ready" && it["status"] == "True") {
-        Readiness::Ready
-    } else if conditions().any(|it| it["reason"] == "Unschedulable") {
-        Readiness::Unschedulable
-    } else {
-        Readiness::NotReady
-    }
 }
 
 /// The name of any object.
