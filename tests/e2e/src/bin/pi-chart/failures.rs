@@ -35,19 +35,23 @@ pub async fn roll_back_automatically(site: &mut Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
     let option = if is_helm_3(site).await? { "--atomic" } else { "--rollback-on-failure" };
     let mistyped = |key| format!("{UPGRADE} {option} --wait-for-jobs --set {key}=localhost/pi-secrets:typo");
-    // With `image`, not even the check starts.
-    for (key, app) in [("image", "pi-check"), ("gateway.image", "pi-gateway")] {
-        let pods = format!("kubectl get pods -n pi -l app={app}");
-        let output = site.interrupt(&mistyped(key), site.await_output(&pods, "ErrImageNeverPull")).await?;
-        ensure!(output.contains("has been rolled back"), "the rollback of {key} has failed");
-        check_objects(site).await?;
-    }
+
+    // Not even the check starts. After SIGTERM, Helm would keep waiting for it during the rollback.
+    let output = site.run(&format!("! {} --timeout 1m", mistyped("image"))).await?;
+    ensure!(output.contains("has been rolled back"), "the rollback after a timeout has failed");
+    check_objects(site).await?;
+
+    let upgrade = mistyped("gateway.image");
+    let gateways = "kubectl get pods -n pi -l app=pi-gateway";
+    let output = site.interrupt(&upgrade, site.await_output(gateways, "ErrImageNeverPull")).await?;
+    ensure!(output.contains("has been rolled back"), "the rollback has failed");
+    check_objects(site).await?;
 
     let id = site.change_nodes(&[], 1);
     site.save()?;
     site.run(&format!("{GENERATE}; kubectl apply --server-side -f us-central1/secrets.yaml")).await?;
     let added = format!("node/{id} added");
-    let output = site.interrupt(&mistyped("gateway.image"), site.await_rollout(&added)).await?;
+    let output = site.interrupt(&upgrade, site.await_rollout(&added)).await?;
     ensure!(output.contains("is a member, but the file does not list it"), "the rollback was not refused");
     ensure!(site.pods(UID).await?.len() == 4, "a member's pod was deleted");
 
