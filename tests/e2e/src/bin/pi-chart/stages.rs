@@ -264,7 +264,7 @@ async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     site.run(&without_waiting(&guide::commands("Uninstall", 1)?)).await?;
     site.await_rollout("restore a backup").await?;
     let refusal = site.run("! pi cluster form -f cluster.toml").await?;
-    ensure!(refusal.contains("restore"), "the refusal does not name the remedy");
+    ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
     uninstall(site).await?;
 
     let first = site.change_nodes(&site.nodes.clone(), 3);
