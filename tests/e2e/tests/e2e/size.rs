@@ -1,5 +1,5 @@
 //! Measures create rate, memory, restart time and join time of a large region. The default is 3,000
-//! secrets; the table in `docs/benchmarks.md` uses `PI_E2E_SECRETS=1000000`.
+//! secrets; the memory in `docs/operating/sizing.md` is for `PI_E2E_SECRETS=1000000`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
