@@ -312,7 +312,8 @@ async fn is_outdated(header: &Header, stored: &Secret, region: Region<'_>, id: &
     let original = region.session.region(&origin).get_secret(id, false).await;
     let is_untouched = !region.session.targets.regions.contains(&origin);
     // A copy that was only created later has no further change to lose.
-    let is_behind = |it: &Secret| stored.generation > 1 && it.update_time_ms < stored.update_time_ms;
+    let is_behind =
+        |it: &Secret| it.update_time_ms < stored.update_time_ms && it.generation < stored.generation;
     original.is_ok_and(|it| is_behind(&it) || (is_untouched && revision < it.revision))
 }
 

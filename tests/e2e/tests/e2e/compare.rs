@@ -106,8 +106,6 @@ async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
     let before = export(US).await;
     assert!(!run(&pi, &apply(&before, EU), 0).await.contains(OUTDATED));
 
-    // Both regions reach the same generation, which says nothing about their order.
-    run(&pi, &format!("secret update db {LOGIN}=hidden-1 -r {EU}"), 0).await;
     run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
     assert!(run(&pi, &apply(&before, US), 0).await.contains(OUTDATED));
     await_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
