@@ -11,12 +11,14 @@ use crate::package::{self, Target};
 use crate::setup::{self, Purpose};
 use crate::{step, test};
 
+const PRELOAD: &str = "LD_PRELOAD=${LD_PRELOAD//.so/.cross.so}";
 const MACOS: &str = "aarch64-apple-darwin";
-/// These tests form regions, pull with the kubelet and a plugin, and open each release's data.
-const ARM64_TESTS: [&str; 3] = [
+/// These tests open each release's data. They preload libraries, which static programs ignore.
+const DATA_TESTS: [&str; 1] = ["released::the_data_and_the_backup_of_"];
+/// These tests form regions, and pull with the kubelet and a plugin.
+const PULL_TESTS: [&str; 2] = [
     "kubelet::a_private_image_is_pulled_with_the_secret_and_reported",
     "plugins::provider_responses_are_valid_and_never_cached_past_expiry",
-    "released::the_data_and_the_backup_of_",
 ];
 
 /// Checks the platform that `args` name.
@@ -31,7 +33,7 @@ pub fn run(args: &[String]) -> Result<()> {
     }
 }
 
-/// Makes the packages, and tests the tarball's servers with the static clients.
+/// Makes the packages. Tests the tarball's programs, and then its servers with the static clients.
 fn arm64() -> Result<()> {
     setup::run(Purpose::Demo)?;
     let dir = step::bin_dir("cross-arm64")?;
@@ -40,21 +42,28 @@ fn arm64() -> Result<()> {
     }
     package::run(&["--target=arm64".to_owned(), format!("--out={}", dir.display())])?;
 
-    let unpack = "tar -xzf pi-secrets-*.tar.gz --strip-components=1 && tar -xzf pi-clients-*.tar.gz -C bin";
-    step::output(Command::new("sh").args(["-c", unpack]).current_dir(&dir))?;
-    write_launchers(&dir.join("bin"), &dir.join("launchers"))?;
+    let unpack = |command| step::output(Command::new("sh").args(["-c", command]).current_dir(&dir));
+    let (launchers, compiler) = (dir.join("launchers"), Target::ARM64.tool("gcc"));
+    let variables = [("PI_BIN_DIR", launchers.as_os_str()), ("PI_TEST_CROSS_CC", compiler.as_ref())];
 
-    test::run_with_programs(&ARM64_TESTS, &dir.join("launchers"))
+    unpack("tar -xzf pi-secrets-*.tar.gz --strip-components=1")?;
+    write_launchers(&dir.join("bin"), &launchers)?;
+    test::run_with_variables(&DATA_TESTS, &variables)?;
+
+    unpack("tar -xzf pi-clients-*.tar.gz -C bin")?;
+    test::run_with_variables(&PULL_TESTS, &variables)
 }
 
-/// Writes a script for each program that starts it in the emulator.
+/// Writes a script for each program that starts it in the emulator. For each library `NAME.so` that
+/// a test preloads, the test also builds `NAME.cross.so`.
 fn write_launchers(programs: &Path, launchers: &Path) -> Result<()> {
     fs::create_dir(launchers)?;
     let emulator = Target::ARM64.launcher().join(" ");
     for program in fs::read_dir(programs)? {
         let program = program?;
         let script = launchers.join(program.file_name());
-        fs::write(&script, format!("#!/bin/sh\nexec {emulator} '{}' \"$@\"\n", program.path().display()))?;
+        let start = format!(r#"{emulator} -E "{PRELOAD}" '{}' "$@""#, program.path().display());
+        fs::write(&script, format!("#!/bin/bash\nexec {start}\n"))?;
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     }
     Ok(())

@@ -6,6 +6,7 @@ mod quick;
 mod runner;
 pub mod search;
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Instant;
 
@@ -124,18 +125,18 @@ pub fn run_against_release(args: &[String]) -> Result<()> {
     summary.conclude(SkipPolicy::from_environment())
 }
 
-/// Runs the tests that match `filters` with the programs in `dir`.
+/// Runs the tests that match `filters` with these environment variables.
 ///
 /// # Errors
 /// The build or a test failed.
-pub fn run_with_programs(filters: &[&str], dir: &Path) -> Result<()> {
+pub fn run_with_variables(filters: &[&str], variables: &[(&str, &OsStr)]) -> Result<()> {
     let programs = Program::build_all(Profile::Quick)?;
     let mut summary = Summary::default();
     for &filter in filters {
         let mut jobs =
             select(&programs, &Options { filters: vec![filter.to_owned()], ..Options::default() })?;
         for job in &mut jobs {
-            job.command.env("PI_BIN_DIR", dir);
+            job.command.envs(variables.iter().copied());
         }
         runner::run(jobs, &mut summary)?;
     }

@@ -26,6 +26,8 @@ const NODE_SETTINGS: [(&str, &str); 4] = [
 
 /// Set in a test that runs with the clock of its fixture.
 const HAS_FIXTURE_CLOCK: &str = "PI_TEST_HAS_FIXTURE_CLOCK";
+/// Names the C compiler for programs that run in an emulator. See `xtask/src/cross.rs`.
+const CROSS_COMPILER: &str = "PI_TEST_CROSS_CC";
 /// How long after a fixture was written its test begins, in seconds.
 const AGE_S: i64 = 600;
 
@@ -178,9 +180,14 @@ fn compile(dir: &Path, name: &str, code: &str, definitions: &[String]) -> PathBu
     let library = source.with_extension("so");
     fs::write(&source, code).unwrap();
 
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC"]).args(definitions);
-    run(compiler.arg("-o").arg(&library).arg(&source));
+    let build = |compiler: &str, output: &Path| {
+        let mut compiler = Command::new(compiler);
+        run(compiler.args(["-shared", "-fPIC"]).args(definitions).arg("-o").arg(output).arg(&source));
+    };
+    build("cc", &library);
+    if let Ok(compiler) = std::env::var(CROSS_COMPILER) {
+        build(&compiler, &source.with_extension("cross.so"));
+    }
     library
 }
 
