@@ -84,8 +84,8 @@ pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
     let commands = guide::commands("Uninstall", 0)?;
     let (helm, rest) = commands.split_once('\n').unwrap_or_default();
     site.run(helm).await?;
-    let left = site.output(OBJECTS).await?;
-    ensure!(!left.contains("pi-node") && !left.contains("pi-rollout"), "Helm has left {left}");
+    let is_gone = format!("left=$({OBJECTS}); grep -e pi-node -e pi-rollout <<<$left || echo gone");
+    site.await_output(&is_gone, "gone").await?;
 
     site.run(rest).await?;
     let left = site.output("kubectl get all -n pi -o name").await?;
