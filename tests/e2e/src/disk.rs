@@ -63,20 +63,23 @@ impl SmallDisk {
         run("mount", &["-o", "loop,errors=remount-ro"], &[self.image.path(), &self.mount])
     }
 
-    /// Allocates all free space.
+    /// Allocates the free space, but no reserve that a node releases meanwhile.
     ///
     /// # Errors
     /// The disk could not be filled.
     pub fn fill(&self) -> Result<()> {
         let filler = File::options().create(true).append(true).open(self.filler())?;
+        let end = filler.metadata()?.len() + self.free()?;
         let mut step = 64 << 20;
         while step >= 4_096 {
             let len = filler.metadata()?.len();
-            if fallocate(&filler, FallocateFlags::empty(), len, step).is_err() {
+            if len + step > end || fallocate(&filler, FallocateFlags::empty(), len, step).is_err() {
                 step /= 2;
             }
         }
-        ensure!(self.free()? < 1 << 20, "{} bytes are left", self.free()?);
+
+        let left = end.saturating_sub(filler.metadata()?.len()).min(self.free()?);
+        ensure!(left < 1 << 20, "{left} bytes are left");
         Ok(())
     }
 
