@@ -193,10 +193,7 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
     println!("an empty node takes {mib} MiB");
     assert!((104..140).contains(&mib), "{mib} MiB");
 
-    // Paused, so that the filler cannot also take what the node releases.
-    cluster.process(Role::Region, US, 1).signal(Signal::STOP).unwrap();
     disk.fill().unwrap();
-    cluster.process(Role::Region, US, 1).signal(Signal::CONT).unwrap();
     let released = || async { (disk.free().unwrap() > 32 << 20).then_some(()) };
     eventually("the node releases a part of its reserve", released).await.unwrap();
     refused(&client).await;

@@ -21,8 +21,8 @@ async fn run(cluster: &Generated, verb: &str) -> CommandOutput {
 }
 
 /// A directory whose record names no nodes, like one of 0.4.0.
-async fn with_bare_record() -> Generated {
-    let cluster = generated(THREE_NODES).await;
+async fn with_bare_record(nodes: &str) -> Generated {
+    let cluster = generated(nodes).await;
     fs::create_dir(cluster.path("formed")).unwrap();
     fs::write(cluster.path("formed/us-central1"), "This region was formed.\n").unwrap();
     cluster
@@ -30,7 +30,7 @@ async fn with_bare_record() -> Generated {
 
 #[tokio::test]
 async fn an_edit_that_would_stop_the_region_is_refused_with_the_steps() {
-    let cluster = with_bare_record().await;
+    let cluster = with_bare_record(THREE_NODES).await;
     let kms = format!("{THREE_NODES}\nsettings.seal = {{ provider = 'kms-v2', endpoint = 'unix:///k' }}");
     for (edit, steps) in [
         ("nodes = { 1 = '@4', 2 = '@5', 3 = '@3' }", "For new machines, use new ids"),
@@ -44,7 +44,7 @@ async fn an_edit_that_would_stop_the_region_is_refused_with_the_steps() {
     assert_ends(&cluster.generate(&["--format=4", "--format=5"]).await.unwrap(), 0, "Wrote hosts/");
     assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Nothing changed");
 
-    let clone = with_bare_record().await;
+    let clone = with_bare_record(THREE_NODES).await;
     fs::remove_dir_all(clone.path("hosts")).unwrap();
     clone.write_file("nodes.4 = '@4'\nremoved = [1, 2, 3]").unwrap();
     assert_refused(&clone, &[], "with the previous nodes first").await;
@@ -52,10 +52,7 @@ async fn an_edit_that_would_stop_the_region_is_refused_with_the_steps() {
 
 #[tokio::test]
 async fn the_only_node_of_a_region_moves_only_with_the_setting_that_announces_it() {
-    let cluster = generated("nodes.1 = '@1'").await;
-    fs::create_dir(cluster.path("formed")).unwrap();
-    fs::write(cluster.path("formed/us-central1"), "This region was formed.\n").unwrap();
-
+    let cluster = with_bare_record("nodes.1 = '@1'").await;
     cluster.write_file("nodes.1 = '@2'").unwrap();
     assert_refused(&cluster, &[], "For a region's only node").await;
 
@@ -81,7 +78,7 @@ async fn new_nodes_take_the_machines_of_a_majority_only_after_a_recovery() {
 
 #[tokio::test]
 async fn no_message_advises_starting_over_while_a_removed_node_may_have_the_data() {
-    let mut cluster = with_bare_record().await;
+    let mut cluster = with_bare_record(THREE_NODES).await;
     cluster.write_file("nodes.4 = '@4'\nremoved = [1, 2, 3]").unwrap();
     cluster.roll_out(&[]).await.unwrap();
     assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Nothing changed");
