@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 
 /// The version every package of openraft is locked to.
-const OPENRAFT: &str = "0.10.0-alpha.37";
+const OPENRAFT: &str = "0.10.2";
 /// Longer files are split.
 const LINES_MAX: usize = 800;
 
@@ -111,7 +111,7 @@ fn openraft_and_its_parts_are_pinned_to_one_version() {
             .filter(|(_, version)| **version != OPENRAFT)
             .map(|(name, version)| format!("Cargo.lock has {name} {version}")),
     );
-    report(&format!("openraft is ={OPENRAFT} in all its parts (docs/adr/0001-openraft-alpha.md)"), wrong);
+    report(&format!("openraft is ={OPENRAFT} in all its parts (docs/adr/0001-openraft.md)"), wrong);
 }
 
 #[test]
@@ -546,7 +546,7 @@ fn our_edges() -> Vec<(String, String, BTreeSet<String>)> {
 fn allowed_edges() -> BTreeMap<String, BTreeSet<String>> {
     let page = read("docs/architecture.md");
     let package = |name: &str| match name {
-        "tests" | "xtask" | "base2histogram" => name.to_owned(),
+        "tests" | "xtask" => name.to_owned(),
         name => format!("pi-{name}"),
     };
     let table = page.split("| tier |").nth(1).expect("docs/architecture.md has the table `| tier | …`");

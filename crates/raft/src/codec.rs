@@ -132,6 +132,10 @@ fn membership_to_proto(membership: &Membership) -> pb::Membership {
 
 /// Refuses a voter without an address, an empty voter set and a node named twice.
 fn membership_from_proto(membership: &pb::Membership) -> Result<Membership> {
+    if membership.configs.iter().any(|voters| voters.node_ids.is_empty()) {
+        return Err(invalid("membership", "a set of voters is empty"));
+    }
+
     let configs = membership.configs.iter().map(|voters| voters.node_ids.iter().copied().collect());
     let mut nodes = BTreeMap::new();
     for pb::Node { id, raft_address, client_address, store, log_format } in membership.nodes.clone() {

@@ -7,11 +7,8 @@
 //! - [`Elections`] feeds it with events and carries out its actions. It holds every workaround for
 //!   openraft's elections, so an upgrade of openraft concerns only `adapter.rs`.
 //!
-//! **Invariant (confirmation):** a node confirms a leader only while its newest vote, saved or not,
-//! is for that leader. Linearizable reads depend on this; see [`Election::confirms`].
-//!
-//! **Invariant (timeouts):** no other safety property depends on this module. A wrong timeout or
-//! pre-vote can only cause or delay an election.
+//! **Invariant:** no safety property depends on this module. A wrong timeout or pre-vote can only
+//! cause or delay an election.
 
 mod adapter;
 mod event;

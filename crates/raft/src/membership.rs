@@ -2,19 +2,14 @@
 //!
 //! Each step requires the membership that it was planned on, so concurrent changes cannot undo each
 //! other. `pi-node` decides which step is safe and comes next.
-//!
-//! **Invariant:** a leader changes the membership only after it has committed an entry of its own
-//! term. Otherwise two leaders could commit different successors of one membership, whose
-//! majorities need not overlap. openraft does not check this (P24 in `raft-pitfalls.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
-use openraft::vote::RaftLeaderId as _;
-use openraft::{ChangeMembers, RaftMetrics};
 use pi_state::query;
 use tokio::time::Instant;
 
@@ -76,9 +71,15 @@ impl Replica {
         decided_on: u64,
         deadline: impl Into<Instant>,
     ) -> Result<(), ChangeError> {
-        let guards = preconditions(&self.raft().metrics().borrow_watched(), decided_on)?;
+        let membership = *self.raft().metrics().borrow_watched().membership_config.log_id();
+        if membership.map_or(0, |log_id| log_id.index) != decided_on {
+            let why = format!("the membership was last changed by Raft log entry {membership:?}");
+            return Err(ChangeError::Moved(why));
+        }
+
+        let guards = [Precondition::LastMembershipLogId { last_membership_log_id: membership }];
         let group = self.raft().clone();
-        // Spawned, because a change of voters is two entries and must survive a cancelled caller.
+        // Spawned, because a change can take two entries and must survive a cancelled caller.
         let changing =
             tokio::spawn(async move { group.change_membership_if(members(change), true, guards).await });
         match tokio::time::timeout_at(deadline.into(), changing).await {
@@ -91,32 +92,6 @@ impl Replica {
             )),
         }
     }
-}
-
-/// Checks that this node may change the membership. Returns the conditions under which that stays
-/// true, which openraft checks when it proposes the change.
-fn preconditions(
-    now: &RaftMetrics<TypeConfig>,
-    decided_on: u64,
-) -> Result<[Precondition<TypeConfig>; 2], ChangeError> {
-    let membership = *now.membership_config.log_id();
-    if membership.map_or(0, |log_id| log_id.index) != decided_on {
-        let why = format!("the membership was last changed by Raft log entry {membership:?}");
-        return Err(ChangeError::Moved(why));
-    }
-
-    if now.current_leader != Some(now.id) {
-        return Err(ChangeError::NotLeader { leader: now.current_leader });
-    }
-    let this_leader = now.vote.leader_id.to_committed();
-    if now.cluster_committed.is_none_or(|committed| committed.leader_id != this_leader) {
-        return Err(ChangeError::Moved("the new leader has not committed an entry yet".to_owned()));
-    }
-
-    Ok([
-        Precondition::LastMembershipLogId { last_membership_log_id: membership },
-        Precondition::CommittedLeaderId { committed_leader_id: this_leader },
-    ])
 }
 
 /// Whether `node`, which is not a member, used to be one. Ids are never reused, so an id that was

@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.allow_log_reversion, Some(false));
-        assert_eq!(config.quorum_loss_probe_interval, Some(2 * config.election_timeout_max));
+        assert_eq!(config.quorum_loss_probe_interval, None);
     }
 
     #[test]

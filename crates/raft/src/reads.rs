@@ -4,8 +4,8 @@
 //! round takes all waiting readers, so a burst costs one message to openraft's core. A few rounds
 //! may overlap, so that a reader need not wait for the end of one that it just missed.
 //!
-//! Reads never rely on the leader's lease. A restarted follower forgets the lease and may vote
-//! during it, and a suspended clock breaks it too.
+//! Reads never rely on the leader's lease. A follower that has given up on its leader votes during
+//! the lease, and a suspended clock breaks it too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -161,6 +161,10 @@ async fn read_index(group: &Group, elections: &Elections) -> Answer {
     let unconfirmed = ReadError::NotLeader { leader: None };
     if elections.yielding().is_some() {
         return Err(ReadError::NotLeader { leader: elections.leader(&group.metrics().borrow_watched()) });
+    }
+    // A round would send heartbeats.
+    if elections.pauses_heartbeats() {
+        return Err(unconfirmed);
     }
 
     let confirmed = tokio::time::timeout(elections.lease(), group.get_read_linearizer(ReadPolicy::ReadIndex));

@@ -292,7 +292,10 @@ impl Replica {
         }
         self.inner.group.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => BootstrapError::AlreadyBootstrapped,
-            RaftError::APIError(InitializeError::NotInMembers(_)) => BootstrapError::NotAMember { node_id },
+            // Only a list without any member is invalid.
+            RaftError::APIError(InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_)) => {
+                BootstrapError::NotAMember { node_id }
+            }
             RaftError::Fatal(_) => BootstrapError::Stopped,
         })
     }

@@ -23,7 +23,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<EncodedCommand, u64, Member>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Member>;
+    type Payload = openraft::EntryPayload<EncodedCommand, Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T: openraft::OptionalSend + 'static> = Responder<T>;

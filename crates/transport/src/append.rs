@@ -5,11 +5,7 @@
 //! is overdue.
 //!
 //! - The input is polled here, never by tonic. On a dead connection tonic's body task can outlive
-//!   the call by seconds, and the input holds a lock that openraft's next session needs.
-//! - openraft credits an answer to *every* request up to its log position, including newer ones
-//!   that the peer has not seen. A leader that was deposed during a pause could then confirm a read
-//!   with old answers. So an answer is withheld if openraft has made a newer request for the same
-//!   position. The next answer replaces it, which delays a write by less than a round trip.
+//!   the call by seconds.
 //! - A request above [`APPEND_BYTES_MAX`] is split into pieces with one result each. openraft
 //!   accepts that, because results acknowledge positions and not requests.
 
@@ -19,7 +15,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::{encode_entry, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto};
 use pi_raft::types::{LogId, TypeConfig};
@@ -30,6 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::channel::Lease;
+use crate::convert;
 use crate::error::{CallError, Error};
 use crate::frames::CHUNK_BYTES_MAX;
 use crate::peer::Peer;
@@ -121,8 +118,6 @@ struct Window {
 struct InFlight {
     range: Range,
     bytes: usize,
-    /// openraft has made a newer request for the same position.
-    is_superseded: bool,
 }
 
 impl Window {
@@ -133,19 +128,13 @@ impl Window {
 
     fn push(&mut self, range: Range, bytes: usize) {
         self.bytes += bytes;
-        self.sent.push_back(InFlight { range, bytes, is_superseded: false });
+        self.sent.push_back(InFlight { range, bytes });
     }
 
     fn pop(&mut self) -> Option<InFlight> {
         let sent = self.sent.pop_front()?;
         self.bytes -= sent.bytes;
         Some(sent)
-    }
-
-    /// Marks the in-flight requests that end at `position` as superseded.
-    fn supersede(&mut self, position: Option<LogId>) {
-        let same_position = self.sent.iter_mut().rev().take_while(|sent| sent.range.last == position);
-        same_position.for_each(|sent| sent.is_superseded = true);
     }
 }
 
@@ -156,7 +145,7 @@ pub(crate) enum Flow {
     End,
 }
 
-type Answered = (StreamAppendResult<TypeConfig>, Flow);
+type Answered = (AppendResult<TypeConfig>, Flow);
 
 /// Converts the answer to the request for `range`. Fails if it is impossible for that request.
 pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<Answered, &'static str> {
@@ -164,15 +153,16 @@ pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<An
     let matching = match answer.result.ok_or("the AppendEntries response has no result field")? {
         Wire::Success(success) => success.matching.as_ref().map(log_id_from_proto),
         Wire::PartialSuccess(matching) => Some(log_id_from_proto(&matching)),
-        Wire::Conflict(_) => {
+        Wire::Conflict(conflict) => {
             // Nothing conflicts with the beginning of the log.
             let prev = range.prev.ok_or(
                 "the peer reported a Raft log conflict at an invalid position (before the first entry)",
             )?;
-            return Ok((Err(StreamAppendError::Conflict(prev)), Flow::End));
+            let hint = conflict.log.and_then(|log| convert::hint_from_proto(&log, prev));
+            return Ok((Err(AppendError::Conflict { log_id: prev, hint }), Flow::End));
         }
         Wire::HigherVote(vote) => {
-            return Ok((Err(StreamAppendError::HigherVote(vote_from_proto(&vote))), Flow::End));
+            return Ok((Err(AppendError::HigherVote(vote_from_proto(&vote))), Flow::End));
         }
     };
     if matching > range.last {
@@ -185,7 +175,7 @@ pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<An
 
 /// Results in the order of their requests. They end after the first error, conflict, higher vote or
 /// partial success.
-pub(crate) type Results<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, CallError>>;
+pub(crate) type Results<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, CallError>>;
 
 /// Opens a pipelined stream.
 pub(crate) async fn open(
@@ -193,14 +183,8 @@ pub(crate) async fn open(
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     answer_timeout: Duration,
 ) -> Result<Results<'_>, CallError> {
-    // Taken before anything can fail, because openraft backs off only where it hands out requests.
-    // Otherwise a peer that refuses connections is tried thousands of times a second.
-    let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-    if let Some(answer) = peer.channels.searches.answer(peer.id, &first) {
-        return Ok(stream::iter([Ok(answer)]).boxed());
-    }
-
     // The first piece travels with the call, which saves a round trip for each probe.
+    let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
     let mut ready = split(&first)?;
     let Piece { request, range, bytes } = ready.pop_front().expect("a request has at least one piece");
     let (outgoing, requests) = mpsc::channel(IN_FLIGHT_MAX);
@@ -273,13 +257,9 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             let release_at = self.held.as_ref().map_or(self.deadline, |(_, until)| *until);
             tokio::select! {
                 biased;
-                answer = self.incoming.message() => {
-                    if let Some(answered) = self.on_answer(answer)? {
-                        return Ok(Some(answered));
-                    }
-                }
+                answer = self.incoming.message() => return self.on_answer(answer).map(Some),
                 Some(request) = OptionFuture::from(input) => match request {
-                    Some(request) => self.take(split(&request)?, request.leader_commit),
+                    Some(request) => self.take(split(&request)?),
                     None => {
                         self.input = None;
                         self.release();
@@ -295,18 +275,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
     }
 
     /// Queues a request's pieces, or holds a commit-only request. Drops the previously held one.
-    fn take(&mut self, mut pieces: VecDeque<Piece>, commit: Option<LogId>) {
+    fn take(&mut self, mut pieces: VecDeque<Piece>) {
         let held = self.held.take();
         let only_commit =
             |piece: &Piece| piece.request.entries.is_empty() && piece.range.last == self.sent_to;
-        if !pieces.front().is_some_and(only_commit) {
-            self.ready = pieces;
-            return;
-        }
-        self.window.supersede(self.sent_to);
-        // Do not hold it while an uncommitted entry is in flight: that entry's answer will be
-        // withheld, so its proposer depends on this request's answer.
-        if self.window.sent.is_empty() || commit >= self.sent_to {
+        if pieces.front().is_some_and(only_commit) {
             let until = held.map_or_else(|| Instant::now() + COMMIT_DELAY, |(_, until)| until);
             self.held = pieces.pop_front().map(|piece| (piece, until));
         } else {
@@ -336,11 +309,10 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         }
     }
 
-    /// Returns `None` to withhold a successful answer to a superseded request.
     fn on_answer(
         &mut self,
         answer: Result<Option<pb::AppendResponse>, Status>,
-    ) -> Result<Option<Answered>, CallError> {
+    ) -> Result<Answered, CallError> {
         let peer = self.peer;
         let answer = answer
             .and_then(|answer| {
@@ -353,10 +325,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             .window
             .pop()
             .ok_or_else(|| peer.bad_answer("unexpected AppendEntries response: no request is pending"))?;
-        match read_answer(answer, sent.range).map_err(|what| peer.bad_answer(what))? {
-            (Ok(_), Flow::Continue) if sent.is_superseded => Ok(None),
-            answered => Ok(Some(answered)),
-        }
+        read_answer(answer, sent.range).map_err(|what| peer.bad_answer(what))
     }
 }
 

@@ -18,7 +18,6 @@ use tonic::transport::{Channel, Endpoint};
 use crate::error::Error;
 use crate::identity::Identity;
 use crate::recorded::Recorded;
-use crate::search::Searches;
 
 pub(crate) type Client = RaftClient<Channel>;
 
@@ -55,7 +54,6 @@ pub(crate) struct Channels {
     pub(crate) identity: Identity,
     pub(crate) recorded: Recorded,
     pub(crate) votes: PendingVotes,
-    pub(crate) searches: Searches,
     security: Security,
     state: Mutex<State>,
 }
@@ -100,7 +98,6 @@ impl Channels {
             identity,
             recorded: Recorded::default(),
             votes: PendingVotes::default(),
-            searches: Searches::default(),
             security,
             state: Mutex::default(),
         }

@@ -6,11 +6,11 @@
 //! decrease nor exceed the vote's.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use pi_proto::raft::v1 as pb;
-use pi_proto::raft::v1::append_response::{Conflict, Result as Wire, Success};
+use pi_proto::raft::v1::append_response::{Conflict, LogOutline, Result as Wire, Success};
 use pi_proto::raft::v1::transfer_leader_response::{LogNotFlushed, Refusal, VoteChanged};
 use pi_raft::codec::{decode_entry, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto};
 use pi_raft::types::{Entry, LogId, NodeId, TypeConfig, Vote};
@@ -23,11 +23,6 @@ fn optional_log_id(log_id: Option<&pb::LogId>) -> Option<LogId> {
 
 fn term(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| *log_id.leader_id)
-}
-
-/// Where the log ends after `request`.
-pub(crate) fn last_log_id(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 /// Converts a leader's vote, which must be committed and the sender's own.
@@ -83,31 +78,26 @@ pub(crate) fn append_from_proto(
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn stream_result_to_proto(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn append_result_to_proto(result: &AppendResult<TypeConfig>) -> pb::AppendResponse {
     let result = match result {
         Ok(matching) => Wire::Success(Success { matching: matching.as_ref().map(log_id_to_proto) }),
-        Err(StreamAppendError::Conflict(_)) => Wire::Conflict(Conflict {}),
-        Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_proto(vote)),
+        Err(AppendError::Conflict { hint, .. }) => {
+            Wire::Conflict(Conflict { log: hint.as_ref().map(hint_to_proto) })
+        }
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_proto(vote)),
     };
     pb::AppendResponse { result: Some(result) }
 }
 
-/// Converts the response to a unary append that ended at `last`.
-pub(crate) fn append_response_to_proto(
-    response: &AppendEntriesResponse<TypeConfig>,
-    last: Option<LogId>,
-) -> pb::AppendResponse {
-    let result = match response {
-        AppendEntriesResponse::Success => return stream_result_to_proto(&Ok(last)),
-        AppendEntriesResponse::PartialSuccess(Some(matching)) => {
-            Wire::PartialSuccess(log_id_to_proto(matching))
-        }
-        // No position is known to match. Report a conflict, so that the leader probes for one.
-        AppendEntriesResponse::PartialSuccess(None) => Wire::Conflict(Conflict {}),
-        AppendEntriesResponse::Conflict => Wire::Conflict(Conflict {}),
-        AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(vote_to_proto(vote)),
-    };
-    pb::AppendResponse { result: Some(result) }
+fn hint_to_proto(hint: &ConflictHint<TypeConfig>) -> LogOutline {
+    LogOutline { ids: hint.log_ids.iter().map(log_id_to_proto).collect() }
+}
+
+/// `None` if the outline is impossible: a follower's log ends before the entry that conflicts.
+pub(crate) fn hint_from_proto(log: &LogOutline, conflict: LogId) -> Option<ConflictHint<TypeConfig>> {
+    let ids: Vec<LogId> = log.ids.iter().map(log_id_from_proto).collect();
+    let indexes = ids.iter().chain([&conflict]).map(|id| id.index);
+    indexes.is_sorted_by(|earlier, later| earlier < later).then(|| ConflictHint::new(ids))
 }
 
 pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>, peer: pb::Peer) -> pb::VoteRequest {
@@ -115,7 +105,7 @@ pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>, peer: pb:
         peer: Some(peer),
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
-        leader_transfer: request.leadership_transfer,
+        leader_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
@@ -138,9 +128,7 @@ pub(crate) fn vote_request_from_proto(
             "the Raft term of last_log_id must not exceed the candidate's term",
         ));
     }
-    let mut converted = VoteRequest::new(vote, last_log_id);
-    converted.leadership_transfer = request.leader_transfer;
-    Ok(converted)
+    Ok(VoteRequest::new(vote, last_log_id))
 }
 
 pub(crate) fn vote_response_to_proto(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {

@@ -22,7 +22,6 @@ mod process;
 mod receive;
 mod recorded;
 mod routes;
-mod search;
 mod send;
 mod server;
 mod service;

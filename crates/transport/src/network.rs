@@ -1,7 +1,7 @@
 //! openraft's network: one [`PeerClient`] for each peer and purpose.
 //!
-//! Every call has a deadline from openraft's option and fails before openraft would cut it off. A
-//! failure never becomes an answer: an unreachable peer has granted no vote and no pre-vote.
+//! Every call has a deadline from openraft's option, because openraft cuts none off. A failure
+//! never becomes an answer: an unreachable peer has granted no vote and no pre-vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use openraft::base::BoxFuture;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RPCTypes, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
@@ -97,7 +97,7 @@ impl PeerClient {
         &mut self,
         Piece { mut request, range, .. }: Piece,
         limit: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, CallError> {
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
         let peer = &self.peer;
         // Taken, so that a late answer cannot be mistaken for the next heartbeat's.
         let (lease, open) = match self.heartbeats.take() {
@@ -159,16 +159,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
         // Only the first piece is sent. openraft sends the rest after the partial success.
         let piece = split(&rpc)?
             .pop_front()
             .ok_or_else(|| self.peer.bad_answer("the AppendEntries request is empty"))?;
-        let last = convert::last_log_id(&rpc);
-        Ok(match self.exchange(piece, option.soft_ttl()).await? {
-            Ok(matching) if matching != last => AppendEntriesResponse::PartialSuccess(matching),
-            result => result.into(),
-        })
+        self.exchange(piece, option.soft_ttl()).await
     }
 
     fn stream_append<'s, S>(
@@ -196,11 +192,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let method = async |mut client: Client, request| client.vote(request).await;
         let _pending = self.peer.channels.votes.begin(self.peer.id);
         let answer = self.call(RPCTypes::Vote, request, option, method).await?;
-        let answer = convert::vote_response_from_proto(&answer)
-            .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))?;
-
-        self.peer.channels.searches.note_vote(self.peer.id, &rpc, &answer);
-        Ok(answer)
+        convert::vote_response_from_proto(&answer)
+            .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))
     }
 
     async fn pre_vote(
@@ -240,8 +233,6 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.peer.channels.searches.note_snapshot(self.peer.id, vote, snapshot.meta.last_log_id);
-
         let limit = option.soft_ttl();
         tokio::select! {
             biased;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
 use pi_raft::election::OpenStream;
@@ -27,7 +27,7 @@ use crate::{convert, receive};
 const UNARY_MAX: Duration = Duration::from_secs(5);
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type Appended = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>;
+type Appended = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>;
 
 pub(crate) struct RaftService {
     node: Arc<LocalNode>,
@@ -67,7 +67,7 @@ impl RaftService {
 
         let results = self.append_in_order(requests.take_until(self.closing.requested()).boxed());
         let answers = results.map(|result| match result {
-            Ok(result) => Ok(convert::stream_result_to_proto(&result)),
+            Ok(result) => Ok(convert::append_result_to_proto(&result)),
             Err(fatal) => Err(Error::from(fatal).to_status()),
         });
 
@@ -104,16 +104,12 @@ impl RaftService {
     ) -> Result<pb::AppendResponse, Error> {
         self.node.join_group_of(from, request.peer.as_ref())?;
         let request = self.accept_append(from, request)?;
-        if request.entries.is_empty() {
-            return Ok(convert::stream_result_to_proto(
-                &with_timeout(self.node.elections.heartbeat(request)).await?,
-            ));
-        }
-        let last = convert::last_log_id(&request);
-        Ok(convert::append_response_to_proto(
-            &with_timeout(self.node.raft.append_entries(request)).await?,
-            last,
-        ))
+        let result = if request.entries.is_empty() {
+            with_timeout(self.node.elections.heartbeat(request)).await?
+        } else {
+            with_timeout(self.node.raft.append_entries(request)).await?
+        };
+        Ok(convert::append_result_to_proto(&result))
     }
 
     fn accept_append(&self, from: NodeId, request: pb::AppendRequest) -> Result<Append, Error> {
@@ -131,8 +127,9 @@ impl RaftService {
         request: &pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Error> {
         self.node.join_group_of(from, request.peer.as_ref())?;
-        let request = convert::vote_request_from_proto(request, from)?;
-        Ok(convert::vote_response_to_proto(&with_timeout(self.node.elections.vote(request)).await?))
+        let converted = convert::vote_request_from_proto(request, from)?;
+        let answer = with_timeout(self.node.elections.vote(converted, request.leader_transfer)).await?;
+        Ok(convert::vote_response_to_proto(&answer))
     }
 
     pub(crate) fn pre_vote(

@@ -8,7 +8,7 @@
 //! | uses its timers as deadlines too (P15) | `configure` makes them long, and `run` has ours |
 //! | cannot cancel a lease (P22) | `campaign`, `pre_vote` and `vote` |
 //! | reports its old role while it saves a vote (P23) | `leader` and `leads` |
-//! | answers a heartbeat only after all pending syncs | `heartbeat` |
+//! | pauses entries too if it pauses heartbeats (P27) | `pauses_heartbeats` |
 //! | abandons an election for a later pre-vote | `PendingVotes` |
 
 use std::collections::{BTreeSet, HashMap};
@@ -16,16 +16,16 @@ use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
-use openraft::{Config, Instant as _, RaftMetrics, ServerState, TokioInstant};
+use openraft::type_config::alias::InstantOf;
+use openraft::{Config, Instant as _, RaftMetrics, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::event::{Action, Event, Observation};
@@ -34,20 +34,15 @@ use super::timeouts::Timing;
 use crate::Group;
 use crate::types::{LogId, Member, NodeId, TypeConfig, Vote};
 
-/// Maximum heartbeats that are answered, but still wait in openraft for the disk.
-const PASSED_ON_MAX: usize = 8;
-/// Minimum interval between equal heartbeats that are passed on. Every read causes a heartbeat, and
-/// openraft would only renew its lease, which no read relies on.
-const REPEAT_AFTER: Duration = Duration::from_millis(50);
-
 type Append = AppendEntriesRequest<TypeConfig>;
 type Metrics = RaftMetrics<TypeConfig>;
+type OpenraftInstant = InstantOf<TypeConfig>;
 type Answer<T> = Result<T, Fatal<TypeConfig>>;
 
 /// openraft's settings for elections. Its timers serve only as deadlines and as a last resort.
 pub(crate) fn configure(timing: &Timing) -> Config {
-    // openraft cuts an append off after its heartbeat interval, and a vote after its minimum
-    // election timeout, of which the transport uses three quarters.
+    // An append's deadline is openraft's heartbeat interval, and a vote's its minimum election
+    // timeout. The transport uses three quarters of each.
     let append_deadline_ms = timing.heartbeat_ms.max(timing.patience_ms);
     let vote_deadline_ms = timing.election_min_ms.max(append_deadline_ms * 4 / 3 + 1);
     let lease_ms = vote_deadline_ms + (timing.election_max_ms - timing.election_min_ms);
@@ -59,9 +54,6 @@ pub(crate) fn configure(timing: &Timing) -> Config {
         election_timeout_max: lease_ms,
         // A partitioned node must not force an election when it reconnects.
         enable_pre_vote: Some(true),
-        // A leader that can send but not receive must pause its heartbeats, so that the others can
-        // elect a new one. This is the minimum that openraft allows.
-        quorum_loss_probe_interval: Some(2 * lease_ms),
         // A restarted leader must win an election again.
         enable_leader_restore: Some(false),
         ..Config::default()
@@ -85,7 +77,7 @@ pub(crate) struct SharedElection {
     machine: Mutex<Election>,
     timing: Timing,
     /// The same moment in openraft's type and in ours.
-    started: (TokioInstant, Instant),
+    started: (OpenraftInstant, Instant),
     /// Wakes [`Elections::run`] when an event has brought the deadline forward.
     is_due_sooner: Notify,
     /// The vote of the leader that was last to be probed.
@@ -98,7 +90,7 @@ impl SharedElection {
         Arc::new(Self {
             machine,
             timing,
-            started: (TokioInstant::now(), Instant::now()),
+            started: (OpenraftInstant::now(), Instant::now()),
             is_due_sooner: Notify::new(),
             suspect: watch::Sender::new(None),
         })
@@ -145,34 +137,17 @@ pub struct OpenStream {
     _open: EndsWith,
 }
 
-/// What openraft learns from a heartbeat.
-#[derive(PartialEq, Eq)]
-struct HeartbeatContent {
-    vote: Vote,
-    position: Option<LogId>,
-    committed: Option<LogId>,
-}
-
 /// A replica's elections; cheap to clone. The transport passes peers' requests through it.
 #[derive(Clone)]
 pub struct Elections {
     group: Group,
     shared: Arc<SharedElection>,
-    /// Limits the heartbeats that are passed on to openraft after their answer.
-    passed_on: Arc<Semaphore>,
-    /// The last heartbeat that was passed on, and when.
-    last_passed_on: Arc<Mutex<Option<(HeartbeatContent, Instant)>>>,
 }
 
 /// Timers and leadership.
 impl Elections {
     pub(crate) fn new(group: Group, shared: Arc<SharedElection>) -> Self {
-        Self {
-            group,
-            shared,
-            passed_on: Arc::new(Semaphore::new(PASSED_ON_MAX)),
-            last_passed_on: Arc::default(),
-        }
+        Self { group, shared }
     }
 
     /// Sends the state machine its ticks, and carries out their actions. Ends when openraft does.
@@ -183,6 +158,7 @@ impl Elections {
 
             for action in self.observe_and_step(Event::Tick) {
                 match action {
+                    Action::SendHeartbeats if self.pauses_heartbeats() => {}
                     Action::SendHeartbeats => self.group.trigger().heartbeat().await?,
                     Action::ElectSelf => self.group.trigger().elect(false).await?,
                     Action::Campaign { lost_leader } => {
@@ -240,7 +216,7 @@ impl Elections {
     }
 
     /// openraft's instants cannot be unwrapped. This reads no clock, so equal ones stay equal.
-    fn to_tokio(&self, at: TokioInstant) -> Instant {
+    fn to_tokio(&self, at: OpenraftInstant) -> Instant {
         let (theirs, ours) = self.shared.started;
         ours + (at - theirs)
     }
@@ -297,6 +273,17 @@ impl Elections {
             && !metrics.membership_config.voter_ids().eq([metrics.id])
     }
 
+    /// A leader that can send but not receive must let the others elect a new one. So without a
+    /// majority, it sends heartbeats for one of openraft's leases, and then none for two.
+    pub(crate) fn pauses_heartbeats(&self) -> bool {
+        let metrics = self.group.metrics();
+        let metrics = metrics.borrow_watched();
+        let unanswered = metrics.last_quorum_acked.map_or(Duration::ZERO, |acked| acked.elapsed());
+        let leases = unanswered.as_millis() / u128::from(self.group.config().election_timeout_max);
+
+        !leases.is_multiple_of(3) && self.has_lost_majority(&metrics)
+    }
+
     /// The vote for heartbeats from the standby thread, if it should send some after this `delay`.
     pub fn standby_vote(&self, delay: Duration) -> Option<Vote> {
         match self.observe_and_step(Event::RuntimeLate(delay))[..] {
@@ -338,42 +325,11 @@ impl Elections {
         self.shared.step(Event::LeaderRequest(leader));
     }
 
-    /// Answers a request without entries. openraft would first wait until all earlier entries are
-    /// durable, so reads would wait for this node's disk.
-    pub async fn heartbeat(&self, request: Append) -> Answer<StreamAppendResult<TypeConfig>> {
-        let position = request.prev_log_id;
-        let stored = self.group.watch_log_progress().get().map(|it| (it.vote, it.last_log_id));
-        if stored.is_some_and(|stored| self.shared.machine.lock().confirms(request.vote, position, stored)) {
-            self.pass_on(request);
-            return Ok(Ok(position));
-        }
-
+    /// Lets openraft answer a request without entries. It waits for this node's disk only if the
+    /// vote or the position that it names is not durable yet.
+    pub async fn heartbeat(&self, request: Append) -> Answer<AppendResult<TypeConfig>> {
         let _waiting = self.shared.during(Event::HeartbeatWaits, Event::HeartbeatEnded);
-        let mut results = self.group.stream_append(stream::iter([request])).boxed();
-        results.next().await.unwrap_or(Err(Fatal::Stopped))
-    }
-
-    /// Gives an answered heartbeat to openraft, which still needs its commit index. If it is
-    /// skipped, a later heartbeat carries that index.
-    fn pass_on(&self, request: Append) {
-        let content = HeartbeatContent {
-            vote: request.vote,
-            position: request.prev_log_id,
-            committed: request.leader_commit,
-        };
-        let mut last = self.last_passed_on.lock();
-        if last.as_ref().is_some_and(|(known, at)| *known == content && at.elapsed() < REPEAT_AFTER) {
-            return;
-        }
-
-        let Ok(permit) = Arc::clone(&self.passed_on).try_acquire_owned() else { return };
-        *last = Some((content, Instant::now()));
-
-        let group = self.group.clone();
-        tokio::spawn(async move {
-            _ = group.append_entries(request).await;
-            drop(permit);
-        });
+        self.group.append_entries(request).await.map_err(|RaftError::Fatal(fatal)| fatal)
     }
 
     /// Answers a pre-vote without openraft, which would refuse it for the length of its long lease.
@@ -386,14 +342,17 @@ impl Elections {
         VoteResponse::new(vote, last_log, self.shared.step(event).contains(&Action::GrantPreVote))
     }
 
-    /// Lets openraft decide on a vote.
+    /// Lets openraft decide on a vote. The target of a hand-over need not wait for the lease.
     pub async fn vote(
         &self,
         mut request: VoteRequest<TypeConfig>,
+        is_hand_over: bool,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        // The flag's only effect is that openraft ignores its lease.
-        request.leadership_transfer |=
-            self.observe_and_step(Event::VoteRequested).contains(&Action::IgnoreLease);
+        let has_given_up = self.observe_and_step(Event::VoteRequested).contains(&Action::IgnoreLease);
+        if is_hand_over || has_given_up {
+            // The only effect is that openraft ignores the lease of this vote.
+            request.leadership_transfer_from = Some(self.newest_vote());
+        }
         self.group.vote(request).await
     }
 

@@ -35,7 +35,7 @@ pub enum Event {
     LeaderResigned(Vote),
     /// The answer to [`Action::ProbeLeader`], if the process is dead.
     LeaderDead(Vote),
-    /// A heartbeat waits for this node's disk. The leader sends no further one meanwhile.
+    /// A heartbeat waits for openraft, and so perhaps for the disk. No further one comes meanwhile.
     HeartbeatWaits,
     /// That heartbeat was answered or dropped.
     HeartbeatEnded,

@@ -102,7 +102,7 @@ struct Inbox {
     last_request: Option<(Vote, Instant)>,
     /// The vote of the last leader that has resigned.
     resigned: Option<Vote>,
-    /// The number of heartbeats that wait for this node's disk.
+    /// The number of heartbeats that wait for openraft.
     waiting_heartbeats: usize,
 }
 
@@ -170,17 +170,6 @@ impl Election {
             State::Leading(leadership) => leadership.next_heartbeat,
             State::Voting { .. } | State::HandingOver => now + self.tick_interval(),
         }
-    }
-
-    /// Whether this node may answer a heartbeat of `leader` with success. `stored` is the vote and
-    /// the end of the log on its disk, and `position` is the entry that the heartbeat names.
-    ///
-    /// A leader serves a read once a majority has answered so. That is linearizable only if none of
-    /// them has voted for a successor. So the newest vote decides: the stored one can be older than
-    /// a vote that was already granted.
-    pub fn confirms(&self, leader: Vote, position: Option<LogId>, stored: (Vote, Option<LogId>)) -> bool {
-        let (stored_vote, stored_log) = stored;
-        self.vote == leader && stored_vote == leader && stored_log >= position
     }
 
     /// The newest vote, even if it is not durable yet.

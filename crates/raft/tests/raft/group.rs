@@ -274,6 +274,28 @@ async fn a_leader_that_can_send_but_not_receive_is_replaced() {
         .await;
 }
 
+/// The follower lacks the leader's last entry, so it cannot be elected.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_pending_entry_serves_soon_after_one_follower_returns() {
+    for outage_s in [3, 6, 9, 12, 15] {
+        let cluster = Cluster::formed(Options { timing: Timing::default(), ..inline() }).await;
+        let id = cluster.leader().await;
+        let (leader, absent) = (&cluster.nodes[&id], id % 3 + 1);
+        (1..=3).for_each(|node| cluster.router.isolate(node));
+
+        let returns_at = Instant::now() + Duration::from_secs(outage_s);
+        let pending = leader.propose(set_quota("acme", 1), returns_at).await;
+        assert!(matches!(pending, Err(ProposeError::Unknown(_))), "{pending:?}");
+        tokio::time::sleep_until(returns_at).await;
+
+        cluster.router.heal();
+        cluster.router.isolate(absent);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let written = leader.propose(set_quota("acme", 2), soon()).await;
+        assert!(written.is_ok(), "after an outage of {outage_s} s: {written:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_partitioned_node_forces_no_election_when_it_returns() {
     let cluster = Cluster::formed(inline()).await;

@@ -16,7 +16,7 @@ async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
     let old = cluster.leader().await;
     let join = || Change::Join(4, Member::default());
 
-    // Every node knows that the membership is committed, so openraft itself would accept a change.
+    // Every node knows that the membership is committed, so no change seems to be in progress.
     let pi_raft::Members { membership_index, term, .. } = cluster.nodes[&old].members();
     let knows = |status: &Status| status.applied_index > membership_index;
     cluster.eventually("all nodes have applied it", |it| it.statuses().values().all(knows)).await;
@@ -24,7 +24,7 @@ async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
     cluster.router.drops_entries.store(true, Ordering::SeqCst);
     cluster.nodes[&old].transfer_leader(old % 3 + 1).await.unwrap();
 
-    // openraft accepts a change once a majority has answered a heartbeat of the new leader.
+    // A majority's answers to heartbeats let the new leader accept writes, but no such change.
     let deadline = Instant::now() + TIMEOUT;
     let is_established = |node: &Replica| {
         let metrics = node.raft().metrics().borrow_watched().clone();

@@ -1,5 +1,4 @@
-//! Shows that openraft confirms a read with a response that a follower sent before the read began.
-//! `pi-transport` must work around that. It also relies on two responses that confirm nothing.
+//! Tests that a response confirms no read that began after the follower sent it.
 
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
@@ -8,26 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::common::store::TestStore;
-use crate::common::{Cluster, create, members, options, soon};
+use crate::common::{create, inline, members, soon};
 use futures::stream::{self, StreamExt};
 use openraft::OptionalSend;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::SnapshotOf;
 use pi_raft::types::{LogId, Member, NodeId, TypeConfig, Vote};
-use pi_raft::{Options, Replica, SnapshotSource, Timing};
+use pi_raft::{ReadError, Replica, SnapshotSource};
 use tokio::sync::{Mutex, mpsc};
 
 /// Large enough that no queue fills up.
 const QUEUE: usize = 1_024;
 
-type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Answers<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Fake followers. They grant every vote and ignore heartbeats. They answer appends either
 /// immediately or when the test sends an answer.
@@ -38,8 +33,6 @@ struct Followers {
     observed: mpsc::Sender<(NodeId, usize, Option<LogId>)>,
     /// The answers that the test sends for nodes 2 and 3.
     answers: [Arc<Mutex<mpsc::Receiver<Option<LogId>>>>; 2],
-    /// Answers for each follower's first probes, by the probed position. The last one comes first.
-    probe_answers: Vec<fn(LogId) -> StreamAppendResult<TypeConfig>>,
 }
 
 struct Link {
@@ -67,7 +60,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         std::future::pending().await
     }
 
@@ -81,10 +74,6 @@ impl RaftNetworkV2<TypeConfig> for Link {
     {
         if self.is_heartbeat {
             return Box::pin(std::future::pending());
-        }
-        if let Some(answer) = self.followers.probe_answers.pop() {
-            let answers = requests.map(move |probe| Ok(answer(probe.prev_log_id.unwrap())));
-            return Box::pin(ready(Ok(answers.boxed())));
         }
         let (to, followers) = (self.to, &self.followers);
         let immediate = requests.filter_map(move |request| {
@@ -132,13 +121,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
 
 /// Both followers have acknowledged a write, but the leader is paused and has not seen the
 /// responses. The followers may have elected another leader since. A read begins. The leader
-/// commits on node 2's response and sends the commit index to node 3. openraft then counts node 3's
-/// old response for that new request, which confirms the read.
-///
-/// If this test fails, openraft is fixed and `crates/transport/src/append.rs` can stop withholding
-/// such responses.
-#[tokio::test]
-async fn openraft_confirms_a_read_with_an_older_response() {
+/// commits on node 2's response and sends the commit index to node 3. Node 3's old response names
+/// the same position as that new request, but does not answer it.
+#[tokio::test(start_paused = true)]
+async fn an_older_response_confirms_no_read() {
     let (observed, mut requests) = mpsc::channel(QUEUE);
     let (answers, answered): (Vec<_>, Vec<_>) = (0..2).map(|_| mpsc::channel(QUEUE)).unzip();
     let answered: Vec<_> = answered.into_iter().map(|answers| Arc::new(Mutex::new(answers))).collect();
@@ -147,14 +133,10 @@ async fn openraft_confirms_a_read_with_an_older_response() {
         auto_answer: Arc::clone(&auto_answer),
         observed,
         answers: answered.try_into().expect("two followers"),
-        probe_answers: Vec::new(),
     };
     let (cluster, region) = ("test".parse().unwrap(), "here".parse().unwrap());
     let store = Arc::new(TestStore::default());
-    // A long election timeout, because it also limits how long a read waits.
-    let timing = Timing { election_min_ms: 2_000, election_max_ms: 3_000, ..options().timing };
-    let options = Options { timing, ..options() };
-    let node = Replica::start(cluster, region, 1, store, followers, options).await.unwrap();
+    let node = Replica::start(cluster, region, 1, store, followers, inline()).await.unwrap();
     node.bootstrap(members()).await.unwrap();
     while node.propose(create("acme", "first"), soon()).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -182,40 +164,6 @@ async fn openraft_confirms_a_read_with_an_older_response() {
     while requests.recv().await.unwrap() != (3, 0, position) {}
     assert!(!read.is_finished(), "no follower has confirmed the read");
     answers[1].try_send(position).unwrap();
-    assert_eq!(read.await.unwrap(), Ok(()), "openraft ignored the old response");
-    node.shutdown().await;
-}
-
-/// If this test fails, the answers of `crates/transport/src/search.rs` can cause stale reads.
-#[tokio::test]
-async fn answers_that_cover_no_entry_of_a_probe_narrow_the_search_and_confirm_no_leader() {
-    let mut cluster = Cluster::formed(options()).await;
-    for number in 0..64 {
-        cluster.write(&create("acme", &format!("s{number}"))).await;
-    }
-    let id = cluster.leader().await;
-    cluster.router.isolate(id);
-    cluster.stop_node(id).await;
-
-    let (observed, mut requests) = mpsc::channel(QUEUE);
-    let followers = Followers {
-        auto_answer: Arc::default(),
-        observed,
-        answers: [(); 2].map(|()| Arc::new(Mutex::new(mpsc::channel(1).1))),
-        probe_answers: vec![
-            |probed| Err(StreamAppendError::Conflict(LogId::new(0.into(), probed.index))),
-            |probed| Ok(Some(probed)),
-        ],
-    };
-    let (name, region, store) =
-        ("test".parse().unwrap(), "here".parse().unwrap(), cluster.stores[&id].clone());
-    let node = Replica::start(name, region, id, store, followers, options()).await.unwrap();
-    node.raft().trigger().elect(false).await.unwrap();
-
-    // The probes were after entries 31 and 47. This one has the eight entries after the first.
-    let (_, _, last) = requests.recv().await.unwrap();
-    assert_eq!(last.unwrap().index, 39);
-    node.raft().with_raft_state(|_| ()).await.unwrap();
-    assert!(node.raft().metrics().borrow_watched().last_quorum_acked.is_none());
+    assert_eq!(read.await.unwrap(), Err(ReadError::NotLeader { leader: None }));
     node.shutdown().await;
 }

@@ -4,7 +4,6 @@ use pi_raft::types::{EncodedCommand, Entry, EntryPayload, Vote};
 use proptest::prelude::*;
 
 use super::*;
-use crate::convert;
 
 fn log_id(index: u64) -> LogId {
     LogId::new(1.into(), index)
@@ -93,14 +92,27 @@ fn answers_convert_to_openraft_results() {
     assert!(read_answer(success(13), range()).is_err());
     let partial = answer(Wire::PartialSuccess(log_id_to_proto(&log_id(11))));
     assert_eq!(read_answer(partial, range()), Ok((Ok(Some(log_id(11))), Flow::End)));
-    let conflict = || answer(Wire::Conflict(Conflict {}));
+    let conflict = || answer(Wire::Conflict(Conflict { log: None }));
     assert_eq!(
         read_answer(conflict(), range()),
-        Ok((Err(StreamAppendError::Conflict(log_id(10))), Flow::End))
+        Ok((Err(AppendError::Conflict { log_id: log_id(10), hint: None }), Flow::End))
     );
     assert!(read_answer(conflict(), Range { prev: None, last: None }).is_err());
     assert!(read_answer(pb::AppendResponse { result: None }, range()).is_err());
     let higher = answer(Wire::HigherVote(pb::Vote { term: 9, node_id: 3, committed: false }));
-    let expected = Err(StreamAppendError::HigherVote(Vote::new(9, 3)));
+    let expected = Err(AppendError::HigherVote(Vote::new(9, 3)));
     assert_eq!(read_answer(higher, range()), Ok((expected, Flow::End)));
+}
+
+#[test]
+fn an_impossible_outline_of_a_followers_log_is_ignored() {
+    let hint = |indexes: &[u64]| {
+        let ids = indexes.iter().map(|&index| log_id_to_proto(&log_id(index))).collect();
+        convert::hint_from_proto(&pb::append_response::LogOutline { ids }, log_id(10))
+    };
+
+    assert_eq!(hint(&[3, 9]).unwrap().log_ids, [log_id(3), log_id(9)]);
+    for impossible in [[9, 3], [3, 10], [3, u64::MAX]] {
+        assert_eq!(hint(&impossible), None, "{impossible:?}");
+    }
 }

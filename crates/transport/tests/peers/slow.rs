@@ -181,7 +181,8 @@ async fn a_follower_that_is_saving_a_newer_vote_confirms_no_read() {
     serving.group.link(voter, serving.leader).set(State::Broken);
     let vote = pi_raft::types::Vote::new(serving.term + 1, target);
     let last_log_id = Some(pi_raft::types::LogId::new(serving.term.into(), 1_000));
-    let request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer: true };
+    let leadership_transfer_from = Some(pi_raft::types::Vote::new_committed(serving.term, serving.leader));
+    let request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from };
     let raft = serving.group.nodes[&voter].replica.raft().clone();
     tokio::spawn(async move { raft.vote(request).await });
 

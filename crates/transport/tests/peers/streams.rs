@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
 use openraft::RaftNetworkFactory;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkV2};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError, ConflictHint};
 use pi_proto::raft::v1 as pb;
 use pi_proto::{reason, status};
 use pi_raft::SnapshotSource;
@@ -60,9 +60,7 @@ async fn a_request_larger_than_a_message_arrives_in_pieces() {
 
     // A single append sends only the first piece and reports a partial success.
     let answer = client.append_entries(append(25..49, 1 << 20), option()).await.unwrap();
-    let openraft::raft::AppendEntriesResponse::PartialSuccess(Some(partial)) = answer else {
-        panic!("a partial success: {answer:?}")
-    };
+    let partial = answer.unwrap().unwrap();
     assert!(partial.index > 24 && partial.index < 48);
     node.stop().await;
 }
@@ -125,39 +123,18 @@ async fn a_commit_index_is_sent_with_entries_or_after_a_delay() {
     node.stop().await;
 }
 
-/// openraft credits an answer to every request for the same position; see
-/// `crates/raft/tests/raft/old_answers.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_answer_to_a_superseded_request_is_withheld() {
+async fn a_conflict_tells_the_leader_where_the_followers_log_ends() {
+    let node = Node::alone(2).await;
+    let mut client = network(1).new_client(2, &member(&node.address)).await;
     let log_id = |index| LogId::new(1.into(), index);
-    // The commit-only request is sent immediately, held until the end, or replaced by entries.
-    for (committed, entries) in [(None, None), (Some(1), None), (Some(1), Some(append(2..3, 0)))] {
-        let node = Node::alone(2).await;
-        let link = Link::to(node.address.clone()).await;
-        let mut client = network(1).new_client(2, &member(&link.address)).await;
-        let (sender, requests) = tokio::sync::mpsc::channel(4);
-        sender.send(append(0..1, 0)).await.unwrap();
-        let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-        let mut results = client.stream_append(requests, option()).await.unwrap();
-        results.next().await.unwrap().unwrap().unwrap();
-        link.set(State::Stalled);
-        sender.send(append(1..2, 0)).await.unwrap();
-        sender
-            .send(AppendEntriesRequest { leader_commit: committed.map(log_id), ..commit(1) })
-            .await
-            .unwrap();
-        let last = entries.as_ref().map_or(1, |_| 2);
-        if let Some(entries) = entries {
-            sender.send(entries).await.unwrap();
-        }
-        assert!(results.next().now_or_never().is_none(), "all are taken, and none is answered");
-        link.set(State::Open);
-        drop(sender);
-        assert_eq!(results.next().await.unwrap().unwrap().unwrap(), Some(log_id(last)));
-        assert!(results.next().await.is_none(), "one answer, the newest request's");
-        drop(results);
-        node.stop().await;
-    }
+    let conflict =
+        |ids| Err(AppendError::Conflict { log_id: log_id(49), hint: Some(ConflictHint::new(ids)) });
+
+    assert_eq!(client.append_entries(append(50..51, 0), option()).await.unwrap(), conflict(vec![]));
+    client.append_entries(append(0..8, 0), option()).await.unwrap().unwrap();
+    assert_eq!(client.append_entries(append(50..51, 0), option()).await.unwrap(), conflict(vec![log_id(7)]));
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -196,7 +173,6 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
 /// Single appends share one stream, so a late answer could be mistaken for the next one's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_appends_get_their_own_answers_after_a_timeout() {
-    use openraft::raft::AppendEntriesResponse::{Conflict, Success};
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_heartbeat_client(2, &member(&link.address)).await;
@@ -204,11 +180,11 @@ async fn single_appends_get_their_own_answers_after_a_timeout() {
     for state in [State::Stalled, State::Broken] {
         for _ in 0..3 {
             let answer = client.append_entries(append(next..next + 1, 10), option()).await;
-            assert!(matches!(answer, Ok(Success)), "{next}: {answer:?}");
+            assert_eq!(answer.unwrap(), Ok(Some(LogId::new(1.into(), next))));
             next += 1;
         }
         let ahead = client.append_entries(append(next + 5..next + 6, 10), option()).await;
-        assert!(matches!(ahead, Ok(Conflict)), "{ahead:?}");
+        assert!(matches!(ahead, Ok(Err(AppendError::Conflict { .. }))), "{ahead:?}");
         link.set(state);
         client.append_entries(append(next..next + 1, 10), short_option()).await.unwrap_err();
         link.set(State::Open);
@@ -219,22 +195,6 @@ async fn single_appends_get_their_own_answers_after_a_timeout() {
         next += 1;
     }
     node.stop().await;
-}
-
-/// openraft backs off only when a request is taken from it. A stream that failed before taking one
-/// would be retried in a busy loop while the peer is down.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_to_an_unreachable_peer_takes_a_request_before_failing() {
-    let (_socket, closed_port) = crate::support::closed_port();
-    let mut client = network(1).new_client(2, &member(&closed_port)).await;
-    let taken = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&taken);
-    let requests = futures::stream::iter(0..9).map(move |index| {
-        counter.fetch_add(1, Ordering::Relaxed);
-        append(index..index + 1, 10)
-    });
-    assert!(client.stream_append(requests, option()).await.is_err());
-    assert_eq!(taken.load(Ordering::Relaxed), 1);
 }
 
 type Frames = Vec<pb::SnapshotFrame>;

@@ -163,7 +163,7 @@ async fn an_unreachable_peer_grants_nothing() {
     let mut client = network(1).new_client(2, &member(&link.address)).await;
     let error = client.pre_vote(request(), short_option()).await.unwrap_err();
     let openraft::errors::RPCError::Timeout(waited) = error else { panic!("{error}") };
-    assert!(waited.timeout < short_option().hard_ttl(), "it must fail before openraft cuts it off");
+    assert!(waited.timeout < short_option().hard_ttl(), "it must fail before openraft's own deadline");
     node.stop().await;
 }
 

@@ -102,24 +102,6 @@ impl Node {
 }
 
 proptest! {
-    /// The invariant on which linearizable reads depend.
-    #[test]
-    fn a_node_never_confirms_a_leader_after_it_began_to_vote_for_a_later_one(steps in steps()) {
-        let mut node = Node::start(2);
-        let mut votes = vec![node.election.vote()];
-        for step in steps {
-            node.take(step);
-            votes.push(node.election.vote());
-
-            // The disk may still report any earlier vote.
-            let newest = node.election.vote();
-            for &vote in &votes {
-                let confirms = node.election.confirms(vote, entry(10), (vote, entry(10)));
-                prop_assert_eq!(confirms, vote == newest);
-            }
-        }
-    }
-
     #[test]
     fn a_follower_that_hears_its_leader_neither_campaigns_nor_supports_others(
         steps in steps(),

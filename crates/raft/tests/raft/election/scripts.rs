@@ -7,8 +7,8 @@
 //! - Time: `wait MS` with ticks, `freeze MS` without.
 //! - openraft: `raft [role=R] [voters=1,2] [log=N] [committed=N] [replicated=N] [heard=true]`.
 //! - The disk: `saving TERM NODE [won=true]`, `saved`, `heartbeat_waits`, `heartbeat_ended`.
-//! - A leader: `request`, `resigned`, `dead` and `confirms [position=N]`, each with `TERM NODE`;
-//!   `open NODE` and `closed NODE` for its streams.
+//! - A leader: `request`, `resigned` and `dead`, each with `TERM NODE`; `open NODE` and
+//!   `closed NODE` for its streams.
 //! - A candidate: `pre_vote TERM NODE [log=N]`, `vote`.
 //! - Queries: `lease`, `commit_wait`.
 
@@ -130,7 +130,7 @@ impl Script {
     }
 
     fn control(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<()> {
-        let Node { election, raft, now, .. } = &self.node;
+        let Node { election, now, .. } = &self.node;
         match name {
             "start" => *self = Self::new(Node::start(number(args)?)),
             "freeze" => self.node.now += Duration::from_millis(number(args)?),
@@ -139,11 +139,6 @@ impl Script {
                 while let Some(actions) = self.node.tick_until(end) {
                     self.print_changes(actions);
                 }
-            }
-            "confirms" => {
-                let position = entry(option(args, "position")?.unwrap_or(10));
-                let confirms = election.confirms(leader(args)?, position, (raft.vote, raft.last_log));
-                self.print(if confirms { "confirms" } else { "does not confirm" });
             }
             "lease" => self.print(&format!("the lease is {:?}", election.lease(*now))),
             "commit_wait" => self.print(&format!("entries wait for {:?}", election.commit_wait(*now))),
