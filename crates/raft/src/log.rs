@@ -19,7 +19,6 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use pi_types::limits::APPEND_BYTES_MAX;
@@ -35,10 +34,6 @@ use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
-/// Maximum entries per read of the apply stream.
-const STREAM_ENTRIES_MAX: u64 = 256;
-/// A read of the apply stream stops after this many bytes.
-const STREAM_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum attempts of a read that races with a purge or truncation. Both are rare, so reaching
 /// this limit indicates a bug.
 const READ_ATTEMPTS_MAX: usize = 8;
@@ -207,23 +202,6 @@ fn decode_record(record: &LogRecord, index: u64) -> io::Result<Entry> {
 }
 
 impl RaftLogReader<TypeConfig> for Arc<LogReader> {
-    async fn entries_stream<R: RangeBounds<u64>>(
-        &mut self,
-        range: R,
-    ) -> impl Stream<Item = io::Result<Entry>> + Send {
-        let (mut next, end) = half_open(&range);
-        let read_chunk = move || {
-            (next < end).then(|| {
-                let chunk_end = end.min(next.saturating_add(STREAM_ENTRIES_MAX));
-                let chunk = self.read(next, chunk_end, STREAM_BYTES_MAX);
-                // An error ends the stream. So does an empty chunk: the log has no more entries.
-                next = if let Ok([.., last]) = chunk.as_deref() { last.log_id.index + 1 } else { end };
-                chunk.map(|entries| stream::iter(entries).map(Ok))
-            })
-        };
-        stream::iter(std::iter::from_fn(read_chunk)).try_flatten()
-    }
-
     async fn try_get_log_entries<R: RangeBounds<u64>>(&mut self, range: R) -> io::Result<Vec<Entry>> {
         let (start, end) = half_open(&range);
         self.read(start, end, usize::MAX)

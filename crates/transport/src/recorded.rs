@@ -27,8 +27,7 @@ impl Recorded {
         _ = self.0.set(raft.metrics());
     }
 
-    /// The store to name in a request to `target`. `given` is the caller's record, which openraft's
-    /// streams keep from their start.
+    /// The store to name in a request to `target`. The caller's record `given` may lack it.
     pub(crate) fn store_of(&self, target: NodeId, given: StoreId) -> StoreId {
         if given != StoreId::UNKNOWN {
             return given;

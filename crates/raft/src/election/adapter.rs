@@ -325,8 +325,8 @@ impl Elections {
         self.shared.step(Event::LeaderRequest(leader));
     }
 
-    /// Lets openraft answer a request without entries. It waits for this node's disk only if the
-    /// vote or the position that it names is not durable yet.
+    /// Lets openraft answer a request without entries. It does not wait for later entries to be
+    /// synced, but does wait for a vote, a truncation or the installation of a snapshot.
     pub async fn heartbeat(&self, request: Append) -> Answer<AppendResult<TypeConfig>> {
         let _waiting = self.shared.during(Event::HeartbeatWaits, Event::HeartbeatEnded);
         self.group.append_entries(request).await.map_err(|RaftError::Fatal(fatal)| fatal)

@@ -20,7 +20,7 @@ pub(crate) const HANDING_OVER_MAX: Duration = PEER_TIMEOUT.saturating_add(HAND_O
 
 impl Operations {
     /// Transfers leadership to `to`, waits until another node leads, and returns that node. Even
-    /// after a timeout, this node has stopped leading.
+    /// after a timeout, this node serves no further request in its term.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<NodeId> {
         self.core.replica().transfer_leader(to).await?;
         let leader = self.await_other_leader(Instant::now() + HAND_OVER_TIMEOUT).await;

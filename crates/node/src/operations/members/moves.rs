@@ -89,7 +89,7 @@ pub(crate) async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) 
     Ok(())
 }
 
-/// Passes changed addresses to the network, because openraft's streams keep their initial ones.
+/// Passes changed addresses to the network, where an earlier redirect would otherwise hide them.
 async fn follow_membership(node: &Operations) {
     let mut before = node.core.replica().members().nodes;
     loop {
