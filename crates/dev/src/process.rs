@@ -206,9 +206,14 @@ impl Process {
 /// fsync, for example) counts as running, because it holds its locks and ports.
 fn start_ticks(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    start_ticks_in(&stat)
+}
+
+fn start_ticks_in(stat: &str) -> Option<u64> {
     // The name in parentheses may contain any character, so count from its end (proc_pid_stat(5)).
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let zombie = fields.next()? == "Z";
+    // A zombie is in state X while its parent reaps it.
+    let zombie = matches!(fields.next()?, "Z" | "X");
     let threads: u32 = fields.nth(16)?.parse().ok()?;
     if zombie && threads <= 1 { None } else { fields.nth(1)?.parse().ok() }
 }
@@ -281,5 +286,20 @@ impl Lock {
             )
         })?;
         Ok(Self(file))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_has_exited_does_not_seem_to_run_again_while_it_is_reaped() {
+        let started = |state: &str, threads: u32| {
+            start_ticks_in(&format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0"))
+        };
+
+        assert_eq!([started("S", 1), started("Z", 2)], [Some(4711); 2]);
+        assert_eq!([started("Z", 1), started("X", 1), started("X", 0)], [None; 3]);
     }
 }
