@@ -161,11 +161,20 @@ async fn a_follower_that_the_leader_cannot_reach_does_not_depose_it() {
 }
 
 /// Pins a side effect that campaigns rely on: a leader transfer ends a follower's lease.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+///
+/// One thread, so that no standby heartbeat arrives after the leader's death. A follower would then
+/// wait for its election timeout.
+#[tokio::test]
 async fn a_dead_leader_is_replaced_before_its_lease_expires() {
+    ignore_pauses();
     let mut group = Group::start(steady()).await;
     group.write(0, None).await;
     let old = group.leader(None).await;
+    // A write needs only one follower. The other cannot probe before it knows the leader's address.
+    for node in [1, 2, 3] {
+        group.same_state(node, old).await;
+    }
+
     group.nodes.remove(&old).unwrap().stop().await;
     // Waits at most 20 s, far less than the election timeout.
     let new = group.leader(None).await;
