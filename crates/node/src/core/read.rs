@@ -12,6 +12,7 @@ use pi_raft::{ReadAhead, ReadError};
 use pi_runtime::time::millis;
 use pi_state::{Read, Reject, query};
 use pi_types::authorize::{Decision, NoPods, Resource, decide};
+use tokio::time;
 
 use super::{Call, Core};
 use crate::validate::Freshness;
@@ -134,7 +135,8 @@ impl Core {
 /// The time of the last linearizable read. Only such a read proves leadership: a leader that is
 /// cut off from its majority still believes that it leads.
 pub(super) struct Confirmed {
-    since: Instant,
+    /// On the timer's clock, like the probes that it judges.
+    since: time::Instant,
     /// Milliseconds after `since`, plus 1. 0 means never.
     at_ms: AtomicU64,
     cut_off: AtomicBool,
@@ -142,7 +144,7 @@ pub(super) struct Confirmed {
 
 impl Confirmed {
     pub(super) fn new() -> Self {
-        Self { since: Instant::now(), at_ms: AtomicU64::new(0), cut_off: AtomicBool::new(false) }
+        Self { since: time::Instant::now(), at_ms: AtomicU64::new(0), cut_off: AtomicBool::new(false) }
     }
 
     fn clock_ms(&self) -> u64 {

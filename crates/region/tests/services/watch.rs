@@ -10,6 +10,7 @@ use pi_proto::secrets::v1::{DeleteRequest, StringMap, UpdateRequest, WatchReques
 use tonic::{Code, Status, Streaming};
 
 use crate::harness::*;
+use crate::pauses::ignore_pauses;
 
 fn watch_request() -> WatchRequest {
     WatchRequest { region: REGION.into(), ..Default::default() }
@@ -186,6 +187,7 @@ async fn watches_are_limited_per_tenant_and_per_node() {
 
 #[tokio::test]
 async fn a_node_holds_its_default_number_of_watches() {
+    ignore_pauses();
     let Limits { watches_max, watches_per_tenant_max, .. } = Limits::default();
     let node = Harness::start().await;
     let open =
