@@ -27,10 +27,10 @@ use pi_state::{Ops, Read};
 use crate::error::Result;
 use crate::files;
 use crate::marker::Marker;
-use database::Database;
+use database::{Database, Family};
 use log::Log;
 pub use options::Options;
-use options::{LOG, META, state_name};
+use options::{LOG, META};
 use receiver::Receiver;
 use state::State;
 
@@ -150,20 +150,22 @@ impl Store for RocksStore {
 
     fn stats(&self) -> io::Result<Stats> {
         let database = &self.database;
-        let property = |family: &str, name: &str| -> Result<u64> {
-            let value = database.db.property_int_value_cf(&database.family(family)?, name);
+        // A handle outlives the install of a snapshot. The name of the state's family does not.
+        let (log, meta, state) = (database.family(LOG)?, database.family(META)?, database.state_family()?);
+        let property = |family: &Family<'_>, name: &str| -> Result<u64> {
+            let value = database.db.property_int_value_cf(family, name);
             Ok(value.map_err(database.rocks("read a database property"))?.unwrap_or(0))
         };
-        let state = || state_name(*database.state_number());
         let sum =
-            |name| [LOG, META, &state()].iter().map(|family| property(family, name)).sum::<Result<u64>>();
+            |name| [&log, &meta, &state].iter().map(|family| property(family, name)).sum::<Result<u64>>();
+
         Ok(Stats {
             memtable_bytes: sum("rocksdb.cur-size-all-mem-tables")?,
             block_cache_bytes: database.setup.cache.get_usage() as u64,
             table_reader_bytes: sum("rocksdb.estimate-table-readers-mem")?,
-            log_file_bytes: property(LOG, "rocksdb.total-sst-files-size")?,
-            state_file_bytes: property(&state(), "rocksdb.total-sst-files-size")?,
-            pinned_views: property(META, "rocksdb.num-snapshots")?,
+            log_file_bytes: property(&log, "rocksdb.total-sst-files-size")?,
+            state_file_bytes: property(&state, "rocksdb.total-sst-files-size")?,
+            pinned_views: property(&meta, "rocksdb.num-snapshots")?,
         })
     }
 }

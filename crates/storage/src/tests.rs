@@ -39,6 +39,39 @@ fn the_rocksdb_store_keeps_the_contract() {
     });
 }
 
+/// An install drops the old state's column family. A failed read of the statistics stops the node.
+#[cfg(feature = "rocksdb")]
+#[test]
+fn statistics_and_views_can_be_read_during_installs() {
+    use std::sync::Arc;
+
+    use pi_raft::store::Store as _;
+
+    let dir = fixture::Dir::formatted();
+    let store = dir.open();
+    let install_repeatedly = || {
+        for index in 1..=20 {
+            conformance::commit(&store, index, &conformance::puts(&["a"], "1"));
+            store.install(conformance::send(&*store.freeze().unwrap(), &store).unwrap()).unwrap();
+        }
+    };
+
+    std::thread::scope(|scope| {
+        let installer = Arc::new(scope.spawn(install_repeatedly));
+        // More readers than cores, so that some are interrupted for a whole install.
+        for _ in 0..8 {
+            let (store, installer) = (&store, Arc::clone(&installer));
+            scope.spawn(move || {
+                while !installer.is_finished() {
+                    store.stats().unwrap();
+                    store.reader().get(b"a").unwrap();
+                    store.snapshot_reader().unwrap();
+                }
+            });
+        }
+    });
+}
+
 /// Temporary data directories.
 #[cfg(feature = "rocksdb")]
 mod fixture {
