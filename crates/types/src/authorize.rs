@@ -6,7 +6,7 @@
 //! A decision never depends on whether the resource exists or on another tenant's data, so a
 //! refusal reveals neither. Another tenant's resource gets [`Decision::DenyAsAbsent`].
 //!
-//! The table decides by roles. A credential may also be limited to namespaces, which admission and
+//! The table decides by roles. A credential may also be limited to namespaces, which services and
 //! the state machine check with [`Caller::reaches`].
 //!
 //! `authorize/table.txt` lists every decision, and a test compares it with [`decide`].
@@ -78,7 +78,8 @@ impl Caller {
 
 impl From<&CredentialRecord> for Caller {
     /// Ignores `disabled` and the expiry time, which the token verifier and the state machine each
-    /// check themselves. A caller whose token gives the namespace reaches none without that token.
+    /// check themselves. If the credential takes its namespace from an OIDC token, the caller
+    /// starts with no namespace, because the record lacks the token.
     fn from(record: &CredentialRecord) -> Self {
         let name = record.principal.clone();
         match record.grant.clone() {
@@ -169,7 +170,7 @@ actions! {
     ListRegions "list_regions" => "list regions",
     /// Reads the region's health and the caller's own quota.
     GetRegion "get_region" => "read the region's state",
-    /// Forms the region's group.
+    /// Forms the region's Raft group.
     Bootstrap "bootstrap" => "bootstrap the region",
     /// Sets a tenant's quota.
     SetQuota "set_quota" => "set quotas",
@@ -189,11 +190,11 @@ actions! {
     DeleteCredential "delete_credential" => "delete credentials",
     /// Reads the caller's own credential.
     GetCaller "get_caller" => "read its own credential",
-    /// Replaces the region's seed and reseals every payload.
+    /// Replaces the region's encryption seed and encrypts every payload again.
     RotateKey "rotate_key" => "rotate the region's key",
     /// Adds, removes and promotes nodes, or transfers leadership.
     ChangeMembership "change_membership" => "change the region's members",
-    /// Takes a backup, in which payloads stay sealed.
+    /// Takes a backup, in which payloads stay encrypted.
     Backup "backup" => "back up the region",
     /// The Raft protocol between the nodes of one region.
     Raft "raft" => "send Raft messages to the region's nodes",
@@ -238,8 +239,8 @@ impl Action {
         match self {
             CreateSecret | UpdateSecret | DeleteSecret | RollbackSecret => (On::Secret, &[User(Writer)]),
             GetSecret => (On::Secret, &[User(MetadataReader)]),
-            // The role `access` may list versions too. `pi secret update` can take the registry
-            // from the stored payload, and must then check who set it.
+            // `pi secret update` can reuse the stored payload's registry, and then looks up that
+            // payload's author in the versions. So the role `access` may list them too.
             ListVersions => (On::Secret, &[User(MetadataReader), User(Accessor)]),
             AccessSecret => (On::Secret, &[User(Accessor), Kubelet]),
             AccessImage => (On::Tenant, &[User(Puller)]),

@@ -26,7 +26,7 @@ const ACCESS_CHARS: usize = ACCESS_PREFIX.len() + ACCESS_RANDOM_CHARS;
 /// The RFC 4648 alphabet. It omits 0, 1 and 8, which look like letters.
 const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const KEY_BYTES: usize = 32;
-/// The characters after the prefix that mark a tenant's access key. The other 70 bits stay random.
+/// The characters after the prefix that `marked_for` overwrites. The other 70 bits stay random.
 const TENANT_MARK_CHARS: usize = 6;
 
 /// A credential's id: `PIAK` and 20 base32 characters. It is not secret, and appears in logs.
@@ -56,10 +56,11 @@ impl AccessKeyId {
         Self(chars)
     }
 
-    /// This key with the tenant's mark, which a credential needs if the tenant creates it.
+    /// This key with a hash of the tenant's name (its *mark*) after the prefix. A tenant can
+    /// register only access keys with its own mark.
     ///
-    /// Access keys and public keys are not secret. Without the mark, a tenant could register
-    /// another's where a region lacks them, and so receive the secrets that their holder stores.
+    /// Access keys and public keys are not secret. Without the mark, tenant A could register tenant
+    /// B's keys in a region that lacks them. B's user would then store secrets in A's account.
     #[must_use]
     pub fn marked_for(mut self, tenant: &TenantId) -> Self {
         // FNV-1a is enough, because operators choose the tenants' names. It must never change.
@@ -107,8 +108,8 @@ pub struct PublicKey(#[cbor(n(0), with = "minicbor::bytes")] [u8; KEY_BYTES]);
 pub struct InvalidPublicKey;
 
 impl PublicKey {
-    /// The key of a credential that an issuer's tokens prove. It is not a point of the curve, so it
-    /// verifies no signature. All zeros would not do: signatures for that key can be forged.
+    /// The placeholder for a credential that uses OIDC tokens. It is not a point of the curve, so
+    /// it verifies no signature. All zeros would not do: signatures for that key can be forged.
     pub const NONE: Self = {
         let mut bytes = [0; KEY_BYTES];
         bytes[0] = 2;
@@ -237,7 +238,7 @@ impl Grant {
         if let Self::Restricted { restrictions, .. } = self { Some(restrictions) } else { None }
     }
 
-    /// The tokens that prove the credential. `None` if it has a secret key.
+    /// The OIDC issuer and claims that the holder's tokens need. `None` if it has a secret key.
     pub fn binding(&self) -> Option<&Binding> {
         self.restrictions()?.binding()
     }

@@ -49,7 +49,7 @@ pub use write::{Credential, write};
 pub const IDENTITY_TOKEN_USER: &str = "<token>";
 
 /// The annotation in which `docker login` lists, with commas, the registries that another secret
-/// already served. See [`Offer::deferring`].
+/// already served. Such personal logins are chosen last: see [`Offer::deferring`].
 pub const PERSONAL_LOGINS: &str = "secrets.pi/personal-logins";
 
 /// The API's name for the payload field, used in errors.

@@ -1,4 +1,4 @@
-//! Generated ids: of secrets and pods ([`Uid`]), mutations ([`RequestId`]) and seeds ([`SeedId`]).
+//! Ids of secrets and pods ([`Uid`]), mutations ([`RequestId`]) and encryption seeds ([`SeedId`]).
 //!
 //! This crate only parses and formats them, because it has no randomness and no clock.
 
@@ -54,16 +54,16 @@ impl fmt::Debug for Uid {
 
 /// The idempotency key of a mutation: a retry with the same id gets the first answer.
 ///
-/// It is a UUIDv7, whose first 48 bits are the client's time, so the state machine can evict by
-/// age.
+/// It is a UUIDv7, whose first 48 bits are the client's time, so the state machine can evict the
+/// stored answers by age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId([u8; 16]);
 
 impl RequestId {
     /// The UUIDv7 for a time in milliseconds since the Unix epoch. An earlier time counts as 0.
     ///
-    /// Ids are not monotonic: after a fast clock is corrected, such ids would stay in the future,
-    /// and regions would refuse them.
+    /// Ids are not forced to increase. If they were, they would stay in the future after a fast
+    /// clock is corrected, and regions would refuse them.
     pub fn at(time_ms: i64, random: [u8; 16]) -> Self {
         let mut id = random;
         id[..6].copy_from_slice(&time_ms.max(0).to_be_bytes()[2..]);
@@ -123,8 +123,9 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// A seed's id, stored unencrypted with each payload. It is derived from the seed, but reveals
-/// nothing about it. The text form is 32 lower-case hex digits. The default is [`Self::NONE`].
+/// An encryption seed's id, stored unencrypted with each payload. It is derived from the seed, but
+/// reveals nothing about it. The text form is 32 lower-case hex digits. The default is
+/// [`Self::NONE`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct SeedId(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
@@ -186,7 +187,7 @@ fn parse_hex(mut digits: impl Iterator<Item = u8>) -> Option<[u8; 16]> {
     digits.next().is_none().then_some(number.to_be_bytes())
 }
 
-/// Calls the formatter once. A call per byte costs 3 % of the leader's time for an access.
+/// Calls the formatter once. A call per byte would add 3 % to the leader's time to read a payload.
 fn write_hyphenated(bytes: &[u8; 16], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [b'-'; 36];

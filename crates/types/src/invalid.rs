@@ -7,7 +7,7 @@
 ///
 /// The state machine stores some reasons in its answers: those of `Grant::with_roles`,
 /// `Restrictions::check_roles`, and the checks of a pod's status and events. Rewording one of these
-/// would give replicas of different versions different digests.
+/// would make replicas of different releases store different bytes, and so diverge.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
 pub struct Invalid {

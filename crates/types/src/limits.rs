@@ -42,11 +42,11 @@ pub const ANNOTATIONS_MAX: usize = 32;
 /// allows 256 KiB, which would let metadata dwarf what it describes.
 pub const ANNOTATIONS_BYTES_MAX: usize = 4_096;
 
-/// Registries in a secret's summary. A payload with typical passwords holds fewer.
+/// Registries listed in a secret's metadata. A payload with typical passwords holds fewer.
 pub const SECRET_REGISTRIES_MAX: usize = 64;
 
-/// Earlier payloads that a region keeps for one name. A second wrong password must not evict the
-/// good one.
+/// Earlier payloads that a region keeps for one name. With three, the last good password survives
+/// two wrong updates.
 pub const VERSIONS_PER_NAME_MAX: usize = 3;
 
 /// Earlier payloads that a tenant keeps for each secret of its quota: a full history for every
@@ -70,19 +70,19 @@ pub const SELECTOR_BYTES_MAX: usize = 4_096;
 /// Older ones never run, so evicting their answers is safe.
 pub const REQUEST_AGE_MS_MAX: i64 = 600_000;
 
-/// The clock skew allowed for a request id ahead of the log time. It also bounds how long an answer
-/// must be kept.
+/// The clock skew allowed for a request id ahead of the region's time. It also bounds how long an
+/// answer must be kept.
 pub const REQUEST_AHEAD_MS_MAX: i64 = 60_000;
 
 /// Remembered answers per tenant: 109 mutations per second for [`REQUEST_AGE_MS_MAX`]. A tenant
 /// that exceeds it is refused, and other tenants are unaffected.
 pub const REQUESTS_PER_TENANT_MAX: u32 = 65_536;
 
-/// The changes that each credential can still make in [`REQUEST_AGE_MS_MAX`] while its tenant's
-/// table is full. So one credential cannot block the others.
+/// The changes that each credential can still make in [`REQUEST_AGE_MS_MAX`] while its tenant is at
+/// [`REQUESTS_PER_TENANT_MAX`]. So one credential cannot block the others.
 pub const REQUESTS_RESERVED_PER_CREDENTIAL: u32 = 256;
 
-/// Changes kept in a tenant's feed. A watch that falls further behind must relist.
+/// Latest changes kept per tenant for watches. A watch that falls further behind must relist.
 pub const FEED_EVENTS_PER_TENANT_MAX: u64 = 128;
 
 /// The default number of items on a page.
@@ -106,7 +106,7 @@ pub const APPEND_BYTES_MAX: usize = 4 * MIB;
 /// snapshot.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 8 * MIB;
 
-/// What sealing may add to a payload, in bytes: header, key id, nonce and tag.
+/// What encryption may add to a payload, in bytes: header, key id, nonce and tag.
 pub const SEAL_OVERHEAD_BYTES_MAX: usize = 512;
 
 /// Credentials of a region, of all kinds; deleted operators' access keys count too, because they
@@ -126,14 +126,14 @@ pub const CREDENTIAL_CLAIMS_MAX: usize = 8;
 /// The names and values of those claims together, in bytes. Kubernetes' longest `sub` has 339.
 pub const CREDENTIAL_CLAIMS_BYTES_MAX: usize = KIB;
 
-/// Seeds per region. One is active, and the others remain until their payloads are resealed.
+/// Encryption seeds per region. One is active; the others remain while payloads still use them.
 pub const SEEDS_MAX: usize = 16;
 
-/// A wrapped seed in bytes: the KMS v2 limits (1 KiB of ciphertext, 1 KiB of key id, 32 KiB of
-/// annotations), plus framing.
+/// A KMS-encrypted encryption seed in bytes: the KMS v2 limits (1 KiB of ciphertext, 1 KiB of key
+/// id, 32 KiB of annotations), plus framing.
 pub const WRAPPED_SEED_BYTES_MAX: usize = 36 * KIB;
 
-/// Heads of audit logs that a region keeps, one for each node it ever had.
+/// Heads (last sequence number and hash) of audit logs that a region keeps, one per node ever.
 pub const AUDIT_HEADS_MAX: usize = 1_024;
 
 /// Reserved node ids that are still unused. A further reservation cancels the oldest. Operators

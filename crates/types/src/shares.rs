@@ -1,9 +1,9 @@
 //! Gives each tenant, and each caller of a tenant, a fair share of a bounded table: of queued
 //! requests, of watches, or of rows about readers and refusals.
 //!
-//! A caller that is alone may fill the table. When it is full, a new entry displaces one of the
-//! caller that holds the most: first the largest tenant is chosen, then its largest caller. Callers
-//! that all want more therefore end with equal shares. `docs/reference/limits.md` has the bounds.
+//! A caller that is alone may fill the table. When it is full, a new entry displaces the oldest
+//! entry of the largest caller of the largest tenant. So callers that all want more end up with
+//! equal shares. `docs/reference/limits.md` has the bounds.
 //!
 //! [`Shares`] only keeps and compares the entries. Its user decides what losing one means.
 
@@ -15,7 +15,7 @@ use crate::authorize::Caller;
 use crate::credential::{Namespaces, NodeName};
 use crate::{Namespace, PrincipalName, TenantId};
 
-/// The first level of a division. A group gets no larger share by having more members.
+/// A table is divided among groups first. A group gets no larger share by having more members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Group {
     /// The users of one tenant.
@@ -26,7 +26,7 @@ pub enum Group {
     Region,
 }
 
-/// The second level of a division: a caller or a namespace within its group.
+/// A group's share is divided among its members: callers or namespaces.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
     name: Option<PrincipalName>,
@@ -57,7 +57,7 @@ impl Holder {
         Self { group, member: Member { name: name.cloned(), namespaces, is_for_changes: false } }
     }
 
-    /// A separate member for this holder's changes, so that its reads do not wait for slow disks.
+    /// A separate holder for this caller's writes, so that its reads do not queue behind them.
     #[must_use]
     pub fn for_changes(mut self) -> Self {
         self.member.is_for_changes = true;
@@ -157,8 +157,8 @@ impl<T> Shares<T> {
 
     /// Makes room for one more entry of `holder`, unless it already has its share.
     ///
-    /// The loser keeps at least as many entries as the winner then has, so two holders never take
-    /// an entry back and forth.
+    /// The holder that loses an entry keeps at least as many as `holder` then has, so two holders
+    /// never take an entry back and forth.
     pub fn make_room(&mut self, holder: &Holder, bounds: Bounds) -> Room<T> {
         let Some(reached) = self.reached(&holder.group, bounds) else { return Room::Free };
 
@@ -255,13 +255,13 @@ impl<T> Shares<T> {
 /// A part's number of entries, and the ticket with which it last grew. No two parts have the same.
 type Size = (usize, Reverse<Ticket>);
 
-/// One level of a division: the groups of a table, or the members of a group.
+/// One level of the table: the groups of a table, or the members of a group.
 #[derive(Debug)]
 struct Parts<K, V> {
     parts: BTreeMap<K, (Size, V)>,
     by_size: BTreeMap<Size, K>,
     entries: usize,
-    /// The part that was served last.
+    /// The part that `remove_next` chose last.
     served: Option<K>,
 }
 

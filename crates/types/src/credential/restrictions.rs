@@ -1,5 +1,5 @@
-//! What limits a tenant's credential beyond its roles: namespaces, an expiry time, and an issuer
-//! whose tokens replace the secret key.
+//! What limits a tenant's credential beyond its roles: namespaces, an expiry time, and an OIDC
+//! issuer whose tokens replace the secret key.
 //!
 //! The API, the log, the state and credential files all convert through [`RawRestrictions`], so
 //! they share one validation.
@@ -16,7 +16,7 @@ use crate::invalid::check_size;
 use crate::limits::{CREDENTIAL_CLAIMS_BYTES_MAX, CREDENTIAL_CLAIMS_MAX, CREDENTIAL_NAMESPACES_MAX};
 use crate::{Invalid, Namespace};
 
-/// Claims that a region checks in every token, so a credential cannot bind them.
+/// Claims that a region checks in every token, so a credential cannot require values for them.
 const CHECKED_CLAIMS: [&str; 5] = ["iss", "aud", "exp", "iat", "nbf"];
 /// The start of the year 9999. Every earlier time can be written as a date.
 const EXPIRE_TIME_MS_MAX: i64 = 253_370_764_800_000;
@@ -61,7 +61,7 @@ pub enum Scope {
     OfToken,
 }
 
-/// The tokens that prove a credential: those of one issuer that have all of these claims.
+/// The OIDC tokens that a credential accepts: those of one issuer that have all of these claims.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Binding {
     issuer: IssuerName,
@@ -80,7 +80,7 @@ impl Binding {
     }
 }
 
-/// At least one restriction. Only the manifest of a declared credential can replace them.
+/// At least one restriction. Only applying a changed access manifest can replace them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restrictions {
     scope: Scope,
@@ -120,7 +120,7 @@ impl Restrictions {
         self.expire_time_ms
     }
 
-    /// The tokens that prove the credential. `None` if it has a secret key.
+    /// The OIDC tokens that the credential accepts. `None` if it has a secret key.
     pub const fn binding(&self) -> Option<&Binding> {
         self.binding.as_ref()
     }

@@ -17,7 +17,7 @@ const WILDCARDS: [char; 3] = ['*', '[', ']'];
 /// It has no `Debug`, because a misplaced password can parse as a host or path.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// The first field, so that patterns sort after all exact hosts.
+    /// Whether the host has wildcards. It is the first field, so patterns sort after exact hosts.
     is_pattern: bool,
     host: String,
     /// Empty, or begins with a slash and does not end with one.
@@ -31,7 +31,7 @@ pub(super) struct Closeness {
     /// whole registry and the address covers only a part of it, or if only a prefix matches.
     pub(super) path_bytes: Option<usize>,
     /// The length of a path that ends inside a name, as `/team` in `/team-b/app`; otherwise 0.
-    /// Kubelets and release 0.2.0 match such a path, so it remains the last resort.
+    /// Kubelets and Pi 0.2.0 accept such a match, so it still counts, but below all others.
     pub(super) prefix_bytes: usize,
     pub(super) is_exact_host: bool,
 }

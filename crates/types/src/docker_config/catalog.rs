@@ -1,7 +1,7 @@
 //! An index of the registries of a namespace's secrets, built from their metadata alone.
 //!
-//! It names the secrets that can have a credential for an image, so that no other payload has to
-//! be opened. The time of a search does not grow with the entries for other hosts.
+//! It names the secrets that can have a credential for an image, so that no other payload has to be
+//! decrypted. The time of a search does not grow with the entries for other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use super::summary::{self, Summary};
 use crate::SecretName;
 use crate::limits::SECRET_REGISTRIES_MAX;
 
-/// The work that the search for one payload's overlaps may take. It is enough to compare a usual
-/// host with 4,096 paths in it, or with 300 patterns.
+/// The budget of `overlaps`, in units of `Address::steps_to_compare`. It is enough to compare a
+/// usual host with 4,096 paths in it, or with 300 patterns.
 const OVERLAP_STEPS_MAX: usize = 256 * 1024;
 
 /// The secrets of one namespace, by their addresses.
@@ -31,7 +31,8 @@ struct Listing {
 }
 
 impl Catalog {
-    /// Adds a secret, or replaces it. A secret of an earlier release may have no summary.
+    /// Adds or replaces a secret. `age` is its creation time and name. `summary` lists its
+    /// registries, and may be missing if an earlier release stored the secret.
     pub fn insert(&mut self, age: Age, summary: Option<&Summary>) {
         self.remove(&age.name);
 
@@ -65,7 +66,7 @@ impl Catalog {
     }
 
     /// The secrets that can have a credential for `image`, each with the best rank that it can
-    /// reach, best first. A search can stop at the first that is below the best offer so far.
+    /// reach, best first. A search can stop at the first that is below its best login so far.
     pub fn candidates(&self, image: &ImageName) -> Vec<Rank> {
         let target = ParsedImage::of(image);
         let mut closest = BTreeMap::<&Age, Closeness>::new();
@@ -77,7 +78,8 @@ impl Catalog {
             }
         }
 
-        // A summary omits hosts that could be a misplaced password, such as one without a dot.
+        // A summary omits hosts that could be a misplaced password, such as one without a dot. For
+        // such a host, every secret is a candidate.
         let unknown: Vec<&Age> = match summary::shown(image.host()) {
             Some(_) => self.incomplete.iter().collect(),
             None => self.secrets.values().map(|listing| &listing.age).collect(),

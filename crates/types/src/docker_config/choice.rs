@@ -4,13 +4,14 @@
 //!
 //! 1. a password before an identity token, if the client names an image, as kubelets do;
 //! 2. a credential that has not expired;
-//! 3. any other credential before a personal login, unless the request names its secrets;
+//! 3. any other credential before a personal login (one that `docker login` added for a registry
+//!    that another secret already served), unless the request names its secrets;
 //! 4. a path that ends at a `/` of the image before a mere prefix, and then the longer path;
 //! 5. an exact host before a pattern;
 //! 6. the older secret;
 //! 7. within one secret: the entry that spells the host as the image does, then the first one.
 //!
-//! This file ranks the entries of a payload. [`super::Catalog`] finds the secrets to open.
+//! This file ranks the entries of a payload. [`super::Catalog`] finds the secrets to decrypt.
 
 use std::cmp::Reverse;
 
@@ -37,7 +38,7 @@ pub struct Age {
 /// How well a secret's credential suits an image. The greatest rank is chosen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
-    // The order of the fields is the order of the rule.
+    // In the order of the rule above: `is_usable` is step 1, `is_current` 2 and `is_shared` 3.
     is_usable: bool,
     is_current: bool,
     is_shared: bool,
@@ -56,8 +57,8 @@ impl Rank {
         &self.age.0.name
     }
 
-    /// Whether the secret's metadata shows that it has an entry for the image. If not, only its
-    /// payload can tell.
+    /// Whether the secret's metadata shows that it has an entry for the image. If the metadata is
+    /// incomplete, the catalog assumes `Closeness::MAX`, and the caller must read the payload.
     pub fn is_known_to_match(&self) -> bool {
         self.closeness != Closeness::MAX
     }

@@ -112,8 +112,8 @@ impl Keyring {
     }
 }
 
-/// The registries of a payload whose secrets a [`Keyring`] lacks, so that no check of its entries
-/// tests them: tokens without a password, and logins under an invalid address. Safe to show.
+/// The registries whose entries a [`Keyring`] skips or keeps without their token: tokens without a
+/// password, and logins under an invalid address. Such logins cannot be tested. Safe to show.
 pub fn untestable(payload: &[u8]) -> Vec<String> {
     let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
     let untestable = entries.iter().filter(|entry| {

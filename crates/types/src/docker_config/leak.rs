@@ -1,8 +1,8 @@
 //! Finds annotations that reveal a payload's credentials.
 //!
-//! Annotations are stored unencrypted, and the role `read` shows them. Tools copy a whole object or
-//! command line into one under names of their own, so only the content can tell. It may be escaped
-//! or encoded several times: a password in `auth`, in `data`, in JSON.
+//! Annotations are stored unencrypted, and the role `read` shows them. Tools copy whole objects or
+//! command lines into annotations with any name, so the values must be searched. A value may be
+//! encoded several times: a password in base64, in a base64 payload, in escaped JSON.
 //!
 //! Nested encodings can be removed in hundreds of orders, and a payload can have 200 passwords. So
 //! the search has a budget of steps: for decoded bytes, words and lines, and for comparisons with a
@@ -30,9 +30,10 @@ const COMPARED_BYTES_PER_STEP: usize = 32;
 const STEPS_PER_WORD: usize = 4;
 /// Kubernetes' limit for all annotations. A larger value is refused for its size in any case.
 const SEARCHED_BYTES_MAX: usize = 256 * 1024;
-/// A password of this length does not occur in other text by chance.
+/// A password of at least this length is reported wherever it occurs, even inside a longer word.
 const DISTINCT_BYTES_MIN: usize = 8;
-/// A password of this length does not occur as a whole word by chance.
+/// A password of at least this length is reported if it is a whole word. A shorter one could occur
+/// by chance, so it is reported only if the text also has its username or "passw".
 const DISTINCT_WORD_BYTES_MIN: usize = 6;
 
 const BASE64: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::Indifferent);
@@ -69,7 +70,7 @@ pub fn drop_revealing(annotations: &mut BTreeMap<String, String>, payload: &[u8]
 
 /// The steps that are left.
 struct Budget {
-    /// Of the current annotation. They are spent first, so that a costly one drops no other.
+    /// The current annotation's steps. They are spent before the `shared` ones.
     own: usize,
     shared: usize,
 }
@@ -116,7 +117,7 @@ fn reveals(annotation: &str, wanted: &Wanted<'_>, budget: &mut Budget) -> Result
     Ok(false)
 }
 
-/// Also finds the copy of an earlier payload, whose password may still be valid.
+/// Whether the text looks like any payload, even an earlier one whose password may still be valid.
 fn has_payload(text: &str) -> bool {
     let has_field = |name| text.contains(name);
     has_field("\"auths\"") && ["\"auth\"", "\"password\"", "\"identitytoken\""].into_iter().any(has_field)
@@ -124,7 +125,7 @@ fn has_payload(text: &str) -> bool {
 
 /// The passwords and tokens of a payload.
 struct Wanted<'a> {
-    /// The passwords that count only in a text about a login, each with the users that have it.
+    /// The passwords shorter than `DISTINCT_WORD_BYTES_MIN`, each with the users that have it.
     short: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// All passwords and those users, by their first byte. One pass over a text finds them all.
     by_first_byte: Vec<Candidates<'a>>,
@@ -197,7 +198,7 @@ impl<'a> Wanted<'a> {
             }
         }
 
-        // A short password, such as "test", counts only if the text is about a login.
+        // A short password, such as "test", counts only with "passw" or its username in the text.
         let mut found = whole_words.iter().filter_map(|word| self.short.get_key_value(word)).peekable();
         Ok(found.peek().is_some()
             && (["passw", "Passw", "PASSW"].into_iter().any(|word| text.contains(word))

@@ -149,7 +149,7 @@ fn impossible(url: &GoUrl) -> Option<&'static str> {
         return Some("an address cannot be a list. Give each registry its own entry");
     }
 
-    // A pattern is valid if a host that it stands for is.
+    // To validate a host with wildcards, validate one example of the hosts that it matches.
     let is_ipv6 = host.starts_with('[') && ImageName::from_server(host).is_ok();
     let host = if is_ipv6 { host.clone() } else { example_of(host) };
     let port = host.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));

@@ -135,8 +135,8 @@ impl Logins {
     }
 }
 
-/// Rewrites a helper's form of an identity token as Docker stores it. Kubelets ignore that form,
-/// and would send the other as a password.
+/// Credential helpers return an identity token as the password of the user `<token>`, which a
+/// kubelet would send as a password. This moves it to `identitytoken`, which kubelets ignore.
 fn in_dockers_form(entry: &Node) -> Node {
     match (entry.get("username"), entry.get("password")) {
         (Some(Node::String(username)), Some(token)) if username.as_str() == IDENTITY_TOKEN_USER => {

@@ -78,7 +78,7 @@ impl Summary {
     /// The registries that `old` does not have in any spelling.
     pub fn registries_not_in(&self, old: &Self) -> Vec<String> {
         let mut added = self.registries.clone();
-        // A new password, the usual case, parses no address.
+        // Usually only the password has changed. Comparing the text first then avoids all parsing.
         added.retain(|key| !old.registries.contains(key));
         if !added.is_empty() {
             let known: BTreeSet<_> = old.registries.iter().filter_map(|key| Address::parse(key)).collect();

@@ -113,7 +113,7 @@ fn remove_server_fields(object: &mut Map<String, Value>, warnings: &mut Vec<Stri
 }
 
 /// Kubernetes reads a key without a value as an empty string. The manifest is stored that way,
-/// because earlier releases refuse a null there.
+/// because earlier releases of Pi refuse a null there.
 fn fill_missing_values(manifest: &mut Value) {
     for path in ["/metadata/labels", "/metadata/annotations", "/spec/nodeSelector"] {
         let Some(Value::Object(map)) = manifest.pointer_mut(path) else { continue };
