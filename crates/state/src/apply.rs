@@ -4,7 +4,7 @@
 //! earlier ones. Writes and answers must not depend on how entries are grouped into transactions.
 //!
 //! A command passes these steps:
-//! 1. `enter` checks its index and computes its revision.
+//! 1. `enter` checks its index and computes its revision (the region's counter of changes).
 //! 2. [`authorize`] checks the caller's credential.
 //! 3. [`requests`] checks the request's time, evicts old requests, and answers a retry.
 //! 4. `execute` runs the handler, which makes the change or refuses it ([`refusal`]).
@@ -66,6 +66,7 @@ pub struct Txn<'a> {
     now_ms: i64,
     /// The last index that was applied or skipped here.
     last_index: Option<u64>,
+    /// This field and the next four collect the changes that `Applied` reports.
     touched: BTreeSet<TenantId>,
     credentials_changed: BTreeSet<AccessKeyId>,
     seeds_changed: bool,
@@ -78,17 +79,17 @@ pub struct Txn<'a> {
 pub struct Applied {
     /// The writes, including the header.
     pub ops: Ops,
-    /// Tenants with new changes in a feed, sorted and unique.
+    /// Tenants whose secrets or pods changed, so that their watches must wake. Sorted and unique.
     pub touched: Vec<TenantId>,
     /// Credentials that were added, changed or deleted, sorted and unique.
     pub credentials: Vec<AccessKeyId>,
-    /// Whether seeds were added, removed or rewrapped.
+    /// Whether encryption seeds were added, removed or encrypted with another key.
     pub seeds_changed: bool,
     /// Machines that changed or whose pods changed, sorted and unique.
     pub machines: Vec<NodeName>,
     /// Whether any pod or machine changed.
     pub pods_changed: bool,
-    /// The header after the writes.
+    /// The header (the state's revision, time and checksum) after the writes.
     pub header: Header,
     /// The cache for the next transaction, valid once the writes are committed.
     pub cache: Cache,
@@ -142,7 +143,7 @@ impl<'a> Txn<'a> {
         let place = match self.authorize(command).and_then(|()| self.admit(command)) {
             Ok(Admitted::New(place)) => place,
             Ok(Admitted::Retry(first_answer)) => return Ok(*first_answer),
-            // These refusals are not remembered.
+            // Refusals of steps 2 and 3 are not stored, so a retry is checked again.
             Err(stop) => return Ok(self.respond(stop.into_outcome()?)),
         };
 
@@ -296,7 +297,7 @@ impl<'a> Txn<'a> {
         Ok(&mut self.cache.tenants.load(self.base, tenant)?.record)
     }
 
-    /// Marks that this entry changed something a user sees.
+    /// Advances the region's revision, because this entry changed something that a user sees.
     fn move_revision(&mut self) {
         assert!(self.entry_revision > self.header.revision, "the revision only increases");
         self.header.revision = self.entry_revision;

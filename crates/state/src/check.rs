@@ -26,13 +26,13 @@ pub struct Census {
     pub tenants: u64,
     /// Secrets, each with one payload.
     pub secrets: u64,
-    /// Remembered requests.
+    /// Requests whose answers are stored for retries.
     pub requests: u64,
-    /// Changes in the feeds.
+    /// Changes of secrets that are kept for watches (the feeds).
     pub changes: u64,
     /// Credentials, without deleted ones.
     pub credentials: u64,
-    /// Seeds.
+    /// Encryption seeds.
     pub seeds: u64,
     /// Heads of audit logs.
     pub audit_heads: u64,
@@ -49,7 +49,7 @@ pub struct Census {
 /// - The header's digest matches the pairs. Its revision is at least its base, and at least that of
 ///   every change.
 /// - Each tenant's counts and feed bounds match its keys.
-/// - No remembered request is below the start of eviction.
+/// - No remembered request has an id below `Header::requests_from`, where eviction starts.
 /// - Credentials match their index by tenant and the region's count. None is marked as deleted.
 /// - Every count of reserved requests belongs to a credential.
 /// - Each seed's count equals the number of its payloads. The active seed and every payload's seed
@@ -132,7 +132,7 @@ fn check_tenants(state: &dyn Read, requests: &BTreeMap<Option<TenantId>, u64>) -
         ensure(record != Tenant::default(), key, "an empty tenant record was not deleted from the database")?;
         let (secrets, pods) = match &tenant {
             Some(id) => (count(state, &SECRETS.under(id, None))?, count(state, &PODS.under(id, None))?),
-            // The region itself has requests only.
+            // The record without a tenant counts only the requests of region-wide commands.
             None => (0, 0),
         };
         ensure(

@@ -1,4 +1,6 @@
-//! The commands that the state machine applies. `pi-raft` encodes them as log entries.
+//! The commands that the state machine applies. `pi-raft` encodes them as log entries. The node
+//! that submits one is its *proposer*. The *log format* is the region's feature level: an operator
+//! raises it once all nodes are upgraded. To *seal* is to encrypt with a key derived from a *seed*.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::{AccessKeyId, Grant, NodeName, PublicKey, Roles};
@@ -9,12 +11,12 @@ use pi_types::{
 
 use crate::pod::{NewKubelet, NewPod, Placement, PodReport};
 
-/// The first log format in which the log time follows clocks that are set back. The rules are in
-/// `apply/requests.rs`.
+/// The first log format in which the time that request ids are checked against can move back, after
+/// fast clocks are corrected. Before, it only increases. The rules are in `apply/requests.rs`.
 pub const CLOCKS_MAY_GO_BACK: u32 = 6;
 
-/// The first log format with payload summaries and the role `pull`. An older node would drop
-/// summaries, and could not decode the role.
+/// The first log format with payload summaries (registries and expiry time) and the role `pull`. An
+/// older node would drop summaries, and could not decode the role.
 pub const SUMMARIES_AND_PULLERS: u32 = 7;
 
 /// The first log format in which a command can ask to keep the last enabled operator. An older node
@@ -36,12 +38,12 @@ pub const PAYLOAD_HISTORY: u32 = 8;
 /// marked. An older node would evict, and would leave the annotations unchanged.
 pub const LOSSLESS_ROLLBACKS: u32 = 9;
 
-/// The first log format in which a full table of requests still takes some. An older node would
-/// refuse them.
+/// The first log format in which a tenant at its limit of remembered requests may still make some
+/// (`apply/full_table.rs`). An older node would refuse them.
 pub const REQUEST_RESERVES: u32 = 9;
 
 /// The first log format with [`CommandKind::ApplyCredential`]. An older node could not decode it,
-/// and would refuse the audience of a declared credential.
+/// and would refuse OIDC tokens for a credential that an access manifest declares.
 pub const DECLARED_CREDENTIALS: u32 = 9;
 
 /// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
@@ -134,7 +136,7 @@ pub enum CommandKind {
     },
     /// Returns a secret to an earlier payload, or restores a deleted one.
     RollbackSecret(Box<Rollback>),
-    /// Erases an earlier payload that has expired or does not open.
+    /// Erases an earlier payload that has expired or cannot be decrypted.
     DropVersion {
         /// The secret's namespace.
         namespace: Namespace,
@@ -218,7 +220,7 @@ pub enum CommandKind {
         /// The same plaintext, sealed with the active seed.
         payload: SealedPayload,
     },
-    /// Stores the head of a node's audit log.
+    /// Stores the head (the last record) of a node's audit log, so that truncation can be detected.
     AuditHead {
         /// The node.
         node_id: u64,
@@ -307,10 +309,10 @@ pub struct Rollback {
     pub to_revision: Option<u64>,
     /// Precondition on the revision.
     pub expect_revision: Option<u64>,
-    /// The origin's revision of the version that `payload` is a copy of.
+    /// Identifies the earlier payload that `payload` copies, by the revision that first stored it.
     pub source: u64,
     /// The version's plaintext, sealed as for an update or, if the secret is deleted, a create.
-    /// `None` if the proposer found no version that opens.
+    /// `None` if the proposer found no version that it can decrypt.
     pub payload: Option<SealedPayload>,
 }
 

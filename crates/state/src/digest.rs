@@ -1,8 +1,8 @@
 //! The state's digest, which replicas compare to detect divergence.
 //!
-//! It is the sum modulo 2^128 of the hashes of all pairs except the header, so a transaction only
-//! hashes the pairs that it changes. It detects bugs and flipped bits, but not tampering: neither
-//! the hash nor the sum is cryptographic.
+//! It is the sum modulo 2^128 of the hashes of all key-value pairs except the header, which stores
+//! it. So a transaction only hashes the pairs that it changes. It detects bugs and flipped bits,
+//! but not tampering: neither the hash nor the sum is cryptographic.
 
 use xxhash_rust::xxh3::xxh3_128;
 

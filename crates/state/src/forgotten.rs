@@ -1,4 +1,5 @@
-//! Tracks the time spans from which requests were evicted ("forgotten").
+//! A region stores each request's answer for 10 minutes, so that a retry does not run twice. A
+//! request id contains its time. This file tracks the time spans of evicted ("forgotten") ids.
 //!
 //! An evicted request must never run again, so every unknown request id from these spans is
 //! refused. With correct clocks and steady traffic there is one span, which grows at its end.
@@ -9,8 +10,8 @@
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 
-/// Gaps up to this length are closed. Eviction happens after 10 minutes, so clocks that were ahead
-/// by less have already been wrong for longer than the gap.
+/// Gaps up to this length are closed immediately. Clocks that ran ahead by so little were wrong for
+/// longer than the gap, because a request is evicted only 10 minutes after it was made.
 const GAP_MS_MIN: i64 = 600_000;
 /// Above this number of spans the oldest gap is closed, because its time has most likely passed.
 const SPANS_MAX: usize = 32;

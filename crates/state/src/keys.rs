@@ -42,7 +42,7 @@ pub(crate) type PodKey = (TenantId, Namespace, PodName);
 /// The last changes of each tenant's secrets or pods, by revision.
 pub(crate) type FeedTable<'a, T> = Table<(TenantId, u64), FeedEntry<'a, T>>;
 
-/// Revision, log time and digest.
+/// The state's revision, time and checksum.
 pub(crate) const HEADER: Table<(), Header> =
     Table::new(header::KEY[0], "cannot decode the database's header record");
 
@@ -54,8 +54,8 @@ pub(crate) const TENANTS: Table<Option<TenantId>, Tenant> =
 pub(crate) const SECRETS: Table<(TenantId, Namespace, SecretName), secret::MetaAndPayload> =
     Table::new(0x03, "cannot decode a secret");
 
-/// Remembered requests. A request id begins with its time, so eviction finds the oldest without
-/// an index, and new ones are written next to each other, which is cheapest for the storage.
+/// Answers for retries. A request id begins with its time, so eviction finds the oldest without an
+/// index, and new ones are written next to each other, which is cheapest for the storage.
 pub(crate) const REQUESTS: Table<(RequestId, Option<TenantId>, PrincipalName), Request<'static>> =
     Table::new(0x05, "cannot decode a stored request");
 
@@ -75,7 +75,7 @@ pub(crate) const DELETED_OPERATORS: Table<AccessKeyId, Empty> =
 
 pub(crate) const SEEDS: Table<SeedId, StoredSeed> = Table::new(0x0b, "cannot decode an encryption seed");
 
-/// Payload counts. They change with every payload, so they are kept apart from the large seeds.
+/// The payloads per encryption seed. The counts change often, so they are not in the large `SEEDS`.
 ///
 /// Every seed has a count, so one read shows whether a seed exists. [`SeedId::NONE`] counts
 /// unencrypted payloads, and has a record only while there are some.
@@ -86,7 +86,7 @@ pub(crate) const SEED_USES: Table<SeedId, SeedUses> =
 pub(crate) const AUDIT_HEADS: Table<u64, AuditHead> =
     Table::new(0x0d, "cannot decode a stored audit log checkpoint");
 
-/// Kept apart from the header, which every transaction writes.
+/// The credential count and active seed. They change rarely, so they are not in the header.
 pub(crate) const SECURITY: Table<(), Security> =
     Table::new(0x0e, "cannot decode the database's security metadata record");
 
@@ -129,6 +129,6 @@ pub(crate) const VERSIONS_BY_AGE: Table<(TenantId, Namespace, u64), IndexedVersi
 pub(crate) const VERSION_SHARES: Table<(TenantId, Namespace), Share> =
     Table::new(0x25, "cannot decode a namespace's count of old secret versions");
 
-/// A credential has a record from the first use of its reserve until it is deleted.
+/// The requests that each credential made while its tenant was at its limit of `REQUESTS`.
 pub(crate) const RESERVES: Table<AccessKeyId, Reserve> =
     Table::new(0x26, "cannot decode a credential's count of reserved requests");

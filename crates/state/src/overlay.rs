@@ -1,7 +1,7 @@
 //! Buffers a transaction's writes on top of the stored state.
 //!
 //! Reads see earlier writes and are cached. The overlay keeps each written key's old value, so that
-//! it can update the digest at the end.
+//! it can update the digest (the state's checksum: a sum of the hashes of all pairs) at the end.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -146,8 +146,7 @@ impl<'a> Overlay<'a> {
         let live =
             self.slots.range::<[u8], _>(bounds).filter_map(|(key, slot)| Some((key, slot.now.as_ref()?)));
         pairs.extend(live.take(limit).map(|(key, value)| (key.clone(), value.clone())));
-        // Each half holds its own first `limit` pairs, so together they hold the first `limit` of
-        // both.
+        // `base` and `slots` each gave their first `limit` pairs, which include the first overall.
         pairs.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         pairs.truncate(limit);
         Ok(pairs)

@@ -1,7 +1,7 @@
 //! The pod and machine types in commands, responses and stored records.
 //!
-//! The state machine never parses a manifest. The proposer extracts labels, pull secrets and the
-//! node selector, so versions that parse manifests differently still reach the same state.
+//! The state machine never parses a manifest. The proposing node extracts labels, pull secrets and
+//! the node selector, so releases that parse manifests differently still reach the same state.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::NodeName;

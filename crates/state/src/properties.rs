@@ -1,5 +1,5 @@
-//! One table with the properties of every command, for the upgrade gate, authorization and the
-//! policy for full disks. It has no default row, so a new command does not compile without its own.
+//! One table with the properties of every command, for upgrades, authorization and full disks. It
+//! has no default row, so a new command does not compile without its own.
 
 use pi_types::credential::{Grant, Role, Roles};
 
@@ -8,7 +8,7 @@ use crate::{
     RESTRICTED_CREDENTIALS, SUMMARIES_AND_PULLERS, SealedPayload,
 };
 
-/// The latest log format that this build writes and reads.
+/// The latest log format (feature level of the Raft log) that this build writes and reads.
 pub const NEWEST_FORMAT: u32 = LOSSLESS_ROLLBACKS;
 
 /// What the rest of the system must know about a command before it is applied.
@@ -38,9 +38,9 @@ pub enum Scope {
 pub enum Proposers {
     /// Tenants and operators, also with an unsigned token.
     Users,
-    /// Users, and a node for itself.
+    /// Users, and a node on its own behalf.
     UsersAndNodes,
-    /// Only a node for itself.
+    /// Only a node on its own behalf.
     Nodes,
     /// Only a kubelet with its credential.
     Kubelets,
@@ -66,7 +66,7 @@ impl CommandKind {
             |format, scope, proposers, on_full_disk| Properties { format, scope, proposers, on_full_disk };
         match self {
             Self::CreateSecret { payload, .. } => row(format_of_payload(payload), Tenant, Users, Refused),
-            // `purge` needs no format: where an older node can run, there is nothing to purge.
+            // `purge` needs no newer format, because under an older one no earlier payloads exist.
             Self::UpdateSecret { payload: None, labels: None, annotations: None, purge: true, .. } => {
                 row(2, Tenant, Users, Allowed)
             }
@@ -95,13 +95,13 @@ impl CommandKind {
             }
 
             Self::PutSeed { .. } | Self::RetireSeed { .. } => row(2, Region, UsersAndNodes, Allowed),
-            // A key rotation rewrites every payload.
+            // A key rotation rewrites every payload, which needs disk space.
             Self::Reseal { .. } => row(2, Tenant, Nodes, Refused),
             Self::AuditHead { .. } => row(2, Region, Nodes, Allowed),
 
             Self::CreatePod(_) => row(3, Tenant, Users, Refused),
             Self::DeletePod { .. } => row(3, Tenant, Users, Allowed),
-            // A kubelet keeps reporting on a pod whose image cannot be pulled.
+            // Refused on a full disk, because the reports about a failing pull never end.
             Self::SetPodStatus { report, .. } if report.instance.is_none() => {
                 row(3, Tenant, Kubelets, Refused)
             }
@@ -120,7 +120,7 @@ impl CommandKind {
 
             // The first step of replacing a node.
             Self::ReserveNode { .. } => row(4, Region, Users, Allowed),
-            // An older node must stop at this command, not at a later one.
+            // It needs the new format itself, so that an older node stops here and not later.
             Self::RaiseFormat { format } => row((*format).clamp(5, NEWEST_FORMAT), Region, Users, Allowed),
         }
     }

@@ -105,14 +105,14 @@ pub fn totals(state: &dyn Read) -> Result<Totals, Fatal> {
     Ok(totals)
 }
 
-/// Recomputes the digest from the whole state, for comparison with [`crate::Header::digest`].
+/// Recomputes the whole state's checksum, for comparison with [`crate::Header::digest`].
 pub fn verify_digest(state: &dyn Read) -> Result<[u8; 16], Fatal> {
     let mut check = DigestCheck::default();
     Range { from: FIRST.to_vec(), to: END.to_vec() }.each(state, |key, value| check.add(key, value))?;
     Ok(check.digest())
 }
 
-/// Whether the command's request is remembered. If so, proposing it returns the first answer.
+/// Whether an answer is stored for the command's request id. If so, proposing it returns that.
 pub fn is_answered(state: &dyn Read, command: &Command) -> Result<bool, Fatal> {
     REQUESTS.contains(state, command.request_key())
 }

@@ -1,7 +1,7 @@
 //! The state machine's responses.
 //!
-//! These types are also stored, so their field and variant numbers must never change. See
-//! `codec.rs`.
+//! Most answers are stored ("remembered") by request id for retries, so field and variant numbers
+//! must never change (`codec.rs`). To *seal* is to encrypt with a key derived from a *seed*.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::CredentialRecord;
@@ -109,7 +109,7 @@ pub enum Outcome {
         #[cbor(with = "crate::keys::credential")]
         credential: CredentialRecord,
     },
-    /// A seed was added or rewrapped. Never stored.
+    /// A seed was added, or encrypted with another KMS key. Never stored.
     #[n(9)]
     SeedPut {
         /// The active seed.
@@ -122,7 +122,7 @@ pub enum Outcome {
     /// A payload was resealed. Never stored.
     #[n(11)]
     Resealed,
-    /// The node's audit head has the requested value. Never stored.
+    /// The head (last record) of the node's audit log has the requested value. Never stored.
     #[n(12)]
     AuditHeadSet,
     /// The payload's seed does not exist, or the payload is unencrypted although the region has a
@@ -194,7 +194,7 @@ pub enum Outcome {
         #[n(0)]
         node_id: u64,
     },
-    /// The log format is at least the requested one.
+    /// The log format (the region's feature level) is at least the requested one.
     #[n(20)]
     FormatRaised {
         /// The current log format.

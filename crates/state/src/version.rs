@@ -15,7 +15,7 @@ pub struct Origin {
     /// The time of the change, in milliseconds since the Unix epoch.
     #[n(1)]
     pub time_ms: i64,
-    /// The caller's principal; empty if the region kept no history at that time.
+    /// The caller's name; empty if the region kept no history at that time.
     #[n(2)]
     pub author: String,
     /// If the change was a rollback: the first and the last revision that the secret had with the
@@ -51,7 +51,7 @@ impl Origin {
     }
 }
 
-/// A payload that was replaced or deleted. It has no `Debug`, because it holds the sealed bytes.
+/// A payload that was replaced or deleted. It has no `Debug`, because it holds the ciphertext.
 #[derive(Clone, Encode, Decode)]
 pub struct Version {
     /// The secret as it last was with this payload. Its uid and generation identify the version.
@@ -89,7 +89,7 @@ impl Version {
         self.end_ms.saturating_add(VERSION_AGE_MS_MAX)
     }
 
-    /// The payload, still sealed for the uid and generation that it had.
+    /// The encrypted payload. It decrypts only with the uid and generation that its secret had.
     pub fn payload(&self) -> SealedPayload {
         SealedPayload {
             sealed: self.sealed.clone(),

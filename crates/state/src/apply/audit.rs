@@ -1,4 +1,5 @@
-//! Stores the head of each node's audit log, so that truncating a log can be detected.
+//! Stores the head of each node's audit log: the sequence number and hash of its last record. A log
+//! that ends before its stored head was truncated.
 
 use pi_types::limits::AUDIT_HEADS_MAX;
 

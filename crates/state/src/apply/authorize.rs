@@ -1,8 +1,9 @@
 //! Authorizes a command against the state at its position in the log.
 //!
-//! The proposer has already checked the same table ([`pi_types::authorize`]), but the credential
-//! may since have been disabled or deleted, have expired or lost a role. A refusal here writes
-//! nothing and is not remembered, so the request can be retried once the credential is enabled.
+//! The node that proposed the command has already checked the permission table
+//! ([`pi_types::authorize`]), but the credential may since have been disabled or deleted, have
+//! expired or lost a role. A refusal here writes nothing and is not stored for retries, so the
+//! request can be retried once the credential is enabled.
 //!
 //! This check runs before idempotency, so a revoked caller cannot fetch a stored answer.
 
@@ -58,7 +59,7 @@ impl Txn<'_> {
             Reject::NotPermitted,
         )?;
         let (action, resource) = permission(command).ok_or(Reject::NotPermitted)?;
-        // Answers are remembered by principal, so a caller must not use another's.
+        // Answers are stored for retries by principal (the caller's name), so it must be its own.
         require(credential.principal == command.principal, Reject::NotPermitted)?;
 
         // A kubelet may report only on pods that are bound to its machine.

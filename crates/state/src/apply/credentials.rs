@@ -53,15 +53,16 @@ impl Txn<'_> {
         self.set_credential(credential, true)
     }
 
-    /// Adds a credential, or gives a stored one the grant of `new`. It is one command, because a
-    /// delete and a create would undo a concurrent disable.
+    /// Adds a credential, or gives a stored one the grant (roles and restrictions) of `new`. It is
+    /// one command, because a delete and a create would undo a concurrent disable. Restrictions
+    /// change only if `replace` is set.
     pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Handled {
         let stored = self.credential(new.access_key_id)?;
         let Some(old) = stored.filter(|old| old.grant.tenant().is_some()) else {
             return self.put_credential(new);
         };
 
-        // A declared access key is predictable, so another caller may have registered it.
+        // An access key from a manifest is predictable, so another caller may have registered it.
         let is_same_holder = old.public_key == new.public_key
             && old.principal == new.principal
             && old.grant.tenant() == new.grant.tenant();
@@ -74,7 +75,7 @@ impl Txn<'_> {
             restrictions.check_roles(new.grant.roles()).map_err(refused)?;
         }
 
-        // The alert about an expiry measures the lifetime from the creation.
+        // New restrictions reset `created_ms`, because the expiry alert measures from that time.
         let created_ms = if keeps_restrictions { old.created_ms } else { self.now_ms };
         let changed = old.grant != new.grant;
         self.set_credential(CredentialRecord { grant: new.grant.clone(), created_ms, ..old }, changed)

@@ -16,8 +16,8 @@ use crate::keys::tenant::Feed;
 use crate::keys::{FeedTable, POD_FEED, Range, SECRET_FEED, TENANTS};
 use crate::{Fatal, PodMeta, SecretMeta};
 
-/// How many of a feed's oldest changes one scan reads. A seek costs as much as reading a hundred,
-/// and a full feed evicts one for each new change.
+/// A full feed evicts one change for each new one, and a seek costs as much as reading a hundred.
+/// So one scan reads this many of the oldest changes, and caches them.
 const READ_AHEAD: usize = 32;
 
 const _: () = assert!(FEED_EVENTS_PER_TENANT_MAX >= 2, "evicting the oldest event needs a next one");

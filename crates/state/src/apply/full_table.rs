@@ -1,8 +1,9 @@
-//! Decides which requests still run when their tenant has reached its limit of remembered requests
-//! (see `requests.rs`).
+//! A region remembers each recent request with its answer, for retries (`requests.rs`). This file
+//! decides which requests still run when a tenant's table of them is full.
 //!
 //! No remembered request can be evicted early to make room, because its retry would run a second
-//! time. So from log format [`REQUEST_RESERVES`], two kinds of requests may exceed the limit:
+//! time. So once the region's log format (its feature level) is [`REQUEST_RESERVES`], two kinds of
+//! requests may exceed the limit:
 //!
 //! - Each credential has a reserve of [`REQUESTS_RESERVED_PER_CREDENTIAL`] requests in ten minutes.
 //! - A request that only revokes or erases always runs. Its answer is remembered if it removed
@@ -21,8 +22,8 @@ use crate::keys::records::Reserve;
 use crate::keys::{CREDENTIALS, RESERVES, VERSIONS};
 use crate::{Caller, Command, Fatal, REQUEST_RESERVES, Reject};
 
-/// No reserve is used in a table of this size. Only a tenant that keeps replacing its credentials
-/// reaches it.
+/// When a tenant's table reaches this size, reserves are refused too. Only a tenant that keeps
+/// replacing its credentials, and so gets fresh reserves, reaches it.
 const REQUESTS_WITH_RESERVES_MAX: u32 = 2 * REQUESTS_PER_TENANT_MAX;
 
 // A request is remembered for up to 11 minutes, which overlap three periods of a reserve.
@@ -58,7 +59,7 @@ impl Txn<'_> {
         self.overlay.put(RESERVES, id, &Reserve { used: reserve.used + 1, ..reserve })
     }
 
-    /// The use of a reserve in the current period. The log's time can also move back.
+    /// The use of a reserve in the current ten minutes. `abs_diff` allows for a clock set back.
     fn reserve(&mut self, id: AccessKeyId) -> Result<Reserve, Fatal> {
         let now_ms = self.now_ms;
         let is_current = |it: &Reserve| it.since_ms.abs_diff(now_ms) <= REQUEST_AGE_MS_MAX.unsigned_abs();
@@ -66,8 +67,8 @@ impl Txn<'_> {
         Ok(current.unwrap_or(Reserve { since_ms: now_ms, used: 0 }))
     }
 
-    /// Whether the command can change the state only by removing something. A purge that also
-    /// stores new content counts while there is an earlier payload to erase.
+    /// Whether the command can change the state only by removing something. An update that purges
+    /// earlier payloads counts even with new content, if there is one to erase.
     fn only_removes(&mut self, command: &Command) -> Result<bool, Fatal> {
         Ok(match (&command.kind, &command.tenant) {
             (SetCredentialDisabled { disabled: true, .. } | DeleteCredential { .. }, _)

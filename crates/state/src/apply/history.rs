@@ -1,12 +1,13 @@
-//! Keeps the payloads that updates and deletes replace, and rolls secrets back to them.
+//! Keeps the payloads that updates and deletes replace (*versions*), and rolls secrets back.
 //!
 //! - Keeping a payload never refuses a write. At the limit of a name, its oldest version is erased.
 //!   At the limit of a tenant, the namespace with the most versions loses its oldest.
-//! - A version stays sealed for its old uid and generation, and counts as a use of its seed.
-//! - A rollback is an ordinary update or create with a copy that the proposer sealed. The version
-//!   must still exist at that place in the log, so a purge that comes first wins.
-//! - The log time stands still in an idle region, so the leader proposes to drop expired versions.
-//!   It also drops those from before history was turned off. Both kinds are already unusable.
+//! - A version stays sealed (encrypted) for its old uid and generation, so its encryption seed
+//!   counts as in use.
+//! - A rollback is an ordinary update or create with a copy that the proposing node encrypted. The
+//!   version must still exist at that place in the log, so a purge that comes first wins.
+//! - The state machine has no clock of its own, so the leader proposes to drop expired versions. It
+//!   also drops those from before history was turned off. Both kinds are already unusable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -41,7 +42,7 @@ impl Txn<'_> {
         Outcome::HistorySet
     }
 
-    /// The origin of a payload that this entry stores.
+    /// The revision, time and author of a payload that this entry stores; `None` without history.
     pub(super) fn new_origin(&self, author: &PrincipalName) -> Option<Origin> {
         self.header.keeps_history.then(|| Origin {
             revision: self.entry_revision,
@@ -79,7 +80,8 @@ impl Txn<'_> {
         let version = version.ok_or(Reject::VersionNotFound { revision: to_revision })?;
         let source = version.origin.revision;
 
-        // The proposer copied another version, or prepared an update of a secret that is gone.
+        // The proposer must prepare the copy again (`Reseal`) if it copied another version, or
+        // prepared an update of a secret that is gone.
         let fits =
             |copy: &&SealedPayload| rollback.source == source && (current.is_some() || copy.generation == 1);
         let Some(copy) = payload.as_ref().filter(fits) else {
@@ -113,7 +115,7 @@ impl Txn<'_> {
         })
     }
 
-    /// Keeps or releases the current payload. The caller then overwrites or deletes the secret.
+    /// Moves the current payload to the history or drops it, before an update or a delete.
     pub(super) fn retire_payload(
         &mut self,
         path: SecretPath<'_>,
@@ -181,7 +183,7 @@ impl Txn<'_> {
         Ok(Outcome::VersionDropped)
     }
 
-    /// Reseals an earlier payload, which may have been current when the proposer read it.
+    /// Replaces a version's ciphertext. It may have been current when the proposer read it.
     pub(super) fn reseal_version(
         &mut self,
         path: SecretPath<'_>,
@@ -328,8 +330,8 @@ impl Txn<'_> {
     }
 }
 
-/// Adds the registries that `earlier` marks as personal logins to the mark in `current`. Returns
-/// `None` if `earlier` has no mark. Without its mark, one user's login could serve all others.
+/// The annotation `PERSONAL_LOGINS` lists the registries whose logins are chosen last. This adds
+/// `earlier`'s list, if any, to `current`'s, so that a restored login does not serve all users.
 fn with_personal_logins(
     current: &Annotations,
     earlier: &Annotations,

@@ -1,11 +1,11 @@
 //! Registers and deletes machines, and tracks the active kubelet of each.
 //!
 //! A machine must never have two active kubelets. A new kubelet names the one that it replaces, and
-//! is refused if a different one is active. The proposer decides whether the old one has timed out
-//! or exited, because heartbeats are not in the log.
+//! is refused if a different one is active. The proposing node decides whether the old one has
+//! timed out or exited, because heartbeats are not in the log.
 //!
-//! A deleted machine stays until its last pod is released. Each release is a separate entry: a feed
-//! takes one change per entry, and releasing 10,000 pods in one would stall the region.
+//! A deleted machine stays until its last pod is released. Each release is a separate log entry:
+//! watches see one change per entry, and releasing 10,000 pods in one would stall the region.
 
 use pi_types::Labels;
 use pi_types::credential::NodeName;

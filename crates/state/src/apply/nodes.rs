@@ -1,4 +1,4 @@
-//! Applies membership entries, reserves node ids and raises the log format.
+//! Applies membership entries, reserves node ids and raises the log format (the feature level).
 //!
 //! Raft tracks the current members. The state only records which ids were reserved or used, so that
 //! a removed node's id is never reused.
@@ -34,8 +34,8 @@ impl Txn<'_> {
 
     /// Applies the first membership entry of a new Raft group that takes over this state.
     ///
-    /// Revisions jump above any that the old group may have issued. Audit heads are deleted,
-    /// because the new nodes start new trails. The old heads remain in the backup.
+    /// This follows a restore or a recovery. Revisions jump above any that the old group may have
+    /// issued. The heads (last hashes) of the audit logs are deleted, as new nodes start new logs.
     pub fn start_new_group(
         &mut self,
         index: u64,
@@ -80,6 +80,7 @@ impl Txn<'_> {
 
     /// The format never decreases, because the log may already hold entries that need it.
     pub(super) fn raise_format(&mut self, format: u32) -> Outcome {
+        // From this format on, `requests.rs` tracks the times of evicted request ids.
         if format >= CLOCKS_MAY_GO_BACK && self.header.log_format < CLOCKS_MAY_GO_BACK {
             self.start_tracking_forgotten();
         }

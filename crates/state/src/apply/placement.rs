@@ -17,14 +17,14 @@ impl Txn<'_> {
     pub(super) fn place_pod(&mut self, path: PodPath<'_>, uid: Uid, placement: &Placement) -> Handled {
         let mut pod = self.overlay.get(PODS, path)?.filter(|pod| pod.uid == uid).ok_or(Reject::NotPlaced)?;
 
-        // The scheduler decided on an older state, so the pod may have moved since.
+        // The pod must still be where the scheduler saw it.
         let expected_node = match placement {
             Placement::Bind(_) | Placement::Pending(_) => None,
             Placement::Lost(node) | Placement::Released(node) => Some(node),
         };
         require(pod.status.node.as_ref() == expected_node, Reject::NotPlaced)?;
 
-        // The messages are stored, so every version must write the same bytes.
+        // The messages are stored, so rewording one would make replicas of two releases diverge.
         let (kind, reason, message) = match placement {
             Placement::Bind(node) => {
                 self.bind_pod(path, &mut pod, node)?;
@@ -57,7 +57,7 @@ impl Txn<'_> {
         let source = "region".to_owned();
         let now_ms = self.now_ms;
         let event = Event { kind, reason, message, source, first_ms: now_ms, last_ms: now_ms, count: 1 };
-        // Only the text of `Pending` can be too long, and that branch has written nothing.
+        // A refusal must precede all writes. Only `Pending` can fail here, and it wrote nothing.
         event.check()?;
 
         self.add_events(path, &[event])?;
@@ -137,7 +137,7 @@ fn mark_lost(status: &mut Status, node: &NodeName) {
     status.reason = "NodeLost".to_owned();
     status.message = format!("machine {node} has not been heard of; what became of the pod is unknown");
     if status.check().is_err() {
-        // The kubelet's texts leave no room for the message, and they are outdated now.
+        // The kubelet's texts and this message exceed the size limit. Drop the outdated texts.
         status.containers.clear();
         status.conditions.retain(|condition| condition.kind == POD_SCHEDULED);
     }

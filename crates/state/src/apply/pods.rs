@@ -81,7 +81,7 @@ impl Txn<'_> {
         Ok(Outcome::PodDeleted { pod, used, quota })
     }
 
-    /// Stores a kubelet's report. Repeating it changes nothing, and events alone move no revision.
+    /// Stores a kubelet's report. Repeating it changes nothing, and new events alone wake no watch.
     pub(super) fn set_pod_status(&mut self, path: PodPath<'_>, uid: Uid, report: &PodReport) -> Handled {
         let pod = self.overlay.get(PODS, path)?.filter(|pod| pod.uid == uid).ok_or(Reject::PodNotFound)?;
         if let (Some(instance), Some(node)) = (report.instance, &pod.status.node) {
@@ -110,7 +110,7 @@ impl Txn<'_> {
         Ok(Outcome::PodSet { pod, changed: true })
     }
 
-    /// Appends events. A recurring event is counted, unless its time shows that it is a retry.
+    /// Appends events. A repeated one raises the stored count, unless it is no newer (a retry).
     pub(super) fn add_events(&mut self, path: PodPath<'_>, new: &[Event]) -> Result<(), Fatal> {
         if new.is_empty() {
             return Ok(());

@@ -9,7 +9,7 @@ use crate::Outcome;
 impl Txn<'_> {
     /// Sets the given quotas. A quota below the current use deletes nothing, but refuses creates.
     ///
-    /// Users see their quotas, so a change moves the revision. It appears in no feed.
+    /// Users see their quotas, so a change advances the region's revision. No watch reports it.
     pub(super) fn set_quota(
         &mut self,
         tenant: &TenantId,

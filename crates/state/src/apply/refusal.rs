@@ -47,7 +47,7 @@ pub(crate) fn require(condition: bool, otherwise: Reject) -> Result<(), Stop> {
     if condition { Ok(()) } else { Err(otherwise.into()) }
 }
 
-/// Refuses a value that the proposer should have validated.
+/// Refuses a value that the proposing node should have validated.
 pub(crate) fn invalid<T>(field: &str, reason: impl Into<String>) -> Result<T, Stop> {
     Err(Invalid::new(field, reason).into())
 }

@@ -1,9 +1,9 @@
 //! Idempotency: remembers answers by request id, so that no request runs twice.
 //!
-//! A request id (UUIDv7) contains the client's time, and a command carries the proposer's. The *log
-//! time* is the latest proposer time accepted so far. The *window* reaches from
-//! [`REQUEST_AGE_MS_MAX`] before to [`REQUEST_AHEAD_MS_MAX`] after the later of log time and
-//! proposer time.
+//! A request id (UUIDv7) contains the client's time, and a command carries the time of the node
+//! that proposed it (the *proposer*). The *log time* is the latest proposer time accepted so far.
+//! The *window* reaches from [`REQUEST_AGE_MS_MAX`] before to [`REQUEST_AHEAD_MS_MAX`] after the
+//! later of log time and proposer time.
 //!
 //! - A request inside the window runs once, and its answer is kept while it is inside. It does not
 //!   run if an earlier answer may have been evicted ([`Forgotten`]).
@@ -12,12 +12,12 @@
 //!   have run ([`Reject::RequestTooOld`]) or never ran.
 //! - The log time moves back when fast clocks are corrected: client and proposer agree on a time
 //!   more than [`REQUEST_AHEAD_MS_MAX`] earlier, and no request from that time was evicted.
-//! - Commands that are safe to repeat ([`request::target`]) are not remembered, checked or allowed
-//!   to move the log time. A node's own command takes both times from one clock, so they would
-//!   always agree.
+//! - Commands that are safe to repeat ([`request::target`]) are not remembered or checked, and do
+//!   not move the log time. A node's own command is one: its two times come from one clock, so
+//!   their agreement proves nothing.
 //!
-//! Below log format [`CLOCKS_MAY_GO_BACK`], every command's time is checked, the log time never
-//! moves back, and every request before the window counts as forgotten.
+//! Until the log format (feature level) is [`CLOCKS_MAY_GO_BACK`], every command's time is checked,
+//! the log time never moves back, and requests before the window count as evicted.
 //!
 //! Each tenant may have [`REQUESTS_PER_TENANT_MAX`] remembered requests. At that limit its table is
 //! *full*, and new requests are refused, with the exceptions in `full_table.rs`.
@@ -72,8 +72,8 @@ impl Txn<'_> {
     /// Decides whether a request may run, and sets the entry's time.
     pub(super) fn admit(&mut self, command: &Command) -> Result<Admitted, Stop> {
         let target = request::target(command);
-        // The command that raises the format already follows the new rules. It is the way out if
-        // wrong clocks moved the log's time under the old ones.
+        // The command that raises the format to `CLOCKS_MAY_GO_BACK` skips the check too. Otherwise
+        // a log time that fast clocks had advanced would refuse the command that resets it.
         if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
             self.now_ms = command.time_ms;
             return Ok(Admitted::New(Place::Table));
@@ -88,7 +88,7 @@ impl Txn<'_> {
         self.header.log_time_ms = self.now_ms;
         self.evict_old(EVICTION_SLACK_MS)?;
 
-        // A retry gets its first answer. If that may be evicted, the request must not run again.
+        // A retry gets its first answer. If that may be gone, the request must not run again.
         let Some(target) = target else { return Ok(Admitted::New(Place::Table)) };
         if let Some(first) = self.overlay.get(REQUESTS, command.request_key())? {
             return Ok(Admitted::Retry(Box::new(replay(first, target).ok_or(Reject::RequestReused)?)));
@@ -163,8 +163,8 @@ impl Txn<'_> {
         }))
     }
 
-    /// Starts tracking forgotten requests when the log format is raised. Under the older format,
-    /// every request before the window may have been evicted.
+    /// Initializes `header.forgotten`, the time spans whose requests may have been evicted. Older
+    /// log formats did not record them, so every time before the window is included.
     ///
     /// If fast clocks had advanced the log time, it is reset, and every request up to the end of
     /// the current window counts as forgotten. Requests made by the fast clocks may have been

@@ -1,7 +1,7 @@
-//! Creates, updates, deletes and reseals secrets.
+//! Creates, updates and deletes secrets, and reseals them (encrypts them under another seed).
 //!
-//! The checks here are authoritative, because they run in log order. The proposer repeats most of
-//! them only to fail early.
+//! The checks here are authoritative, because they run in log order. The node that proposes a
+//! command (the *proposer*) runs most of them too, but only to fail early.
 
 use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
 use pi_types::{Annotations, Labels, Namespace, SecretName, SeedId, TenantId, Uid};
@@ -24,7 +24,7 @@ pub(crate) struct Update<'a> {
     pub labels: &'a Option<Labels>,
     pub annotations: &'a Option<Annotations>,
     pub earlier: Earlier,
-    /// The origin of the new payload, if the region keeps history.
+    /// The revision, time and author of the new payload, if the region keeps history.
     pub origin: Option<Origin>,
 }
 
@@ -40,8 +40,8 @@ pub(crate) struct Current {
 pub(crate) enum Earlier {
     /// Adds the old payload to them.
     Keep,
-    /// For a rollback: adds the old payload, and removes the version with this end revision, which
-    /// becomes the current payload. So rolling back repeatedly evicts nothing.
+    /// For a rollback: adds the old payload, and removes the one that was replaced at this
+    /// revision, which becomes current again. So rolling back repeatedly evicts nothing.
     Swap(u64),
     /// Erases them all.
     Purge,
@@ -190,8 +190,8 @@ impl Txn<'_> {
     }
 
     /// Replaces a payload with the same plaintext under another seed. Users see no change, except
-    /// that a secret without a summary gets one. The feed reports that. The secret keeps its
-    /// revision, so a caller's precondition still holds.
+    /// that a secret without a summary (its registries and expiry) gets one, which watches report.
+    /// The secret keeps its revision, so a caller's precondition still holds.
     pub(super) fn reseal(&mut self, path: SecretPath<'_>, old_seed: SeedId, new: &SealedPayload) -> Handled {
         let is_target =
             |Current { secret, .. }: &Current| secret.uid == new.uid && secret.generation == new.generation;

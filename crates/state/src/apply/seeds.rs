@@ -1,4 +1,5 @@
-//! Adds and retires wrapped seeds, and counts the payloads that are sealed with each.
+//! Adds and retires encryption seeds, and counts the payloads that are encrypted with each. A seed
+//! is the random value from which payload keys derive. It is stored *wrapped*: encrypted by a KMS.
 //!
 //! A payload is accepted only if its seed exists, and a seed is retired only if no payload uses
 //! it. So no race leaves a payload without its seed. Once the region has a seed, it accepts no
@@ -14,8 +15,8 @@ use crate::keys::records::{Security, SeedUses, StoredSeed};
 use crate::keys::{SECURITY, SEED_USES, SEEDS};
 use crate::{Fatal, Outcome, Reject, WrappedSeed, codec};
 
-/// A seed's count; `None` if it has no record. Counts bypass the overlay until the transaction
-/// ends, so no other code may touch their keys.
+/// A seed's number of payloads; `None` if it has no record. Counts bypass the write buffer until
+/// the transaction ends, so no other code may touch their keys.
 pub(crate) struct CachedUses {
     stored: Option<u64>,
     current: Option<u64>,
@@ -36,7 +37,7 @@ impl Txn<'_> {
             );
         }
 
-        // A known seed was wrapped with another key. The active seed stays the same.
+        // A known seed was only wrapped with another key. New payloads keep using the same seed.
         let security = self.security()?;
         let active = security.active_seed;
         if let Some(old) = self.overlay.get(SEEDS, id)? {

@@ -1,8 +1,8 @@
 //! Keeps a tenant's changes of its own credentials within the rights of the caller.
 //!
-//! Such a command names the tenant, so its answer is remembered in that tenant's table and cannot
-//! fill the table that operators need. `authorize` has checked the role `manage`, which is never
-//! limited to namespaces.
+//! Such a command names the tenant, so its answer counts against that tenant's limit of answers
+//! stored for retries, not against the operators'. `authorize` has already checked the role
+//! `manage`, which is never limited to namespaces.
 //!
 //! **Invariant:** a credential that a tenant creates, enables or gives roles to has no role that
 //! the caller lacks, lacks the role `manage`, and expires no later than the caller. Disabling and

@@ -1,8 +1,8 @@
-//! A write-back cache of the tenants' records. The region's own record has the empty name.
+//! A write-back cache of the tenants' records. The record with the empty name is the region's.
 //!
 //! The records bypass the transaction's write buffer ([`Overlay`]) until the transaction ends, so
 //! no other code may touch their keys. They stay cached for the next transaction: every change
-//! needs its tenant's record, and reading it from the state always goes to a file.
+//! needs its tenant's record, and reading it from the state always reads a RocksDB file.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ use crate::overlay::Overlay;
 use crate::{Fatal, Read, codec};
 
 /// The cache is cleared above this many records. They take about 1 MB, plus up to 8 MB for
-/// [`CachedTenant::oldest`]. If more tenants write in turn, most of `oldest` is discarded unused.
+/// [`CachedTenant::oldest`]. With more active tenants, most of `oldest` is cleared before its use.
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]

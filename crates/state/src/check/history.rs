@@ -1,4 +1,4 @@
-//! Checks earlier payloads against their index and the counts of namespaces and tenants.
+//! Checks earlier payloads (*versions*) against their index and the counts that refer to them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::keys::records::IndexedVersion;
 use crate::keys::{TENANTS, VERSION_SHARES, VERSIONS, VERSIONS_BY_AGE, header};
 use crate::{Fatal, Header, PAYLOAD_HISTORY, Read};
 
-/// Adds the versions to the payloads of their seeds. Returns the number of keys that it checked.
+/// Counts each version for its encryption seed in `payloads_by_seed`. Returns the keys checked.
 pub(super) fn check(
     state: &dyn Read,
     header: &Header,

@@ -1,4 +1,4 @@
-//! Checks credentials, seeds, audit heads and node ids against their indexes and counts.
+//! Checks credentials, encryption seeds, audit log heads and node ids against indexes and counts.
 
 use std::collections::BTreeMap;
 

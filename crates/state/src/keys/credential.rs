@@ -1,7 +1,7 @@
 //! The stored form of a credential.
 //!
-//! The record leaves out the access key, which is its key. A remembered answer holds the pair of
-//! access key and record, through [`encode()`] and [`decode()`].
+//! The record leaves out the access key, which is its key. An answer that is stored for retries
+//! needs both, and encodes the pair through [`encode()`] and [`decode()`].
 
 use minicbor::encode::{Error, Write};
 use minicbor::{Decode, Decoder, Encode, Encoder};

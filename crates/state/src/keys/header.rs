@@ -29,14 +29,14 @@ pub struct Header {
     /// `apply/requests.rs`.
     #[n(2)]
     pub log_time_ms: i64,
-    /// The digest of the state; it finds divergence, not tampering.
+    /// The checksum of the state; it finds divergence, not tampering.
     #[cbor(n(3), with = "minicbor::bytes")]
     pub digest: [u8; 16],
     /// The newest command format allowed in the log, which every node supports; 0 if never set.
     #[cbor(n(5), with = "codec::optional", has_nil)]
     pub log_format: u32,
-    /// A lower bound of all remembered request ids. It lets eviction skip its scan when nothing has
-    /// expired, and avoid the tombstones of earlier evictions.
+    /// A lower bound of the request ids whose answers are stored for retries. It lets eviction skip
+    /// its scan when nothing has expired, and avoid RocksDB's tombstones of earlier evictions.
     #[cbor(n(4), with = "minicbor::bytes")]
     pub(crate) requests_from: [u8; 16],
     /// The time spans of evicted requests. Tracked from log format 6 on.

@@ -81,7 +81,7 @@ pub(crate) struct Share {
     /// The number of earlier payloads; at least 1.
     #[n(0)]
     pub versions: u32,
-    /// A lower bound of their keys in the index by age. A scan from it skips most tombstones.
+    /// A lower bound of their keys in the index by age. A scan from it skips most deleted keys.
     #[n(1)]
     pub from: u64,
     /// The last revision that added one.
@@ -89,7 +89,7 @@ pub(crate) struct Share {
     pub last: u64,
 }
 
-/// The requests that a credential made while their table was full.
+/// The requests that a credential made while its tenant was at its limit of remembered requests.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Reserve {
     /// The log's time at the first of them.
@@ -99,7 +99,7 @@ pub(crate) struct Reserve {
     pub used: u32,
 }
 
-/// The number of payloads that are sealed with a seed.
+/// The number of payloads that are encrypted with an encryption seed.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) struct SeedUses(#[n(0)] pub u64);
 
@@ -120,7 +120,7 @@ pub struct AuditHead {
     pub time_ms: i64,
 }
 
-/// The default value is not stored.
+/// The region's credential count and active encryption seed. The default value is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Security {
     /// The number of credentials, including deleted operators.

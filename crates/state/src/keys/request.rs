@@ -1,4 +1,4 @@
-//! A remembered request: what its id was used for, and the answer.
+//! A remembered request: what its id was used for (its *target*), and the answer for a retry.
 
 use std::borrow::Cow;
 
@@ -76,8 +76,8 @@ pub(crate) enum Method {
 
 /// The command's target, or `None` if its answer is not remembered.
 ///
-/// Commands of nodes and kubelets are safe to repeat, or name the state that they expect. There
-/// can also be as many of them as there are secrets.
+/// Commands of nodes and kubelets need no stored answer: they are safe to repeat, or name the state
+/// that they expect. A key rotation also sends one for each secret, which could fill the table.
 pub(crate) fn target(command: &Command) -> Option<RequestSubject<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {

@@ -1,7 +1,7 @@
-//! The stored form of a secret: its metadata, followed by its sealed payload.
+//! The stored form of a secret: its metadata, followed by its sealed (encrypted) payload.
 //!
-//! Both share one key, so a create writes once, an access reads once, and they cannot disagree.
-//! Readers of the metadata skip the payload, which has at most 4 KB.
+//! Both share one key, so a create writes once, reading a payload takes one lookup, and they cannot
+//! disagree. Readers of the metadata skip the payload, which has at most 4 KB.
 
 use minicbor::{Decode, Decoder, Encode};
 use pi_types::SeedId;
@@ -19,7 +19,7 @@ pub(crate) struct StoredPayload<'a> {
     pub sealed: &'a [u8],
     #[cbor(n(1), with = "codec::optional", has_nil)]
     pub seed_id: SeedId,
-    /// Stored only while the region keeps history.
+    /// The payload's revision, time and author. Stored only while the region keeps history.
     #[n(2)]
     pub origin: Option<Origin>,
 }

@@ -1,4 +1,5 @@
-//! A tenant's record: its quotas, its counts and the bounds of its feeds.
+//! A tenant's record: its quotas, its counts and the bounds of its two *feeds*, which hold the
+//! latest changes of its secrets and of its pods for watches.
 
 use minicbor::{Decode, Encode};
 use pi_types::limits::{PODS_QUOTA_DEFAULT, SECRETS_QUOTA_DEFAULT};
@@ -13,7 +14,7 @@ pub(crate) struct Tenant {
     pub secrets_max: Option<u32>,
     #[n(1)]
     pub secrets: u32,
-    /// The number of remembered requests.
+    /// The number of requests whose answers are stored for retries.
     #[n(2)]
     pub requests: u32,
     // Fields 3 to 6 are the `Bounds` of the secrets' feed, stored without nesting.

@@ -1,4 +1,5 @@
-//! Reads of the change feeds, for watches.
+//! Reads of the change feeds, for watches. A feed holds the latest changes of a tenant's secrets or
+//! pods, by revision. `compacted` in its bounds is the revision of the last evicted change.
 
 use pi_types::TenantId;
 use pi_types::limits::FEED_EVENTS_PER_TENANT_MAX;

@@ -1,4 +1,4 @@
-//! Reads of earlier payloads. They include unusable versions that the leader has not dropped yet.
+//! Reads of earlier payloads (*versions*), including expired ones that the leader has not dropped.
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId, Uid};
 
@@ -12,9 +12,9 @@ use crate::{Fatal, Header, Origin, Read, SecretMeta, Version};
 pub struct VersionId {
     /// The secret's full name.
     pub place: SecretPlace,
-    /// The uid that the payload is sealed for.
+    /// The secret's uid when it had the payload.
     pub uid: Uid,
-    /// The generation that the payload is sealed for.
+    /// The secret's generation (its count of payloads) when it had the payload.
     pub generation: u64,
 }
 
@@ -94,7 +94,7 @@ pub fn versions(
     Ok(VERSIONS.get(state, (tenant, namespace, name))?.unwrap_or_default())
 }
 
-/// Scans the next `scan_max` names of the region for earlier payloads not sealed with `seed_id`.
+/// Scans the next `scan_max` names for versions that use an encryption seed other than `seed_id`.
 pub fn versions_to_reseal(
     state: &dyn Read,
     seed_id: &SeedId,

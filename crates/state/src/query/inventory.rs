@@ -1,4 +1,4 @@
-//! Describes a state that is only available as a stream of pairs, such as a backup.
+//! Describes a state that is only available as a stream of key-value pairs, such as a backup.
 
 use pi_types::TenantId;
 use pi_types::credential::CredentialRecord;
@@ -11,13 +11,13 @@ use crate::{Fatal, Header, Ops};
 /// What a state holds, without its secrets and pods.
 #[derive(Clone, Debug)]
 pub struct Inventory {
-    /// Whether history is on.
+    /// Whether the region keeps earlier payloads.
     pub keeps_history: bool,
     /// The tenants that have a secret or an earlier payload, ordered by name.
     pub holdings: Vec<Holding>,
     /// All credentials, ordered by access key.
     pub credentials: Vec<CredentialRecord>,
-    /// The seeds that the payloads are sealed with.
+    /// The encryption seeds, from which the payloads' keys are derived.
     pub seeds: Seeds,
 }
 
@@ -28,7 +28,7 @@ pub struct Holding {
     pub tenant: TenantId,
     /// The number of secrets.
     pub secrets: u32,
-    /// The number of earlier payloads, including unusable ones that are not erased yet.
+    /// The number of earlier payloads, including expired ones that are not erased yet.
     pub versions: u32,
 }
 

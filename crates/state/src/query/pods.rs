@@ -18,7 +18,7 @@ pub type PodListQuery<'a> = ListQuery<'a, PodName>;
 /// The full name of a pod.
 pub type PodPlace = Place<PodName>;
 
-/// A pod with its full name.
+/// A pod with its full name. Despite the type's name, [`unbound_pods`] returns it too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundPod {
     /// The pod's tenant, namespace and name.

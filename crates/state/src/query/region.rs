@@ -1,4 +1,4 @@
-//! Reads of the region's own records: credentials, seeds, audit heads and node ids.
+//! Reads of the region's own records: credentials, encryption seeds, audit log heads and node ids.
 
 use pi_types::credential::{AccessKeyId, CredentialRecord};
 use pi_types::{SeedId, TenantId};
@@ -38,9 +38,9 @@ pub struct Seed {
     pub id: SeedId,
     /// The seed, encrypted by the KMS.
     pub wrapped: WrappedSeed,
-    /// The log's time when it was added, in milliseconds since 1970.
+    /// The region's time when it was added, in milliseconds since 1970.
     pub created_ms: i64,
-    /// The number of payloads that are sealed with the seed.
+    /// The number of payloads that are encrypted with the seed.
     pub payloads: u64,
 }
 
@@ -73,7 +73,7 @@ pub fn credentials(
     })
 }
 
-/// The region's seeds and how many payloads are sealed with each.
+/// The region's seeds and how many payloads are encrypted with each.
 pub fn seeds(state: &dyn Read) -> Result<Seeds, Fatal> {
     let active =
         SECURITY.get(state, ())?.map(|security| security.active_seed).filter(|id| *id != SeedId::NONE);
@@ -86,7 +86,7 @@ pub fn seeds(state: &dyn Read) -> Result<Seeds, Fatal> {
     Ok(Seeds { active, seeds, unsealed: uses(SeedId::NONE)? })
 }
 
-/// The head of each node's audit log, ordered by node id.
+/// The head (last committed record) of each node's audit log, ordered by node id.
 pub fn audit_heads(state: &dyn Read) -> Result<Vec<AuditHead>, Fatal> {
     AUDIT_HEADS.all().take(state, usize::MAX, |key, value| {
         Ok(Some(AuditHead { node_id: AUDIT_HEADS.decode_key(key)?, ..AUDIT_HEADS.decode(key, value)? }))

@@ -1,4 +1,4 @@
-//! Reads of secrets and their sealed payloads.
+//! Reads of secrets and their sealed (encrypted) payloads.
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId};
 
@@ -12,7 +12,7 @@ pub type SecretPlace = Place<SecretName>;
 /// One batch of [`payloads_to_reseal`] or [`payloads_without_summary`].
 #[derive(Clone, Debug)]
 pub struct ResealBatch {
-    /// The payloads that need resealing.
+    /// The payloads that must be encrypted again.
     pub found: Vec<(SecretPlace, SealedPayload)>,
     /// The `after` of the next call; `None` at the end.
     pub next: Option<SecretPlace>,
@@ -57,7 +57,7 @@ pub fn usage(state: &dyn Read, tenant: &TenantId) -> Result<Usage, Fatal> {
     Ok(Usage { used: record.secrets, quota: record.secrets_quota() })
 }
 
-/// Scans the next `scan_max` secrets of the region for payloads not sealed with `seed_id`.
+/// Scans the next `scan_max` secrets for payloads that use an encryption seed other than `seed_id`.
 pub fn payloads_to_reseal(
     state: &dyn Read,
     seed_id: &SeedId,
@@ -67,7 +67,7 @@ pub fn payloads_to_reseal(
     scan_payloads(state, after, scan_max, |_, sealed_with| sealed_with != *seed_id)
 }
 
-/// Scans the next `scan_max` secrets of the region for those that have no summary.
+/// Scans the next `scan_max` secrets for those whose metadata lacks the registries and expiry time.
 pub fn payloads_without_summary(
     state: &dyn Read,
     after: Option<&SecretPlace>,

@@ -64,7 +64,7 @@ fn with_credentials(
     })
 }
 
-/// A tenant's record also outlasts its objects, because it has the bounds of its feeds.
+/// Skips records that remain only for watches and retries after a tenant's objects are deleted.
 fn with_objects_or_quota(
     state: &dyn Read,
     after: Option<&TenantId>,
