@@ -1,4 +1,4 @@
-//! The name of a credential that a manifest declares, and the access key that follows from it.
+//! The name of a credential that a YAML manifest declares, and the access key (its public id).
 //!
 //! The access key is a hash of the name. So it is equal in all regions, outlasts the loss of a
 //! region, and needs no stored index. It is also predictable: a caller that may create the tenant's
@@ -27,7 +27,7 @@ impl DeclaredName {
         Ok(Self { tenant, name: name.parse()? })
     }
 
-    /// The name of a credential, if it has an issuer and the access key that follows from its name.
+    /// The name of a credential, if it uses OIDC and its access key is the hash of its name.
     pub fn of(access_key: &AccessKeyId, principal: &str, grant: &Grant) -> Option<Self> {
         let name = Self::new(grant.tenant()?.clone(), principal).ok()?;
         (grant.binding().is_some() && name.access_key() == *access_key).then_some(name)

@@ -28,8 +28,7 @@ pub use verifier::{Credentials, Verified, Verifier, check_record};
 
 /// Maximum lifetime of a token, in seconds.
 pub const LIFETIME_S_MAX: i64 = 300;
-/// The largest error of a client's clock that a [`Correction`] makes up for, in seconds: 10 minutes
-/// and a margin.
+/// The largest skew of a client's clock that a [`Correction`] offsets, in seconds: 11 minutes.
 pub const CORRECTION_S_MAX: i64 = 660;
 /// Longer tokens are refused without parsing. Ours have about 350 bytes, and at most 650.
 pub const TOKEN_BYTES_MAX: usize = 2_048;

@@ -10,7 +10,7 @@
 //!
 //! - **Invariant:** keys come only from the issuer that the credential names. A token selects one
 //!   of them, and never supplies a key or a URL.
-//! - **Invariant:** a token is accepted only if the credential binds a claim that names its owner.
+//! - **Invariant:** a token is accepted only if the credential requires a claim naming its owner.
 //! - **Invariant:** a token selects one credential, whatever other claims it has.
 
 mod claim;

@@ -32,8 +32,8 @@ use crate::tls::{Pair, PeerIdentity, dates, parse_name};
 pub const CA_CERTIFICATE_FILE: &str = "ca.crt";
 /// The CA's key.
 pub const CA_KEY_FILE: &str = "ca.key";
-/// The name by which scrapers verify monitoring listeners, whatever their addresses. No client
-/// can dial it, so a certificate with only this name cannot pass for a gateway's.
+/// The name by which metrics scrapers verify monitoring listeners, whatever their addresses. No
+/// client can dial it, so a certificate with only this name cannot pass for a gateway's.
 pub const MONITOR_NAME: &str = "pi-monitor.invalid";
 /// Ten years, because replacing a CA requires changes on every machine.
 const CA_DAYS: u32 = 3_650;

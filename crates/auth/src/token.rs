@@ -10,8 +10,8 @@ use zeroize::Zeroizing;
 
 use crate::validity::Audience;
 
-/// Enough for GitLab's 200 groups with paths of 110 characters, and well below the servers' header
-/// limit of 48 KiB.
+/// Enough for a GitLab token that lists 200 groups with paths of 110 characters, and well below the
+/// servers' header limit of 48 KiB.
 pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// A bearer token. No `Debug`, no `Display`, no `Serialize`; wiped when dropped.
@@ -21,7 +21,8 @@ pub struct Token(Kind);
 #[derive(Clone)]
 enum Kind {
     Text(Zeroizing<String>),
-    /// The released enum `pi_client::Credential` cannot gain a variant for a source.
+    /// A placeholder that carries a token source through the enum `pi_client::Credential`, which
+    /// cannot gain a variant without breaking released programs.
     Source(Arc<dyn TokenSource>),
 }
 
@@ -43,7 +44,7 @@ pub enum NoToken {
     Unavailable(String),
 }
 
-/// Gets an issuer's tokens for a client, and renews them.
+/// Gets OIDC tokens for a client, and renews them.
 pub trait TokenSource: Send + Sync {
     /// The cluster that the tokens are for.
     fn cluster(&self) -> &ClusterName;
@@ -93,7 +94,7 @@ impl Token {
         Self(Kind::Source(source))
     }
 
-    /// Where a client gets the token to send, unless it is this one.
+    /// The source to ask for the real token, if this is a placeholder from [`Token::from_source`].
     pub fn source(&self) -> Option<&dyn TokenSource> {
         match &self.0 {
             Kind::Text(_) => None,

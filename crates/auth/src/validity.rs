@@ -1,4 +1,4 @@
-//! Where and when a token is valid, whether a secret key or an issuer signed it.
+//! Where and when a token is valid, whether a client's secret key or an OIDC issuer signed it.
 
 use std::fmt;
 use std::str::FromStr;

@@ -49,7 +49,7 @@ pub enum Error {
         /// Seconds since the expiry.
         ago_s: i64,
     },
-    /// A refusal that only an issuer's token can get.
+    /// A refusal that only an OIDC token can get.
     #[error(transparent)]
     Issuer(#[from] crate::oidc::Error),
     /// The token is for another region or cluster.

@@ -14,16 +14,16 @@ use crate::{AccessKeyId, SecretKey, Token, bearer};
 const RENEW_AFTER_S: i64 = LIFETIME_S_MAX * 60 / 100;
 /// Maximum number of cached tokens. A client normally uses only a few regions.
 const AUDIENCES_MAX: usize = 64;
-/// A longer stamp is ignored. It comes through a gateway, and a real one has 54 bytes.
+/// A longer stamp (a node's signed time, sent with a refusal) is ignored. A real one has 54 bytes.
 const STAMP_BYTES_MAX: usize = 128;
 
-/// How a signer makes up for a wrong clock. No correction dates a token later than the own clock
-/// does, so a false one cannot yield a token for future use.
+/// How a signer corrects for a wrong local clock. A token is never dated later than the local
+/// clock, so a forged correction cannot obtain a token that is valid in the future.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Correction {
-    /// The own clock is ahead: tokens are dated back by this many seconds.
+    /// The local clock is ahead: tokens are dated back by this many seconds.
     Earlier(u16),
-    /// The own clock is behind: tokens contain this [stamp](super::stamp()) of a node.
+    /// The local clock is behind: tokens carry this [stamp](super::stamp()), a node's signed time.
     Stamp(String),
 }
 

@@ -1,9 +1,9 @@
-//! Stamps, with which a client whose clock is behind gets a token accepted.
+//! A node refuses the tokens of a client whose clock is behind as expired. A *stamp* fixes that.
 //!
 //! Such a client cannot simply sign with the time that a refusal reports: a compromised gateway
-//! could report a later time, and keep the token for then. The client therefore keeps its own time,
-//! and adds the stamp from the refusal. A stamp is a node's time with a MAC, like the server's
-//! nonce of RFC 9449. The node that issued it counts the token as issued at that time.
+//! could report a later time, and use the token at that time. The client therefore keeps its own
+//! time, and adds the stamp from the refusal. A stamp is a node's time with a MAC, like the
+//! server's nonce of RFC 9449. The node that issued it counts the token as issued at that time.
 //!
 //! **Invariant:** a stamp exists before the token that contains it, so it cannot make a token valid
 //! for longer than the maximum lifetime after the token was really signed.

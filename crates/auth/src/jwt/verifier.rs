@@ -27,7 +27,7 @@ pub trait Credentials: Send + Sync + 'static {
 pub struct Verified {
     /// The credential's current record. For writes, the state machine checks it again at apply.
     pub record: Arc<CredentialRecord>,
-    /// The token's expiry, in seconds since 1970. A watch outlives it and ends with the credential.
+    /// The token's expiry, in seconds since 1970. Open watches outlive it.
     pub expires_s: i64,
 }
 
@@ -77,7 +77,7 @@ impl<C: Credentials> Verifier<C> {
 
         let token = codec::parse(token)?;
         let record = self.credentials.lookup(&token.access_key_id).ok_or(Error::UnknownKey)?;
-        // Only its issuer's tokens prove such a credential, whatever key its record has.
+        // A credential with a binding accepts only OIDC tokens, whatever key its record has.
         if record.grant.binding().is_some() {
             return Err(Error::BadSignature);
         }

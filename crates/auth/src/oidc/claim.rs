@@ -7,11 +7,11 @@ use serde_json::Value;
 
 /// Longer values are cut in an error, which must fit into a response's headers.
 const SHOWN_CHARS_MAX: usize = 120;
-/// From here on, different integers parse to the same floating-point number.
+/// From this value upwards, different integers parse to the same floating-point number.
 const EXACT_FLOAT_END: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// The text of a string, a boolean or a number. `None` for other values, and for a number that
-/// parsing may have rounded to another owner's id.
+/// The text of a string, a boolean or a number. `None` for other values, and for a number so large
+/// that parsing may have rounded it, because it could then match another user's id.
 pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::String(text) => Some(text.into()),

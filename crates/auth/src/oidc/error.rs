@@ -110,7 +110,7 @@ pub enum Error {
         /// The issuer's setting.
         limit_s: i64,
     },
-    /// The token has expired, even allowing for clock skew. The caller's clock has no part in that.
+    /// The token has expired, even allowing for clock skew. The issuer set its times.
     #[error(
         "the OIDC token expired {ago_s} s ago (the allowed clock skew is {SKEW_S_MAX} s). Request a new token \
          from its issuer: a token in the variable PI_TOKEN is never renewed"
@@ -128,7 +128,7 @@ pub enum Error {
         /// Seconds until `iat` or `nbf`, whichever is later.
         ahead_s: i64,
     },
-    /// The token lacks a claim that the credential binds, or has another value.
+    /// The token lacks a claim that the credential requires, or has another value.
     #[error(
         "the token's claim `{name}` is {found}, but the credential requires another value. Compare it with \
          `claims` in the credential's file, and use a credential that was created for this job, pod or user"
@@ -139,7 +139,8 @@ pub enum Error {
         /// A description of the token's value: short, and without control characters.
         found: String,
     },
-    /// The issuer's settings have changed, so that the credential no longer binds an owner.
+    /// The credential requires none of the issuer's `owner_claims`, which identify whose token it
+    /// is, so it would accept any user of the issuer. That setting changed after its creation.
     #[error(
         "this credential is no longer accepted, because the settings of OIDC issuer {0} have changed. \
          Credentials must now check a claim that identifies the token's owner. Ask for a new credential"

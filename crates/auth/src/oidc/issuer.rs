@@ -1,8 +1,8 @@
-//! An issuer that a node trusts: what its claims mean, and its current keys.
+//! An OIDC issuer that a node trusts: what its claims mean, and its current keys.
 //!
-//! **Invariant:** a token's key counts as unpublished only after a fetch has succeeded that began
-//! after the node first saw that token. So neither a failed fetch nor other callers' tokens make
-//! the node refuse a new key for good.
+//! **Invariant:** the node refuses a token for an unknown key only after a successful fetch of the
+//! keys that began after it first saw that token. Until then the key may be new, so the caller is
+//! asked to retry.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ pub struct Trust {
     pub kind: Kind,
     /// The exact value of the claim `iss`.
     pub url: String,
-    /// A credential must bind at least one of these claims.
+    /// The claims that identify whose token it is. A credential must require at least one of them.
     pub owner_claims: Vec<String>,
     /// The longest accepted time from `iat` to `exp`, in seconds.
     pub lifetime_max_s: i64,
@@ -125,8 +125,7 @@ impl Issuer {
         &self.trust
     }
 
-    /// Sets keys from an earlier time, which prove nothing about others. They are used until
-    /// `end_ms`.
+    /// Sets keys that were saved earlier, for use until `end_ms`. It does not count as a fetch.
     pub fn set_keys(&self, set: KeySet, end_ms: i64) {
         *self.keys.write() = Some(CachedKeys { set, end_ms });
     }
@@ -153,7 +152,7 @@ impl Issuer {
         self.keys.read().as_ref().map(|held| held.end_ms)
     }
 
-    /// Ends the tokens that this issuer has verified, with this error.
+    /// Makes every token that this issuer has already verified fail with this error.
     pub(super) fn retire(&self, error: Error) {
         _ = self.retired.set(error);
     }
@@ -191,7 +190,7 @@ impl Issuer {
             },
         };
 
-        // A new key gets a new id. Without ids, a wrong signature is the only sign of a new key.
+        // If the token names a known key, the refusal is final. Otherwise the key may be new.
         let is_named = id.is_some() && matches!(found, Some(Some(_)));
         let refusal = if is_named { refusal } else { self.unless_in_doubt(refusal, hash, succeeded) };
         (self.request_keys)();

@@ -29,8 +29,8 @@ pub(super) struct Parsed<'a> {
 }
 
 impl<'a> Parsed<'a> {
-    /// `None` unless the token is a JWT that names an issuer or selects a credential, and was not
-    /// signed by a secret key.
+    /// `None` unless the token is a JWT that names an issuer, or whose audience names a credential.
+    /// Also `None` for Pi's own tokens, which have an access key as their `kid`.
     pub(super) fn read(token: &'a str) -> Option<Self> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
@@ -108,7 +108,7 @@ impl<'a> Parsed<'a> {
         all.map(Value::as_str).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// The credential that the first audience for `here` selects, or without `here` for any region.
+    /// The credential in the first audience `CLUSTER[/REGION]/CREDENTIAL`, for `here` if given.
     pub(super) fn access_key(&self, here: Option<&Audience>) -> Option<AccessKeyId> {
         self.audiences().into_iter().find_map(|text| {
             let (place, credential) = text.rsplit_once('/')?;

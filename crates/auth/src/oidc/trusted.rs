@@ -1,4 +1,4 @@
-//! The issuers that a node trusts, which a reload of its configuration replaces.
+//! The OIDC issuers that a node trusts, which a reload of its configuration replaces.
 //!
 //! **Invariant:** once [`Trusted::replace`] has returned, nothing that a removed or replaced issuer
 //! verified is accepted: neither a cached token nor a running request.
@@ -39,10 +39,10 @@ impl Trusted {
         issuer.ok_or_else(|| Error::UnknownIssuer(name.clone()))
     }
 
-    /// The credential that an operator has assigned to the first such audience of a token, and the
-    /// issuer that has this setting. The token is not verified.
+    /// An issuer's setting `audiences` maps audiences to credentials. Returns the credential for
+    /// the token's first audience that is mapped, and that issuer. The token is not verified.
     ///
-    /// An issuer with another URL is the last choice, so that the refusal names the claim `iss`.
+    /// Issuers whose URL differs from `iss` come last, so that the refusal can name the mismatch.
     pub(super) fn assigned(&self, token: &Parsed<'_>) -> Option<(AccessKeyId, Arc<Issuer>)> {
         let (all, url, audiences) = (self.0.load(), token.issuer(), token.audiences());
         let (own, others): (Vec<_>, _) = all.iter().partition(|issuer| Some(&*issuer.trust().url) == url);

@@ -1,4 +1,4 @@
-//! Verifies an issuer's token in a region, and returns the credential that it proves.
+//! Verifies an OIDC token in a region, and returns the credential that its audience selects.
 //!
 //! The order of checks is: size and format, algorithm, audience, credential, issuer, key,
 //! signature, times, claims, and whether the credential is disabled or has expired.
@@ -140,7 +140,8 @@ impl Verifier {
         }
         check_times(times, now_ms)?;
 
-        // Also checked when the credential is created, but the issuer's settings can change.
+        // The credential must require a claim that identifies the token's owner, or any user of the
+        // issuer could log in. Its creation checked that, but the issuer's settings can change.
         trust.check(restrictions).map_err(|_| Error::NoOwner(trust.name.clone()))?;
         let namespace = check_claims(token, restrictions)?;
         check_record(&record, now_ms)?;
@@ -189,7 +190,7 @@ fn check_times(times: Times, now_ms: i64) -> Result<(), jwt::Error> {
     })
 }
 
-/// Compares the bound claims. Returns the token's namespace if the credential is limited to it.
+/// Checks the required claims. Returns the token's namespace if the credential is limited to it.
 fn check_claims(token: &Parsed<'_>, restrictions: &Restrictions) -> Result<Option<Namespace>, jwt::Error> {
     let mut bound = restrictions.binding().into_iter().flat_map(|binding| binding.claims());
     if let Some((name, _)) = bound.find(|(name, value)| !claim::matches(token.claims.get(*name), value)) {

@@ -53,8 +53,8 @@ impl Description {
         })
     }
 
-    /// Whether the certificate names `ca` as its issuer. The name of a CA of this module contains a
-    /// hash of its key.
+    /// Whether the certificate names `ca` as its issuer. That identifies a CA that Pi created,
+    /// because its name contains a hash of its key.
     pub fn is_from(&self, ca: &Self) -> bool {
         self.issuer == ca.subject
     }

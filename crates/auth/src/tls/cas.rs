@@ -1,4 +1,4 @@
-//! Short ids of CAs, with which servers report whom they trust. They decide no connection.
+//! Short ids of CAs, with which servers report the CAs that they trust. Handshakes do not use them.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;

@@ -1,6 +1,6 @@
 //! When a certificate expires, and from when logs, alarms and alerts warn of that.
 
-/// The warning begins when this part of a certificate's lifetime is left.
+/// The warning begins when a tenth (1 / `LAST_PART`) of a certificate's lifetime is left.
 const LAST_PART: i64 = 10;
 /// The warning begins at least three weeks before the expiry.
 const WARNING_MS_MIN: i64 = 21 * 86_400_000;

@@ -174,7 +174,7 @@ impl fmt::Display for PeerIdentity {
 pub enum Expected {
     /// The node with this id: for connections to a member of a group.
     Node(ClusterName, RegionName, u64),
-    /// Any node of one region: for a Raft listener, and a gateway that knows only a seed address.
+    /// Any node of one region: for a Raft listener, and a gateway that knows no node ids yet.
     NodeOf(ClusterName, RegionName),
     /// Any gateway of the cluster: for a node's client listener.
     Gateway(ClusterName),

@@ -1,5 +1,5 @@
 //! Answers rustls during a handshake: which certificate to present, and whether to accept the other
-//! side's. Both use the material of that moment, so a reload needs no new configuration.
+//! side's. Both use the files that are loaded now, so a reload needs no new configuration.
 //!
 //! A peer is verified in two steps. webpki checks the chain up to our authority, dates and purpose.
 //! Then the certificate's URI must name the expected peer. DNS names and addresses of peers are
@@ -77,7 +77,7 @@ pub(super) struct Verifier<T> {
 pub(super) enum Clients {
     /// Every client must present the certificate of such a peer.
     Peers(Expected),
-    /// A client presents a scraper's certificate, or none.
+    /// A client presents a metrics scraper's certificate, or none.
     Scrapers,
 }
 
@@ -135,7 +135,7 @@ impl ServerCertVerifier for Verifier<ServerAuth> {
     verify_signatures!();
 }
 
-/// Explains a wrong host name if the server is a node: the user has its address for a gateway's.
+/// If the name is wrong and the server is a node, reports that the user dialled no gateway.
 fn if_node(error: Error, leaf: &CertificateDer<'_>) -> Error {
     let is_name = matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }));
     match PeerIdentity::from_certificate(leaf) {
