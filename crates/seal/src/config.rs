@@ -1,4 +1,5 @@
-//! The `[seal]` section of a node's configuration: its defaults and its validation.
+//! The `[seal]` section of a node's configuration. To *seal* a payload is to encrypt it with a key
+//! derived from a *seed*. The *provider*, a key file or a KMS, *wraps* (encrypts) the seeds.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -172,7 +173,7 @@ impl Config {
     }
 }
 
-/// Kubernetes' polling and write window, and a day to repair a KMS before pods stop starting.
+/// Kubernetes' polling and write window. Reads continue for a day, so a KMS can be repaired.
 impl Default for Windows {
     fn default() -> Self {
         Config::of(Provider::KmsV2).windows()

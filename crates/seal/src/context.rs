@@ -1,11 +1,11 @@
-//! The AEAD associated data that binds a sealed payload to one version of one secret.
+//! The AEAD associated data that binds an encrypted payload to one version of one secret.
 
 use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 
 /// Domain separation: no other data that this project authenticates can pass for a payload.
 const DOMAIN: &[u8] = b"pi-secrets/payload/v1";
 
-/// The fields that are authenticated with a payload. It opens only with the same values.
+/// The fields that are authenticated with a payload. It decrypts only with the same values.
 ///
 /// Re-creating a secret changes its uid, and an update changes its generation. An old payload
 /// therefore cannot be substituted for the current one.
@@ -29,7 +29,7 @@ pub struct SealContext<'a> {
 
 impl SealContext<'_> {
     /// Encodes the domain tag and all fields. The result contains only metadata. It is never
-    /// stored: sealing and opening each compute it.
+    /// stored: encryption and decryption each compute it.
     pub fn associated_data(&self) -> Vec<u8> {
         associated_data(&[
             DOMAIN,

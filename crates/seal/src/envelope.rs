@@ -1,4 +1,5 @@
-//! The format and encryption of a sealed payload: one key per write, as in Kubernetes' KMS v2.
+//! The format of a sealed (encrypted) payload. As in Kubernetes' KMS v2, each write derives its own
+//! key from the region's *seed*, a random secret. To *open* a payload is to decrypt it.
 //!
 //! ```text
 //! version 1 | seed id 16 | info 32 | nonce 12 | ciphertext, as long as the plaintext | tag 16
@@ -19,7 +20,7 @@ use crate::context::SealContext;
 use crate::random::{NoRandomness, Random};
 use crate::seed::{ID_INFO, Seed, SeedId};
 
-/// The first byte of every sealed payload. Differs from the `p` of the unreleased `plain-v0`.
+/// The first byte of every sealed payload. It must not be `p`, as in early unencrypted payloads.
 pub const VERSION: u8 = 1;
 
 const INFO_BYTES: usize = 32;

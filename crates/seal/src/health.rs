@@ -1,8 +1,8 @@
-//! Decides from a KMS's poll results whether payloads may still be sealed and opened.
+//! Decides from a KMS's poll results whether payloads may be sealed (encrypted) and opened.
 //!
-//! Unwrapped seeds stay in memory, so a node can work through a KMS outage. But a revoked key must
-//! not stay usable forever. Writes stop first, because data sealed under a lost key may never open
-//! again. This file does no IO and reads no clock; `kms::monitor` polls.
+//! The KMS decrypts the seeds from which payload keys derive. They stay in memory, so a node can
+//! work through a KMS outage. But a revoked key must not stay usable forever. Writes stop first,
+//! because data sealed under a lost key may never open again. `kms::monitor` polls.
 
 use std::time::{Duration, Instant};
 

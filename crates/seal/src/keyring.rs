@@ -1,4 +1,5 @@
-//! A node's unwrapped seeds. The active seed seals new payloads, and all seeds can open payloads.
+//! A node's decrypted ("unwrapped") seeds, the secrets from which payload keys are derived. The
+//! active seed seals (encrypts) new payloads, and each seed opens (decrypts) those that it sealed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +61,7 @@ impl Keyring {
         self.active = None;
     }
 
-    /// Returns a seed, for rewrapping.
+    /// Returns a seed, so that it can be encrypted with a new KMS key.
     pub fn get(&self, seed_id: SeedId) -> Option<Arc<Seed>> {
         self.seeds.get(&seed_id).cloned()
     }

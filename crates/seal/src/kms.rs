@@ -1,4 +1,4 @@
-//! Key management: what wraps a region's seeds, and unwraps them on each node.
+//! The providers that wrap (encrypt) and unwrap a region's seeds, from which payload keys derive.
 //!
 //! There are two providers: a [`key_file`] on the node, and a Kubernetes KMS v2 plugin on a unix
 //! socket. A node calls its provider at the start, when the region's seeds change, and once a

@@ -1,4 +1,4 @@
-//! Envelope encryption of payloads: sealed before they are proposed, opened after they are read.
+//! Envelope encryption of payloads: *sealed* (encrypted) before Raft sees them, *opened* on reads.
 //!
 //! A region has a *seed*, which a key management service (KMS) wraps for storage in the replicated
 //! state. Each node unwraps it at startup, and each write derives its own key from it. Log, state,

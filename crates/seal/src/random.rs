@@ -1,4 +1,4 @@
-//! The source of randomness for seeds and nonces. A trait, so that simulations can replace it.
+//! The source of randomness for keys and nonces. A trait, so that simulations can replace it.
 
 use rand::TryRngCore as _;
 use rand::rngs::OsRng;

@@ -1,5 +1,5 @@
 //! A seed is the secret from which payload keys are derived. This file defines it, its id, and its
-//! wrapped form. `kms` does the wrapping, and `envelope` derives the keys.
+//! wrapped (encrypted) form. `kms` does the wrapping, and `envelope` derives the keys.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The `key-file` provider: wraps seeds with keys from a file that only the node's user can read.
+//! The `key-file` provider: wraps (encrypts) a region's seeds, from which payload keys derive, with
+//! keys from a file that only the node's user can read.
 //!
 //! ```text
 //! # comments and empty lines

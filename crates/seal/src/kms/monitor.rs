@@ -1,6 +1,6 @@
-//! Polls a provider and tracks its health, which decides whether payloads may be sealed and opened.
+//! Polls the KMS or key file. Its health decides whether payloads may be encrypted and decrypted.
 //!
-//! The node watches [`Monitor::key_ids`] to rewrap its seeds after a key rotation.
+//! The node watches [`Monitor::key_ids`] to encrypt its stored seeds again after a key rotation.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! The `kms-v2` provider: a client for a Kubernetes KMS v2 plugin on a local Unix socket.
 //!
-//! Any plugin for the Kubernetes API server works. Its responses are untrusted: this file validates
-//! them as the API server does, and [`super::unwrap_seed`] verifies each unwrapped seed.
+//! The plugin wraps (encrypts) the seeds from which payload keys derive. Its responses are
+//! untrusted: this file validates them as Kubernetes does, and [`super::unwrap_seed`] each seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The generated KMS v2 code, and redacted `Debug` for the messages that carry a seed.
+//! The generated KMS v2 code, and redacted `Debug` for the messages that carry an encryption seed.
 
 use std::fmt;
 
