@@ -8,7 +8,7 @@
 //!
 //! `hash` is BLAKE3 over the line's bytes before `","hash":`, so `b3sum` can recompute it and no
 //! canonical JSON form is needed. The hash is not keyed: an attacker who can write the files can
-//! rebuild the chain. The heads committed in the region's Raft log expose such a rewrite.
+//! rebuild the chain. To expose that, each node commits its latest hash to the Raft log.
 
 use std::io::{self, BufRead, Read as _, Write as _};
 

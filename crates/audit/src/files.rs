@@ -5,13 +5,13 @@
 //! | `audit-<first record>.jsonl` | a segment, one record per line; the last segment is open |
 //! | `reserve` | preallocated space for the next segment |
 //! | `cut-….bytes` | invalid lines that were truncated at startup, kept as evidence |
-//! | `forwarded` | the cursor of the forwarder |
+//! | `forwarded` | the last record that was sent to the log receiver |
 //! | `LOCK` | locked by the writing process, and synced to time the disk |
 //!
 //! `fallocate` preallocates space without changing a file's length, so a segment has no padding. A
-//! full disk is detected when preallocation fails, before any access has to be refused. The open
-//! segment and the reserve each get at least twice the trail's size, from 4 MiB up to a whole
-//! segment, so that a rarely used trail stays small.
+//! full disk is detected when preallocation fails, before a record is lost or a read must be
+//! refused. The open segment and the reserve each get at least twice the trail's size, from 4 MiB
+//! up to a whole segment, so that a rarely used trail stays small.
 //!
 //! A clean-up job or logrotate can delete, move or truncate the open segment. Writes to it would
 //! still succeed, so its path and length are checked around each one.
@@ -106,9 +106,9 @@ pub struct Removal {
 
 /// The writer's storage. A trait so that tests can inject failures.
 pub trait Sink: Send + 'static {
-    /// Opens the trail and finds its end. Also truncates any records after `known`: they were never
-    /// acknowledged, and a failed sync may have left them incomplete. If the trail ends before
-    /// `known`, the next record after `known` starts a new segment.
+    /// Opens the trail and finds its end. Also truncates any records after `known`, the last synced
+    /// one: they were never acknowledged, and may be incomplete. If the trail ends before `known`,
+    /// the next record after `known` starts a new segment.
     fn open(&mut self, known: Option<Head>) -> io::Result<Opened>;
 
     /// Fails with [`io::ErrorKind::NotFound`] if the open segment was deleted, replaced or
@@ -162,7 +162,7 @@ struct Allocated {
 impl Allocated {
     /// Opens or creates a file. Keeps its allocation, which a full disk might not grant again.
     fn open(path: &Path, options: &Options) -> io::Result<Self> {
-        // Appending leaves no hole after a truncation, so the length then shows it.
+        // In append mode, a write after a truncation leaves the file short, so `check` notices it.
         let file = private().append(true).open(path)?;
         // Rounded down, because the count includes blocks of the file system's own bookkeeping.
         let capacity = (file.metadata()?.blocks() * 512) & !0xffff;
@@ -310,7 +310,7 @@ impl Files {
     fn has_room(&self, bytes: u64) -> bool {
         self.open.as_ref().is_some_and(|open| {
             let aged = open.created.elapsed().unwrap_or_default() >= self.options.segment_age;
-            // Without a reserve, an old segment is continued: closing it would refuse accesses.
+            // Without a reserve, an old segment stays open, because no new one could be started.
             open.bytes + bytes <= open.space.capacity && (!aged || open.bytes == 0 || !self.has_reserve())
         })
     }

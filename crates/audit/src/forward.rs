@@ -1,4 +1,4 @@
-//! Forwarding: a thread that follows the segments and sends each record to a receiver.
+//! A thread that follows the audit trail's files (segments) and sends each record to a receiver.
 //!
 //! The segments are its queue, so the writer never waits for a receiver.
 //!
@@ -153,7 +153,7 @@ impl Worker {
     fn resume(&self, synced: u64) -> io::Result<Position> {
         let oldest = Position::after(Head::GENESIS);
         let Some(saved) = read_cursor(&self.dir) else { return Ok(oldest) };
-        // Each startup writes a record, so at least one record follows a valid cursor.
+        // Each startup writes a record, so one follows a valid cursor, and its `prev` confirms it.
         match reader::read(&self.dir, Position::after(saved), synced)? {
             Some(next) if next.start.head == saved => Ok(next.start),
             Some(next) if next.start.head.sequence > saved.sequence => Ok(Position::after(saved)),

@@ -16,7 +16,7 @@
 //! - **Invariant:** [`Audit::record`] never blocks. Dropped records are counted, and the count is
 //!   recorded as soon as the trail is writable.
 //!
-//! `pi-region` decides what to record, commits heads to the Raft log, and supplies the name key.
+//! `pi-region` decides what to record, commits heads to the Raft log, and has the key of [`names`].
 
 #![warn(unreachable_pub)]
 

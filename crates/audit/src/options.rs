@@ -24,8 +24,8 @@ pub struct Options {
     pub keep_age: Option<Duration>,
     /// Maximum number of closed segments.
     pub keep_segments: Option<u64>,
-    /// Capacity of the writer's queue. When it is full, accesses are refused, and other records are
-    /// dropped and counted.
+    /// Capacity of the writer's queue. When it is full, payload reads are refused, and other
+    /// records are dropped and counted.
     pub queue_records_max: usize,
     /// Maximum number of denials recorded per second; the excess is only counted. Prevents
     /// unauthenticated clients from filling the disk or pushing history out of retention.

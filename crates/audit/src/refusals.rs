@@ -1,8 +1,8 @@
-//! Limits how many refusals get a record in each second, and counts the others by caller.
+//! Limits the audit records of refused requests per second, and counts the rest by caller.
 //!
 //! A written record cannot be taken back. So only the first quarter of a second's records is
-//! written immediately. The others are held until the second ends, and meanwhile a caller with few
-//! of them takes the places of a caller with many.
+//! written immediately. The others are held until the second ends, in a table of limited size. When
+//! it is full, a new record displaces one of the caller that holds the most.
 //!
 //! **Invariant:** each refusal is either recorded or counted under its caller's name.
 
@@ -19,7 +19,7 @@ const IMMEDIATE_PART: usize = 4;
 /// A refused request.
 #[derive(Clone, Debug)]
 pub struct Refusal {
-    /// The owner of the share that the record uses.
+    /// The tenant and caller whose share of the limit the record uses.
     pub holder: Holder,
     /// The caller's name in records; `None` if it is not authenticated.
     pub principal: Option<String>,

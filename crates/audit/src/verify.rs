@@ -1,8 +1,8 @@
 //! Verifies that no record of an audit trail was changed, removed, moved or inserted.
 //!
 //! - **The middle** is verified by the hash chain, across all segments.
-//! - **The end** is verified by the heads committed in the region's Raft log ([`Anchor`]). An
-//!   attacker who controls the node can remove or rewrite records after the last anchor, so the
+//! - **The end** is verified by *anchors*: hashes of records, committed in the region's Raft log.
+//!   An attacker who controls the node can remove or rewrite records after the last anchor, so the
 //!   report gives their number and the time of the first.
 //! - **The start** must be record 1, or a retention record must account for the missing ones.
 

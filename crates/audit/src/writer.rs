@@ -127,7 +127,7 @@ struct Handle {
 #[derive(Default)]
 struct Shared {
     status: Mutex<Status>,
-    /// Mirrors `status.state`, so that accesses need not take the lock.
+    /// Mirrors `status.state`, so that callers need not take the lock.
     failing: AtomicBool,
     /// Whether the writer is lingering, so that a waiting caller must unpark it.
     lingering: AtomicBool,
@@ -135,9 +135,10 @@ struct Shared {
     queued: AtomicUsize,
     /// The number of records that a failing trail keeps in its backlog.
     deferred: AtomicUsize,
+    /// Records that were dropped, and waiting callers that were refused, since the last report.
     lost: AtomicU64,
     refused: AtomicU64,
-    /// Of unauthenticated clients and of authenticated callers. Each kind has its own limit.
+    /// Two rate limits for records of refusals: of unauthenticated and of authenticated callers.
     refusals: [Mutex<Refusals>; 2],
     progress: Arc<Progress>,
     probe: Option<Probe>,
@@ -255,8 +256,8 @@ impl Audit {
             return Err(handle.shared.refuse());
         }
         let (flushed, done) = oneshot::channel();
-        // Rejections can take half of the queue. The last quarter is for committed changes, which
-        // cannot be refused.
+        // The last quarter of the queue is kept for the records of committed changes, because those
+        // operations can no longer be refused.
         let is_crowded = handle.shared.queued.load(Ordering::Relaxed) >= handle.queue_records_max / 4 * 3;
         if is_crowded || !handle.try_queue((body, Some(flushed))) {
             handle.shared.refused.fetch_add(1, Ordering::Relaxed);
@@ -458,8 +459,8 @@ impl<S: Sink> Writer<S> {
         Ok(())
     }
 
-    /// Takes the end of the trail on disk. The chain continues after the last record that was
-    /// written, even if that is gone. Returns the gap in that case.
+    /// Compares the last record on disk with the last one that was written. If records are gone,
+    /// the chain still continues after them, and the gap is returned.
     fn continue_after(&mut self, on_disk: Head) -> Option<Gap> {
         let written = *self.head.get_or_insert(on_disk);
         if written == on_disk {

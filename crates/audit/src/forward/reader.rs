@@ -1,4 +1,4 @@
-//! Reads consecutive records from the segments while the writer appends and retention deletes.
+//! Reads consecutive records from the audit files (segments), while others append and delete.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _, SeekFrom};
