@@ -1,4 +1,4 @@
-//! The parts of remedies that depend on how a region was set up.
+//! The parts of an alarm's advice that depend on how the region was set up.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use pi_raft::NodeId;
 /// How the operator manages a region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Setup {
-    /// With configurations that a person writes.
+    /// With configuration files that a person writes, and one `pi cluster` command for each change.
     #[default]
     SingleCommands,
-    /// With a cluster file and `pi-region install`.
+    /// With a cluster file, which lists all regions and nodes, and `pi-region install`.
     ClusterFile,
     /// With a cluster file and Helm.
     Chart,

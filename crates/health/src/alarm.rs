@@ -42,7 +42,7 @@ names! {
     NodeBehind = "NODE_BEHIND",
     /// A node joined as a learner and was not promoted.
     NoVote = "NO_VOTE",
-    /// A node was drained, and not restarted yet.
+    /// An operator has barred a node from leading, to prepare its restart.
     Drained = "DRAINED",
     /// A node's disk is full, or so many are full that the region refuses new data.
     DiskFull = "DISK_FULL",
@@ -50,17 +50,17 @@ names! {
     DiskLow = "DISK_LOW",
     /// The certificate of a node, a gateway or a CA expires soon or has expired.
     CertificateEnds = "CERTIFICATE_ENDS",
-    /// A node refuses accesses because it cannot write its audit trail.
+    /// A node refuses to return payloads because it cannot write its audit trail.
     AuditFails = "AUDIT_FAILS",
     /// Another program has removed records of a node's audit trail.
     AuditGap = "AUDIT_GAP",
-    /// A node's KMS is unhealthy, or a seed is not open.
+    /// A node's KMS is unhealthy, or the node cannot decrypt an encryption seed.
     SealFails = "SEAL_FAILS",
-    /// No node that answers can seal payloads, or none can open them.
+    /// No node that answers can encrypt payloads, or none can decrypt them.
     PayloadsRefused = "PAYLOADS_REFUSED",
     /// A node could not serve all requests as the leader.
     UnfitToLead = "UNFIT_TO_LEAD",
-    /// A node cannot get an issuer's keys, and uses the last ones.
+    /// A node cannot get an OIDC issuer's keys, and uses the last ones.
     IssuerUnreachable = "ISSUER_UNREACHABLE",
     /// A node has no keys of an issuer, and refuses its tokens.
     IssuerKeysMissing = "ISSUER_KEYS_MISSING",
@@ -68,7 +68,7 @@ names! {
     IssuersDiffer = "ISSUERS_DIFFER",
     /// The nodes' clocks show different times.
     ClocksDiffer = "CLOCKS_DIFFER",
-    /// The leader refuses writes through the region's own fault.
+    /// Recent writes failed because of a fault in the region, not in the requests.
     ChangesRefused = "CHANGES_REFUSED",
     /// A node's scheduled backup fails.
     BackupFails = "BACKUP_FAILS",
@@ -78,13 +78,13 @@ names! {
     CertificateRefused = "CERTIFICATE_REFUSED",
     /// A server trusts a CA that another one does not.
     TrustDiffers = "TRUST_DIFFERS",
-    /// A node encrypts with a seal key that another one lacks.
+    /// A node encrypts with a key from its key file that another one lacks.
     SealKeysDiffer = "SEAL_KEYS_DIFFER",
     /// A server refused its new configuration, and runs with the earlier one.
     ReloadRefused = "RELOAD_REFUSED",
     /// A server has changed settings that take effect only after a restart.
     RestartNeeded = "RESTART_NEEDED",
-    /// A gateway's seed addresses are outdated, so it may not find the region after a restart.
+    /// The node addresses in a gateway's configuration are outdated, so a restart may cut it off.
     SeedsOutdated = "SEEDS_OUTDATED",
     /// A node's log disk or audit disk syncs slowly. The alarm is a failure while the disk stalls.
     SlowDisk = "SLOW_DISK",

@@ -40,7 +40,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     for node in &seen.nodes {
         let id = node.id;
         if let (Err(silence), None) = (&node.status, &node.brief) {
-            // If this node's own store has changed, every peer refuses it with the same text.
+            // If our own data directory was replaced, all peers refuse us. Blame us, and only once.
             let id = silence.node_with_other_store().unwrap_or(id);
             let alarm = unreachable_alarm(silence, id, region, has_majority);
             if !all.iter().any(|other| other.name == alarm.name && other.node_id == id) {
@@ -196,6 +196,7 @@ fn check_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
         .then(|| alarm(Name::ChangesRefused, 0, format!("recent writes failed: {cause}"), remedy))
 }
 
+/// One alarm for each gateway whose `seeds`, the node addresses that it starts with, are outdated.
 fn check_seeds(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
     let reports: BTreeSet<_> = seen.answering().flat_map(|(_, status)| &status.outdated_seeds).collect();
     let members: Vec<_> = seen.members.nodes.values().map(|member| &member.client_address).collect();
@@ -253,7 +254,7 @@ fn unreachable_alarm(silence: &PeerError, id: NodeId, region: Region<'_>, has_ma
         Some(reason::OTHER_STORE) => {
             (Name::DataLost, format!("restart the node with its original data directory, or {replace}"))
         }
-        // Either node may be the one from before a restore. The peer's answer names it.
+        // The Raft group ids differ, so one of the two nodes has data from before a restore.
         Some(reason::OTHER_GROUP) => {
             let guide = "/usr/share/doc/pi-secrets/operating/backups.md";
             (
@@ -310,8 +311,8 @@ fn check_disk(free: u64, room: Levels, id: NodeId, region: Region<'_>) -> Option
     Some(alarm(name, id, text, remedy))
 }
 
-/// Raises `UNFIT_TO_LEAD`. A drain is intended, and an issuer is rarely the node's fault. They have
-/// their own alarms.
+/// Raises `UNFIT_TO_LEAD`, unless the node is only drained (barred from leading by an operator) or
+/// lacks an OIDC issuer's keys. Those have their own alarms.
 fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     let has_own_alarm = |defect: Defect| matches!(defect, Defect::Drained | Defect::NoKeys(_));
     if health.defects(id).into_iter().all(has_own_alarm) {

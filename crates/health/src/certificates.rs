@@ -31,7 +31,7 @@ pub(crate) fn check_node(
     })
 }
 
-/// One alarm for each gateway that has warned any node.
+/// One alarm for each gateway that has reported to a node that its certificate expires soon.
 pub(crate) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
     let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
     let of_gateway = |(name, end_ms): (&String, &i64)| {

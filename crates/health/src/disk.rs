@@ -9,9 +9,9 @@
 //!   before it proposes them.
 //! - Below [`Levels::critical`], a node accepts no log entries and lags until it has space.
 //!
-//! Each node also reserves space as its store grows, up to half the floor ([`Levels::reserve`]). It
-//! releases one part when another program fills the disk, because deletions need space.
-//! `pi-storage` releases the other part at the next start.
+//! Each node also preallocates a *reserve* of up to half the floor ([`Levels::reserve`]), in two
+//! parts. It releases one when another program fills the disk, because deletions need space.
+//! `pi-storage` releases the other at the next start, because opening RocksDB needs space too.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ const START_BYTES: u64 = 24 * MIB;
 /// Thresholds of free space, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// `disk.floor_bytes`.
+    /// The setting `disk.floor_bytes`: the lowest possible floor.
     configured: u64,
     /// Below this, a disk counts as full.
     pub floor: u64,
@@ -72,12 +72,12 @@ impl Levels {
         let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
         let whole = for_deletions + for_start;
 
-        // The part for deletions is released on a critical disk, and the part for the next start is
-        // taken back first.
+        // `releases`: the disk is critical, so free the part for deletions. `takes`: there is space
+        // again, so allocate the part for the next start first.
         let all = free.saturating_add(held);
         let releases = free < self.critical() && held > for_start;
         let takes = held < for_start && all >= for_start.saturating_add(2 * self.critical());
-        // A follower's store also grows below the floor, and its reserve must keep up.
+        // A follower below the floor still accepts entries, so its reserve must keep growing.
         let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.critical());
 
         if keeps_up || all >= whole.saturating_add(self.recovered()) {

@@ -1,7 +1,8 @@
 //! One picture of a region's health: what each node can do, and how fast its parts and links are.
 //!
-//! The rules for tolerance, leadership and slow parts read only this picture. It hides which
-//! version reported a value, and takes the delays that a lack of CPU explains out of all others.
+//! The rules in `tolerance.rs`, `leadership.rs` and `slow.rs` read only this picture. It fills in
+//! values that older releases do not report. A node that lacks CPU makes its disks and links seem
+//! slow, so its waits for a CPU are subtracted from their times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::states::{AuditState, Reports as _};
 pub(crate) const STALLED_MS: u64 = 1_000;
 /// A node is starved if its timers are overdue for this share of the time.
 const STARVED_PERCENT: u64 = 50;
-/// A disk hangs while one sync takes this long, which no request waits for.
+/// A disk hangs while one sync takes this long. The node then counts as unable to store entries.
 const HANGING_MS: u64 = 5_000;
 /// Requests begin to miss their deadlines with this delay.
 pub const TOO_SLOW_MS: u64 = 2_500;
@@ -34,7 +35,7 @@ pub struct Health {
     /// The inspecting node.
     pub me: NodeId,
     pub(crate) members: Members,
-    /// The members that were heard, directly or through a peer.
+    /// The members that were *heard*: their status arrived, directly or through a peer.
     pub(crate) nodes: BTreeMap<NodeId, NodeHealth>,
     /// The node that reports itself as leader in the highest term, and that term.
     pub leader: Option<(NodeId, u64)>,
@@ -56,15 +57,14 @@ pub(crate) struct NodeHealth {
     pub commit_wait_ms: u64,
     pub speed: Speed,
     pub gateways: Gateways,
-    /// Why the node cannot seal or open, cannot audit, and does not reach a peer. Only for
-    /// messages.
+    /// For messages: why the node cannot encrypt or decrypt, cannot audit, and misses a peer.
     pub seal_cause: String,
     pub audit_cause: String,
     pub link_causes: BTreeMap<NodeId, String>,
     just_started: bool,
 }
 
-/// How the gateways reach a node.
+/// How many gateways reach a node, and how many fail to (`missing`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gateways {
     pub reaching: u32,
@@ -162,7 +162,8 @@ impl Health {
             _ => heard.values().map(|status| status.committed_index).max().unwrap_or_default(),
         };
 
-        // A leader that has stepped down for lack of a majority still reports them in its term.
+        // Leaders report followers that lost entries. Read all nodes of the newest term, because
+        // the leader may have stepped down for lack of a majority.
         let newest_term = heard.values().map(|status| status.term).max();
         let current = heard.values().filter(|status| Some(status.term) == newest_term);
         let reverted: BTreeSet<_> = current.flat_map(|status| &status.reverted_followers).collect();
@@ -210,7 +211,7 @@ impl Health {
     pub(crate) fn link(&self, a: NodeId, b: NodeId) -> Link {
         let (Some(one), Some(other)) = (self.nodes.get(&a), self.nodes.get(&b)) else { return Link::Down };
         let has_failed = |from: &NodeHealth, to: &NodeHealth, id| {
-            // The probe may be from the time when the node was down.
+            // If `to` has just started, the failed probe may be from when it was down.
             from.speed.unreachable.contains(&id) && !to.just_started
         };
         if has_failed(one, other, b) || has_failed(other, one, a) {
@@ -246,13 +247,13 @@ impl NodeHealth {
         self.can.stores && !self.is_reverted
     }
 
-    /// Whether the node would serve pulls as leader, however slowly.
+    /// Whether the node, as leader, could return payloads for image pulls, however slowly.
     pub(crate) fn serves_pulls(&self) -> bool {
         self.can.opens && self.can.audits && !self.has_expired_certificate && !self.gateways.all_miss()
     }
 
-    /// Whether the node has keys of an issuer. Its last fetch does not matter: a node whose fetch
-    /// has failed may have newer keys than one that has not tried.
+    /// Whether the node has keys of an OIDC issuer. Its last fetch does not matter: a node whose
+    /// fetch has failed may have newer keys than one that has not tried.
     pub(crate) fn has_keys(&self, issuer: &str) -> bool {
         self.can.issuer_keys.get(issuer).is_some_and(|keys| *keys > i32::from(IssuerKeys::Missing))
     }

@@ -9,7 +9,7 @@ use pi_transport::PeerError;
 use crate::Setup;
 use crate::health::{Health, Limits};
 
-/// The timeout of a request to a peer, which answers from memory, if it is not known to be slow.
+/// The timeout of a status request to a peer that is not known to be slow.
 pub const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's status, or why it did not answer.
@@ -28,7 +28,7 @@ pub struct Inspection {
     pub limits: Limits,
     /// How the inspecting node was set up.
     pub setup: Setup,
-    /// The start of the inspection, in milliseconds since the Unix epoch by the corrected clock.
+    /// The start of the inspection, in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
 
@@ -41,7 +41,7 @@ pub struct Inspected {
     pub member: Member,
     /// The member's status, or why it did not answer.
     pub status: Answer,
-    /// Its brief status, which also arrives over a link that loses large packets.
+    /// A short form of its status, which arrives even over a link that loses large packets.
     pub brief: Option<Box<StatusResponse>>,
 }
 
@@ -63,7 +63,7 @@ impl Inspection {
             .map_or("the network link to the node is down", |silence| &silence.text)
     }
 
-    /// The picture that these statuses yield.
+    /// The region's health, derived from these statuses.
     pub fn health(&self) -> Health {
         let heard = self
             .nodes

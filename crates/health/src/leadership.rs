@@ -1,9 +1,10 @@
 //! The rule for leadership: a leader hands over if another node would serve clearly better, and a
 //! majority can elect that node in time.
 //!
-//! Raft cannot see that a voter would be a poor leader, for example because it cannot open payloads
-//! or no gateway reaches it. Hand-overs, promotions and drains therefore compare defects. A
-//! hand-over cannot be cancelled, so one that no election can finish would stop the region.
+//! Raft cannot see that a voter would be a poor leader, for example because it cannot decrypt
+//! payloads or no gateway reaches it. Such *defects* are compared before a hand-over, a promotion,
+//! or a drain (an operator bars a node from leading). "Inspecting" means the node that runs the
+//! rule. A hand-over cannot be cancelled, so one that no election can finish would stop the region.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,19 +19,19 @@ use crate::quorum::majority;
 use crate::refusal::Refusal;
 use crate::tolerance::Margin;
 
-/// All nodes notice a common stall at most this far apart. The leader's rules rely on that.
+/// How often a node times its disks. So nodes notice a shared stall at most this far apart.
 pub const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 /// A node is clearly faster than another if it saves each request this much time.
 const CLEAR_GAIN_MS: u64 = 600;
-/// How often a request waits for the processor of a leader that hardly runs.
+/// How many times one request waits for a CPU at a leader that is short of CPU.
 const WAITS_PER_REQUEST: u64 = 2;
-/// A leader gets no results if no majority advances for this long, plus [`SYNCS_PER_COMMIT`].
+/// A leader fails to commit if no majority advances for this long, plus [`SYNCS_PER_COMMIT`].
 const COMMIT_WAIT_MAX_MS: u64 = 3_000;
 /// A new leader's first commit waits for two votes, which take two syncs each.
 const SYNCS_PER_COMMIT: u64 = 4;
 
-/// How long a successor must have been better. A node that has just started may still be opening
-/// the region's seed.
+/// How long a successor must have been better. A node that has just started may still be decrypting
+/// the region's encryption seed.
 const CONFIRM_FOR: Duration = Duration::from_secs(1);
 /// The pause after a hand-over. It doubles with each further one for the same [`Reason`], because
 /// leadership that comes back shows that the other nodes are no better.
@@ -39,13 +40,13 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(300);
 /// The first pause for a reason that a successor may have too. It outlasts one round of hand-overs
 /// through all nodes, so that there is no second.
 const SHARED_BACK_OFF_MIN: Duration = Duration::from_secs(20);
-/// The longest pause of a leader whose own fault stops pulls, so that there is little to lose.
+/// The longest pause of a leader that cannot serve image pulls, when a hand-over risks little.
 const URGENT_BACK_OFF_MAX: Duration = Duration::from_secs(20);
 /// A hand-over no longer counts this long after the end of its pause.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
 
-// Disks that stall together are probed at different times. The last one must not seem clearly
-// faster, and must be known to stall before the leader acts on its own.
+// Disks that stall together are probed at different times. The node that probes last must not seem
+// clearly faster, and must report its stall before the leader confirms a hand-over to it.
 const _: () = {
     let apart_ms = PROBE_DISK_EVERY.as_millis() as u64;
     assert!(CLEAR_GAIN_MS > apart_ms);
@@ -95,7 +96,7 @@ impl Delay {
         self.parts_ms().into_iter().fold(0, u64::saturating_add)
     }
 
-    /// Slow disks make an election long, so a hand-over to them must gain more.
+    /// Whether `other` is clearly faster. A slow disk counts twice, because it delays the election.
     fn is_clearly_above(self, other: Self) -> bool {
         self.total_ms().saturating_sub(other.total_ms()) >= CLEAR_GAIN_MS.saturating_add(other.disk_ms)
     }
@@ -175,8 +176,8 @@ impl Health {
         }
     }
 
-    /// The delay of the fastest voter that reaches a majority. One that would serve no pulls is the
-    /// measure only if all are like that, because its speed is of no use.
+    /// The delay of the fastest voter that reaches a majority. Voters that could not serve pulls
+    /// count only if there are no others.
     fn least_delay(&self) -> Option<Delay> {
         let voters = self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
         let delays = voters.map(|(id, node)| (!node.serves_pulls(), self.delay(*id, node)));
@@ -211,8 +212,8 @@ impl Health {
         self.select(|id, _| lasting_defects(id) <= least)
     }
 
-    /// Whether a learner is as healthy as the inspecting leader. An issuer that is down must not
-    /// prevent the replacement of a node.
+    /// Whether a learner is as healthy as the inspecting leader. Missing keys are ignored, so that
+    /// an OIDC issuer's outage does not block replacing a node.
     pub(crate) fn may_promote(&self, id: NodeId) -> bool {
         let own_defects =
             |id| self.defects(id).into_iter().filter(|defect| !matches!(defect, Defect::NoKeys(_)));
@@ -300,7 +301,7 @@ impl Health {
         let leads = self.leader.is_some_and(|(leader, _)| leader == self.me);
         let successor = self.best_successor().ok().filter(|_| leads)?;
 
-        // The users of an issuer are given up only for something that weighs more than they do.
+        // If the successor lacks an issuer's keys, hand over only for a defect worse than `NoKeys`.
         let mut theirs = self.defects(successor);
         if self.would_lose_issuer(successor) {
             theirs.push(Defect::NoKeys(usize::MAX));

@@ -1,4 +1,4 @@
-//! The alarms about servers that do not run with what is installed, or that missed a rotation.
+//! The alarms about servers whose loaded settings, CAs or keys are outdated or differ.
 
 use pi_proto::admin::v1::{Alarm, Loaded};
 use pi_raft::NodeId;
@@ -24,8 +24,8 @@ pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     servers.iter().flat_map(of).flatten().chain(of_region.into_iter().flatten()).collect()
 }
 
-/// A leader wraps the seeds with its first key. A node that lacks it cannot open them after a
-/// restart. A KMS and nodes of 0.4.0 report no keys.
+/// A leader encrypts the region's encryption seeds with the first key of its key file. A node
+/// without that key cannot decrypt them after a restart. A KMS and release 0.4.0 report no keys.
 fn check_seal_keys(seen: &Inspection) -> Option<Alarm> {
     let nodes = seen.answering().filter_map(|(id, status)| Some((id, &status.seal.as_ref()?.key_ids)));
     let nodes: Vec<_> = nodes.filter(|(_, keys)| !keys.is_empty()).collect();
@@ -71,7 +71,7 @@ fn servers(seen: &Inspection) -> Vec<Server<'_>> {
     let gateways =
         gateways.map(|it| (None, format!("gateway {}", it.name).trim_end().to_owned(), &it.loaded));
 
-    // Each gateway reports to all nodes.
+    // Each gateway reports to all nodes, so remove the duplicates.
     let mut servers = Vec::new();
     for (id, name, loaded) in nodes.chain(gateways) {
         let server = loaded.as_ref().map(|loaded| Server { id, name, loaded });
@@ -102,7 +102,7 @@ impl Server<'_> {
         })
     }
 
-    /// Open connections hide a refusal until the next restart or network failure.
+    /// Finds peers that distrust this server's CA. Open connections hide that until they break.
     fn check_trust(&self, servers: &[Server<'_>], setup: Setup) -> Option<Alarm> {
         let signing = Some(&self.loaded.signing_cas).filter(|cas| !cas.is_empty())?;
         let peers = servers.iter().filter(|peer| peer.id != self.id);

@@ -28,9 +28,9 @@ pub enum Next {
     },
     /// Retry later: the learner does not answer, perhaps because it is installing a snapshot.
     AwaitAnswer,
-    /// Retry later: the learner has the log, but has not unwrapped the region's seeds yet.
+    /// Retry later: the learner has the log, but has not decrypted the encryption seeds yet.
     AwaitSeeds,
-    /// Retry after a repair: the learner is less fit than the leader ([`crate::leadership`]).
+    /// Retry after a repair: the learner is less healthy than the leader ([`crate::leadership`]).
     Unfit,
     /// Make the learner a voter.
     Promote {
@@ -110,7 +110,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     Ok(Next::Promote { instead_of })
 }
 
-/// Returns the newest log format of any member, if all members can read it.
+/// Returns the newest log format (feature level) of any member, if all members can read it.
 pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
     let latest = seen.answering().map(|(_, status)| status.log_format).max().unwrap_or_default();
     for node in &seen.nodes {

@@ -12,7 +12,7 @@ pub enum Refusal {
         voters: usize,
         /// The number of those voters that can be relied on, and reach each other.
         fit: usize,
-        /// The remaining voters, except the node that is being removed or drained.
+        /// The voters that cannot be relied on, except the node that is being removed or drained.
         unfit: Vec<NodeId>,
     },
     /// A node is not ready. The text has the cause and the remedy.

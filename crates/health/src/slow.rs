@@ -17,7 +17,7 @@ const SLOW_MS: u64 = 100;
 
 const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/bad-days.md";
 
-/// The alarms about a node that was heard.
+/// The alarms about a node whose status is in `health`.
 pub(crate) fn alarms(health: &Health, id: NodeId, region: Region<'_>) -> Vec<Alarm> {
     let node = &health.nodes[&id];
     let disks = disks(&node.speed).into_iter();
@@ -128,7 +128,7 @@ fn check_slow_links(health: &Health, id: NodeId, region: Region<'_>) -> Option<A
     Some(alarm(Name::SlowLink, id, text, remedy))
 }
 
-/// If most gateways do not reach the node, it is unfit to lead instead.
+/// Raises an alarm if up to half of the gateways miss the node. More cause `UNFIT_TO_LEAD`.
 fn check_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     let Gateways { reaching, missing, .. } = node.gateways;
     if missing == 0 || missing > reaching || node.is_starved() {

@@ -16,7 +16,7 @@ use crate::refusal::Refusal;
 
 /// A longer round trip cannot be relied on: a new connection needs three within 2 s.
 const ROUND_TRIP_MAX_MS: u64 = 600;
-/// What an election needs besides the measured times.
+/// The time that an election needs in addition to the measured disk and link times.
 const RESERVE_MIN_MS: u64 = 100;
 
 type Nodes = BTreeSet<NodeId>;
@@ -30,14 +30,15 @@ struct Group {
 /// How sure it must be that an election succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Margin {
-    /// For promises, and for a leader that still serves.
+    /// Fixed, strict limits: for safety checks, and to replace a working leader.
     Wide,
-    /// For a leader that serves no pulls, so that there is little to lose.
+    /// The measured times just meet the deadline: to replace a leader that serves no image pulls.
     Narrow,
 }
 
 impl Health {
-    /// The nodes that could save a vote in time, and then the new leader's entries.
+    /// The nodes that could save a vote in time, and then the new leader's entries. It leaves out
+    /// `unrecorded` members, which have not rejoined after a restore.
     pub(crate) fn electors(&self, margin: Margin) -> Nodes {
         let unrecorded = self.members.unrecorded();
         self.select(|id, node| node.advances() && self.can_vote(id, id, margin) && !unrecorded.contains(&id))
