@@ -1,4 +1,4 @@
-//! Converts a credential's restrictions, which the API and the log carry in the same message.
+//! Converts a credential's restrictions (namespaces, expiry, OIDC issuer) to and from protobuf.
 
 use pi_types::credential::{RawRestrictions, Restrictions};
 

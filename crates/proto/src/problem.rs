@@ -151,7 +151,7 @@ impl Kind {
         use Kind::*;
         let delay_ms = match self {
             RateLimited(rate) => return Some(Duration::from_nanos(rate.wait_ns)),
-            // A watcher should miss as little as possible.
+            // The response was interrupted. Retry immediately, so that a watch resumes quickly.
             ReadBrokenOff(_) | ChangeBrokenOff(_) => 0,
             GatewayFull(_) | SourceStreamsFull(_) => 100,
             // About one election.

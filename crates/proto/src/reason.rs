@@ -29,7 +29,7 @@ pub const MACHINE_TAKEN: &str = "MACHINE_TAKEN";
 pub const MACHINE_ALIVE: &str = "MACHINE_ALIVE";
 /// The region has reached its limit of machines.
 pub const MACHINES_FULL: &str = "MACHINES_FULL";
-/// The tenant has reached its secret quota, or the region its limit of seeds.
+/// The tenant has reached its secret quota, or the region its limit of encryption seeds.
 pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
 /// A field is malformed or out of bounds.
 pub const INVALID_ARGUMENT: &str = "INVALID_ARGUMENT";
@@ -99,7 +99,7 @@ pub const NODE_REMOVED: &str = "NODE_REMOVED";
 pub const OTHER_STORE: &str = "OTHER_STORE";
 /// Between nodes: the Raft group ids differ, because one node predates a restore or a recovery.
 pub const OTHER_GROUP: &str = "OTHER_GROUP";
-/// The node cannot encrypt or decrypt payloads: its KMS is down, or a seed is not unwrapped.
+/// The node cannot encrypt or decrypt payloads: its KMS is down, or it has not loaded its keys.
 pub const SEAL_UNAVAILABLE: &str = "SEAL_UNAVAILABLE";
 /// The node cannot write its audit trail, so it returns no payloads.
 pub const AUDIT_UNAVAILABLE: &str = "AUDIT_UNAVAILABLE";
@@ -108,7 +108,7 @@ pub const ISSUER_UNAVAILABLE: &str = "ISSUER_UNAVAILABLE";
 /// A new credential does not match the issuers in the leader's configuration.
 pub const ISSUER_MISMATCH: &str = "ISSUER_MISMATCH";
 
-/// Whether the refusal of a retry also settles an earlier attempt whose answer was lost.
+/// Whether this refusal of a retry is also the result of an earlier attempt whose answer was lost.
 ///
 /// After any other refusal, the outcome of a mutation stays unknown. That includes a refusal
 /// without a reason, and the reasons of later versions. It also includes [`REQUEST_FROM_FUTURE`]:
@@ -136,7 +136,7 @@ pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
     ];
     // Every attempt has the same content, so every attempt is refused.
     let about_content = [INVALID_ARGUMENT, PAYLOAD_TOO_LARGE];
-    // An operator's command works towards a state. These report the state that the region is in.
+    // These answer operators' commands, and report the region's state after any earlier attempt.
     let about_state = [ALREADY_BOOTSTRAPPED, NOT_BOOTSTRAPPED, QUORUM_AT_RISK, NODE_NOT_READY];
 
     let settling = [&after_lookup[..], &about_content, &about_state];

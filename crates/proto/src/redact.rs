@@ -1,5 +1,5 @@
 //! `Debug` for sensitive messages. It prints sizes instead of content, so that no log line, panic
-//! or error can leak a secret. Sealed payloads are hidden too, because no log needs them, and so
+//! or error can leak a secret. Encrypted payloads are hidden too, because no log needs them, and so
 //! are manifests, because container environments often contain passwords.
 
 use std::fmt;

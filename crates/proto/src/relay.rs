@@ -1,4 +1,5 @@
-//! Converts gRPC metadata to and from the messages of `pi.raft.v1.Routing/Relay`.
+//! Converts gRPC metadata for `pi.raft.v1.Routing/Relay`, the stream over which a gateway sends
+//! many callers' small requests to a node.
 
 use bytes::Bytes;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};

@@ -133,7 +133,7 @@ impl Details {
     }
 }
 
-/// The [`Details::reason`] alone, which is much cheaper than [`decode`]. A flood needs it often.
+/// The [`Details::reason`] alone. It is much cheaper than [`decode`], so it suits every refusal.
 pub fn reason_of(status: &Status) -> Option<String> {
     let info = status.get_details_error_info()?;
     (info.domain == reason::DOMAIN).then_some(info.reason)

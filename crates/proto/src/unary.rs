@@ -1,7 +1,7 @@
 //! Calls the unary methods of the public services directly with an encoded message.
 //!
-//! Relayed requests (`pi.raft.v1.Routing/Relay`) use this to bypass tonic's HTTP bodies, which cost
-//! more than most requests do. `build.rs` generates one function per service to list its methods.
+//! Gateways send many requests over one stream (`pi.raft.v1.Routing/Relay`). A node runs them this
+//! way, because tonic's HTTP bodies cost more than most requests. `build.rs` lists the methods.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ impl fmt::Display for Problem {
         f.write_str(&self.cause())?;
         match self.kind {
             Some(LeaderUnreachable(_) | RegionUnreachable(_) | RegionTimedOut(_) | RequestIncomplete(_)) => {
-                // Clients of 0.1.0 match this suffix, to strip it after a lost attempt.
+                // Clients of 0.1.0 match this suffix, to strip it if an earlier try may have run.
                 f.write_str("; nothing changed, try again")
             }
             _ => Ok(()),
@@ -488,7 +488,7 @@ fn machine_taken(Kubelet { machine, place, version, instance, active_s }: &Kubel
     )
 }
 
-/// Both the violation and a part of the message: released clients then print it only once.
+/// The field violation and the message both use this text. Released clients then print it once.
 pub(super) fn unknown_region(regions: &Regions) -> String {
     format!("unknown region \"{}\"", regions.requested)
 }
