@@ -204,7 +204,7 @@ pub enum Existing<'a> {
 
 /// Writes a file that holds a key: durably, with mode 0600, and [out of Git](git::keep_out).
 ///
-/// **Invariant:** all programs write their keys with this function.
+/// **Invariant:** all of Pi's programs write keys with this function.
 pub fn write_key(path: &Path, bytes: &[u8], existing: Existing<'_>) -> io::Result<()> {
     let prepare: &dyn Fn(&Path) -> io::Result<()> = match existing {
         Existing::Refuse if path.symlink_metadata().is_ok() => return Err(Errno::EXIST.into()),
@@ -219,8 +219,8 @@ pub fn write_key(path: &Path, bytes: &[u8], existing: Existing<'_>) -> io::Resul
     replace(path, bytes, prepare)
 }
 
-/// Gives a file without a key this content, atomically and with mode 0600. `prepare` gets the new
-/// file before it replaces the old one.
+/// Replaces a file atomically, with mode 0600. Keys need [`write_key`]. `prepare` gets the new file
+/// before it replaces the old one.
 pub fn replace(path: &Path, bytes: &[u8], prepare: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     // A crash leaves this file behind. It is hidden, so that a loop over `ls` skips it.
     let name = path.file_name().unwrap_or_default().display();

@@ -13,7 +13,7 @@ use crate::directory::parent_dir;
 
 const RULES_FILE: &str = ".gitignore";
 
-/// Why Git may take a file.
+/// Why a file could end up in a commit.
 #[derive(Debug, thiserror::Error)]
 enum Exposed {
     #[error("Git tracks it. Run `git rm --cached {0}`, and replace the key if it was ever pushed")]
@@ -54,7 +54,7 @@ fn ignore(path: &Path) -> Result<(), Exposed> {
     let name = Path::new(name);
     let rule = rule_for(name);
 
-    // A directory with rules is meant to become a repository.
+    // Outside a repository, add the rule only if a `.gitignore` exists: `git init` may follow.
     if !dir.ancestors().any(|dir| dir.join(".git").exists()) {
         return if dir.join(RULES_FILE).exists() { Ok(add_rule(&dir, &rule)?) } else { Ok(()) };
     }
@@ -73,10 +73,10 @@ fn ignore(path: &Path) -> Result<(), Exposed> {
 /// Asks Git. A tracked file counts as ignored only with the option `--no-index`.
 fn is_ignored(dir: &Path, name: &Path, options: &[&str]) -> io::Result<bool> {
     let mut git = Command::new("git");
-    // A repository's own settings could name a program as its monitor.
+    // Turn off `core.fsmonitor`: a repository could use it to run any program.
     git.arg("-C").arg(dir).args(["-c", "core.fsmonitor=", "check-ignore", "--quiet"]);
     git.args(options).arg(Path::new(".").join(name));
-    // In a hook, these describe the hook's repository.
+    // Inside a Git hook, these variables would select the hook's repository instead of `dir`'s.
     git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
 
     // An empty pipe, because `/dev/null` may not exist.
@@ -96,7 +96,7 @@ fn append(dir: &Path, rule: &str) -> io::Result<()> {
     let lacks_newline = fs::read(&path).is_ok_and(|rules| rules.last().is_some_and(|last| *last != b'\n'));
     let line = format!("{}{rule}\n", if lacks_newline { "\n" } else { "" });
 
-    // Git reads no rules through a link.
+    // Git ignores a `.gitignore` that is a symbolic link, so do not write through one.
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR)
         .map_err(io::Error::from)

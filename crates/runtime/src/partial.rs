@@ -39,8 +39,8 @@ impl Partial {
         let metadata = original.metadata()?;
         fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()))?;
 
-        // With an ACL, the group's bits of a mode are only a mask. Without it they grant access, so
-        // the ACL comes first. It sets the mode too, and NFS may drop it on a later change of mode.
+        // With an ACL, a mode's group bits are only a mask; without one, they grant access. So copy
+        // the ACL first. That also sets the mode. Avoid a second chmod: NFS may then drop the ACL.
         crate::platform::copy_acl(original, &self.file)?;
         if self.file.metadata()?.mode() != metadata.mode() {
             self.file.set_permissions(metadata.permissions())?;

@@ -1,6 +1,6 @@
 //! What differs between Linux and macOS. Only the clients are built for macOS.
 //!
-//! **Invariant:** the clients' other modules have no code for one operating system.
+//! **Invariant:** no other module of the clients has code that is specific to one system.
 
 #[cfg(target_os = "linux")]
 mod linux;

@@ -1,7 +1,7 @@
 //! Random numbers for the clients' request ids and retry delays. Keys come from AWS-LC instead.
 //!
-//! In a static program, `rand` gets its seeds from `/dev/urandom`, and panics in a root without
-//! that file. The standard library asks the kernel, so this module derives seeds from its keys.
+//! In a static binary, `rand` seeds itself from `/dev/urandom`, and panics if that file is missing.
+//! The standard library's `RandomState` uses a system call, so this module hashes with that.
 
 use std::hash::{BuildHasher as _, RandomState};
 

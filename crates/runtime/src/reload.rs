@@ -68,7 +68,7 @@ pub fn on_hangup<T: Settings>(
                 }
                 Err(error) => {
                     tracing::error!(%error, "the new configuration is invalid; keeping the current one");
-                    // The text travels in every status, and an error can list many problems.
+                    // Truncated, because every status report includes this text.
                     UNAPPLIED.lock().failure = Some(format!("{:.500}", crate::causes::text(&error)));
                 }
             }

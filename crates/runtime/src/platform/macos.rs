@@ -41,7 +41,7 @@ pub(crate) fn abstract_socket(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "macOS has no abstract sockets"))
 }
 
-/// Does nothing: copying needs unsafe code. On macOS, a mode means the same without its ACL.
+/// Does nothing: copying needs unsafe code. On macOS, dropping an ACL does not widen the mode.
 pub(crate) fn copy_acl(_from: &File, _to: &File) -> io::Result<()> {
     Ok(())
 }

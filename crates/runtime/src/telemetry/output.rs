@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// How long a line waits for a reader that has taken the previous one.
+/// How long a line waits for space. After a dropped line, the next ones do not wait.
 const WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 /// A pipe that is writable takes this much without blocking.
 const CHUNK_BYTES: usize = 4_096;
