@@ -88,7 +88,7 @@ impl Connector {
 
     /// Connects to `host:port` by one of its [routes](Self::routes).
     pub async fn connect_by(&self, route: Route, address: &str) -> io::Result<Stream> {
-        // After a failed lookup, the route may lead to another server, whose refusal is not final.
+        // After a failed DNS lookup the IP may be stale. So drop `Refused`, which stops retries.
         self.open(route, address).await.map_err(|error| match dns::problem(&self.first_hop(address)) {
             Some(problem) => io::Error::new(error.kind(), format!("{problem}. At its last address: {error}")),
             None => error,

@@ -1,4 +1,4 @@
-//! The way out to other parties' HTTPS servers: registries, OIDC issuers and token services.
+//! HTTPS requests to third-party servers: registries, OIDC issuers and token services.
 //!
 //! All share the rules for proxies and certificates ([`Outbound`]), and the wording of failures
 //! ([`Cause`]). [`Get`] fetches a small document, such as an issuer's keys or a CI job's token.

@@ -46,7 +46,7 @@ pub(crate) async fn follow_files(material: &Arc<Material>) {
                 tracing::info!(valid_until, valid_until_ms, "reloaded the TLS certificates");
             }
             Ok(Err(error)) => {
-                // Logged once per kind of error, because a text with an age differs at every poll.
+                // Compare kinds, not texts: a text such as "expired 5 s ago" changes at every poll.
                 let kind = std::mem::discriminant(&error);
                 if failure.replace(kind) != Some(kind) {
                     let error = material.failure();

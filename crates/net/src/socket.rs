@@ -23,8 +23,8 @@ use tonic::transport::server::TcpIncoming;
 
 use crate::dns::{self, Fallback};
 
-/// How many connections may wait for `accept`. Each pull opens one, and the kernel drops further
-/// ones, which their clients repeat only after a second. `net.core.somaxconn` caps the number.
+/// How many connections may wait for `accept`. Each image pull opens one. The kernel drops further
+/// ones, and clients retry only after a second. `net.core.somaxconn` caps the number.
 const BACKLOG: u32 = 4_096;
 
 /// One way to a server: an IP address of its name, or of its proxy's name. `None` in a simulated

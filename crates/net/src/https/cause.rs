@@ -64,7 +64,7 @@ impl Cause {
         }
     }
 
-    /// Words a cause that concerns the proxy, if the request has one.
+    /// The message for this cause if the request used a proxy. `None` if the proxy is not at fault.
     pub fn as_fault_of_proxy(self) -> Option<&'static str> {
         match self {
             Self::ConnectionRefused => Some("the proxy refused the connection"),

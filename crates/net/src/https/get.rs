@@ -16,7 +16,7 @@ use super::outbound::choose;
 use super::{Cause, Outbound, Policy, Trust, describe_proxy_failure, proxies};
 use crate::dns;
 
-/// Kubernetes serves its keys only with the second type.
+/// The `Accept` header. Kubernetes serves its OIDC keys only as `application/jwk-set+json`.
 const JSON: HeaderValue = HeaderValue::from_static("application/json, application/jwk-set+json, */*");
 
 /// One GET request.
@@ -27,7 +27,7 @@ pub struct Get {
     pub token: Option<Token>,
     /// Certificates in PEM, of CAs or of the server itself. `None` trusts the system's CAs.
     pub ca: Option<Vec<u8>>,
-    /// The limit for connecting and receiving together, without the first lookup of the name.
+    /// The limit for connecting and receiving together, excluding the host's first DNS lookup.
     pub timeout: Duration,
     /// The limit on the size of the answer.
     pub bytes_max: usize,

@@ -93,7 +93,7 @@ impl Resolve for Fallback {
 /// [`dns::wait_for`].
 pub async fn wait_for_lookup(url: &Url, proxies: &Rules) {
     match choose(proxies, url) {
-        // Its failure must not delay the direct connection.
+        // `execute` also tries a direct connection, which this proxy's lookup must not delay.
         Some(chosen) if chosen.is_all_proxy() => {}
         Some(chosen) => dns::wait_for(&chosen.proxy.address()).await,
         None => dns::wait_for(&format!("{}:0", url.host_str().unwrap_or_default())).await,
@@ -102,9 +102,9 @@ pub async fn wait_for_lookup(url: &Url, proxies: &Rules) {
 
 /// Sends requests under one [`Policy`], and reuses their connections.
 pub struct Outbound {
-    /// They follow [`Self::proxies`].
+    /// The clients that use the proxies in `proxies`.
     clients: Clients,
-    /// They use no proxy, and exist only if `ALL_PROXY` is in use.
+    /// Clients without a proxy. They exist only if `ALL_PROXY` is in use.
     direct: Option<Clients>,
     proxies: Rules,
 }

@@ -80,7 +80,7 @@ impl Requests {
         Self::from_values(label, counts, durations, values)
     }
 
-    /// Counts in the same metrics, for a label value that was not known when they were registered.
+    /// A counter for one more label value, which shares these already registered metrics.
     pub fn with_value(&self, value: &str) -> Arc<Self> {
         Self::from_values(self.label, self.counts.clone(), self.durations.clone(), [value.to_owned()])
     }

@@ -81,8 +81,8 @@ impl Guard {
             let path = path.clone();
             let Ok(read) = tokio::task::spawn_blocking(move || read_tokens(&path)).await else { continue };
             let failure = read.as_ref().err().map(Error::to_string);
-            // Unlike a certificate, a token is not kept: an operator who empties or deletes the
-            // file means to revoke it, and failing scrapes report any other cause.
+            // If the file cannot be read, drop all tokens: an operator who empties or deletes it
+            // means to revoke them. Any other cause shows up as failing scrapes.
             let tokens = read.unwrap_or_else(|error| {
                 if logged != failure {
                     let error: &dyn std::error::Error = &error;
