@@ -36,7 +36,8 @@ pub async fn check(
         return Ok(pulled);
     }
 
-    // A public image proves nothing: Harbor answers a wrong password with an anonymous token.
+    // Harbor answers a wrong password with an anonymous token, which can pull public images. So the
+    // pull proves the login only if it fails without one. Otherwise test the API's root.
     if pulled == Checked::Accepted {
         let anonymous = request(connections, registry, wanted, None).await;
         if matches!(anonymous, Err(Refused::Status(401 | 403 | 404))) {
@@ -44,7 +45,7 @@ pub async fn check(
         }
     }
     match request(connections, registry, None, Some(login)).await {
-        // The registry does not serve the root of its API. The caller would blame the image.
+        // This 404 is for the API's root. As an error, the caller would report a missing image.
         Err(Refused::Status(404)) => Ok(Checked::NotNeeded),
         checked => checked,
     }

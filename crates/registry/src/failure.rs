@@ -9,9 +9,9 @@ use reqwest::StatusCode;
 pub enum Refused {
     /// The registry answered with this HTTP status.
     Status(u16),
-    /// A failure that another login may avoid.
+    /// A failure that may depend on the login, such as a missing token. Try the next login.
     Unclear(String),
-    /// A failure that is the same for every login.
+    /// A failure that no other login would avoid, such as a network or TLS error. Try no more.
     Failed(String),
 }
 
@@ -42,7 +42,8 @@ pub struct RequestError {
 pub enum Retry {
     /// A retry would fail the same way.
     Never,
-    /// Only if the registry has responded in this session, which suggests that it is restarting.
+    /// The connection failed. Retry only if the registry answered an earlier request of this
+    /// session: it is then probably restarting, and not misspelt or unreachable.
     IfReached,
     /// After a pause.
     Soon,

@@ -28,7 +28,7 @@ const REDIRECTS_MAX: usize = 5;
 /// Requests to one registry, with one login or none. No `Debug`: it holds a password.
 pub struct Session<'a> {
     pub(crate) connections: &'a Connections,
-    /// As in an image's name.
+    /// The registry's host and port, as an image's name has them.
     pub(crate) registry: &'a str,
     /// The root of the registry's API.
     pub(crate) base: Url,
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
                 self.send(self.peer(url), method.clone(), url.clone(), headers.clone()).await?;
             self.is_reached.store(true, Ordering::Relaxed);
 
-            // A name that redirects to another registry gets that registry's challenge.
+            // After a redirect to another registry, answer its challenge without our login.
             if let Some(token) = self.anonymous_token(&response).await? {
                 headers.insert(AUTHORIZATION, token);
                 response = self.send(Peer::Storage, method.clone(), response.url().clone(), headers).await?;

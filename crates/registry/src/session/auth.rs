@@ -151,7 +151,7 @@ impl Session<'_> {
 
     fn token_url(&self, mut realm: Url, challenge: &Challenge) -> Url {
         let pull = self.repository.map(|name| format!("repository:{name}:pull"));
-        // The registry may want more scopes, such as the name behind an alias.
+        // The challenge may name more scopes, such as the real name of an aliased repository.
         let others = challenge.param("scope").unwrap_or_default().split_whitespace();
         for scope in pull.as_deref().into_iter().chain(others.filter(|other| Some(*other) != pull.as_deref()))
         {
