@@ -8,14 +8,14 @@
 //! | is unauthenticated, denied or invalid | up to a rate limit, then counted | no |
 //! | is refused for overload or an outage | counted | no |
 //!
-//! While the disk is far behind, rejections are also limited to that rate.
+//! While the audit disk lags far, the state machine's rejections are also limited to that rate.
 //!
 //! **Invariant:** while the disk works, every refusal of an authenticated caller is recorded or
 //! counted under its name.
 //!
 //! **Invariant:** if records cannot be written, only `Access` and `AccessImage` are refused.
 //!
-//! `pi-audit` writes and verifies the trail. `operations::anchor` commits its head to the Raft log.
+//! `pi-audit` writes and verifies the trail. `operations::anchor` commits its last hash to the log.
 
 pub(crate) mod config;
 mod start;
@@ -56,7 +56,7 @@ struct Inner {
     owed: watch::Sender<()>,
 }
 
-/// Keeps the trail open for the record of a change that has begun.
+/// Keeps a stopping node from closing the trail before a change that has begun has its record.
 pub(crate) struct OwedRecord {
     _receiver: watch::Receiver<()>,
 }
@@ -197,7 +197,7 @@ impl Trace {
                 Self::Rejection
             }
             // "Not found" is an ordinary answer to a read. But a kubelet also gets it when it is
-            // denied a report, and that must be audited.
+            // denied a pod status report, and that must be audited.
             Failure::Rejected(Reject::NotFound | Reject::PodNotFound)
                 if context.action != Action::SetPodStatus =>
             {
@@ -278,7 +278,7 @@ impl Recorder {
         self.0.trail.record(self.body(context, outcome, None));
     }
 
-    /// Audits a failure after which a change may have happened. No rate limits such records.
+    /// Audits a failure after which a change may have happened. No rate limit applies.
     pub(crate) fn failed_change(&self, context: AuditContext<'_>, answer: &Status) {
         self.record(context, &outcome_of(answer));
     }

@@ -262,9 +262,9 @@ pub struct Checked {
     pub operator: Option<(AccessKeyId, PublicKey)>,
     /// The issuers in the latest valid configuration. The node follows changes.
     pub issuers: watch::Sender<Vec<Issuer>>,
-    /// How payloads are sealed.
+    /// How payloads are sealed (encrypted).
     pub seal: pi_seal::Config,
-    /// How the node was set up, which decides the remedies of alarms.
+    /// How the node was set up (by hand, cluster file or Helm), which decides the advice in alarms.
     pub setup: pi_health::Setup,
     /// The system clock, in milliseconds since the Unix epoch. Tests substitute wrong clocks.
     pub clock: fn() -> i64,
@@ -274,7 +274,7 @@ pub struct Checked {
     pub open_kms: OpenKms,
     /// Starts the audit trail. The simulation substitutes one on a simulated disk.
     pub start_audit: StartAudit,
-    /// Whether a leader may hand over to a fitter node. The simulation compares both cases.
+    /// Whether a leader may transfer leadership to a healthier node. The simulation tries both.
     pub hands_over: fn() -> bool,
     /// How much longer the node with this id waits for a processor. Only the simulation needs it,
     /// because it cannot delay a node's timers.
@@ -451,7 +451,7 @@ impl Checked {
         Ok(config.check()?)
     }
 
-    /// What the marker of this node's data directory must name.
+    /// The owner that the marker file in this node's data directory must name.
     pub fn expected_marker(&self) -> Expect {
         let Identity { cluster, region, node_id } = self.identity.clone();
         Expect { cluster, region, node_id }

@@ -1,7 +1,7 @@
 //! The steps that all services share: admission (`admit`), consistent reads (`read`) and proposals
 //! (`propose`).
 //!
-//! `serve!` defines the sequence for every RPC: the core admits the request and gives it a permit
+//! `serve!` defines the sequence for every RPC: the core admits the request and queues it fairly
 //! (`fairness`), a handler validates and executes it, and the core audits the outcome and replies.
 
 mod admit;
@@ -52,7 +52,7 @@ use crate::{Failure, Result};
 pub(crate) type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The body of a gRPC method: admits the request, calls `self.$handler(call, message)` and replies.
-/// `$named` extracts the request's subject, for the audit record of a denial.
+/// `$named` extracts the secret or image that the request names, for the audit record of a denial.
 macro_rules! serve {
     ($self:ident, $request:ident, $action:expr, $handler:ident) => {
         serve!($self, $request, $action, $handler, |_| None)
@@ -77,8 +77,11 @@ pub(crate) struct Core {
     audit: Recorder,
     limits: Limits,
     disk: Arc<Disk>,
+    /// When a majority last confirmed this node as the leader.
     confirmed: Confirmed,
+    /// The recent writes that failed through the region's fault, for an alarm.
     refused: Refused,
+    /// Which callers have fetched which secrets from this node.
     readers: Readers,
     queues: FairQueues,
     /// Stops the node when tripped.
@@ -139,8 +142,8 @@ impl Core {
         self.identity.node_id
     }
 
-    /// For members, notifications and background work. A request reads through [`Self::view`] and
-    /// writes through [`Self::propose`], which check its credential.
+    /// Only for membership, notifications and background work. A request instead reads through
+    /// [`Self::view`] and writes through [`Self::propose`], which check its credential.
     pub(crate) fn replica(&self) -> &Replica {
         &self.replica
     }

@@ -44,9 +44,11 @@ impl Config {
 /// The latest measurements of disk space.
 #[derive(Debug)]
 pub(crate) struct Disk {
+    /// The setting `disk.floor_bytes`.
     pub configured: u64,
     /// A file of the database that another program has deleted or replaced.
     pub lost_file: Mutex<Option<PathBuf>>,
+    /// A disk with fewer free bytes counts as full: `configured`, or more for a large database.
     floor: AtomicU64,
     /// Free bytes on this node's disk.
     free: AtomicU64,

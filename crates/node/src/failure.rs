@@ -56,10 +56,10 @@ pub enum Failure {
     /// All invalid fields of the request.
     #[error("invalid request")]
     Invalid(Vec<Violation>),
-    /// A refusal by the state machine, or the equivalent result of a read.
+    /// A refusal by the state machine, or a read's equivalent of one, such as "not found".
     #[error("rejected")]
     Rejected(Reject),
-    /// None of the searched secrets has a credential for the image.
+    /// None of the searched secrets has a registry login for the image.
     #[error("no registry login matches the image")]
     NoCredentialForImage {
         /// The requested image.
@@ -189,7 +189,7 @@ pub struct RequestInfo {
     pub region: String,
     /// The caller's tenant.
     pub tenant: Option<String>,
-    /// The job or pod that the caller's token names, if an issuer signed it.
+    /// The job or pod that the caller's token names, if it is an OIDC token.
     pub workload: Option<Arc<BTreeMap<String, String>>>,
     /// The request's id.
     pub request_id: Option<String>,

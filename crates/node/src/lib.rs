@@ -5,7 +5,7 @@
 //! and keeps the region running. [`node`] connects them.
 //!
 //! - **Invariant:** the credential alone determines whose secrets a request is about.
-//! - **Invariant:** the disk, the log and other nodes get payloads only sealed (`sealing`).
+//! - **Invariant:** the disk, the log and other nodes get payloads only encrypted (`sealing`).
 //! - **Invariant:** the state machine decides existence, quota, size, preconditions and retries.
 //!   A check in this crate only saves work, or needs the plaintext.
 //! - **Invariant:** no payload leaves before its audit record is synced (`audit`).

@@ -26,7 +26,7 @@ pub(crate) trait Object: Sized + Send + Sync + 'static {
     type Wire: prost::Message;
     /// A message of a watch.
     type Event: Send + 'static;
-    /// Makes the resume tokens of one kind invalid for the other.
+    /// Goes into each resume token, so that one of a secrets watch cannot resume a pods watch.
     const TOKEN_KIND: &'static [u8];
 
     /// The next page, ordered by namespace and name.
@@ -61,8 +61,8 @@ pub(crate) struct Filter<'a> {
     pub limit: usize,
 }
 
-/// The next page of the objects that are in the caller's `scope`. It reads only those namespaces,
-/// so neither the pages nor their tokens depend on the others.
+/// The next page of the objects in `scope`, the namespaces that the caller is limited to. It reads
+/// no other namespace, so neither the pages nor their tokens reveal anything about one.
 fn list_within<T: Object>(
     view: &dyn Read,
     scope: Option<&Namespaces>,
@@ -85,13 +85,14 @@ fn list_within<T: Object>(
     Ok((objects, false))
 }
 
+/// An object's position in the order of a list.
 pub(crate) type Place<T> = (Namespace, <T as Object>::Name);
 /// Some objects, and whether more follow.
 pub(crate) type Page<T> = (Vec<T>, bool);
-/// The changes after a revision, unless the feed has already dropped some of them.
+/// The changes after a revision, unless the change feed has already dropped some of them.
 pub(crate) type Changes<T> = Result<Vec<Change<T>>, TooOld>;
 
-/// One entry of a tenant's change feed.
+/// One entry of a tenant's change feed: the stored list of its latest changes.
 pub(crate) struct Change<T> {
     pub revision: u64,
     pub kind: ChangeKind,

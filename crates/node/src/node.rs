@@ -41,13 +41,13 @@ use crate::server::{self, Services};
 
 /// How much longer than its own drain time a task may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
-/// The time in which a healthy audit disk stores its last records, even if the other disk hangs.
+/// The least time left for closing, so that the audit trail is stored even if the data disk hangs.
 const CLOSING_MIN: Duration = Duration::from_millis(500);
 
 /// Formats the data directory for this node. Refuses one that is not empty.
 pub fn init(config: &Checked) -> anyhow::Result<()> {
-    // The marker fixes cluster, region and node permanently, so a mismatch must be found before it
-    // is written. A certificate that is not issued yet is checked by `serve`.
+    // The marker file fixes cluster, region and node permanently, so compare them with the
+    // certificate first. A certificate that is not issued yet is checked by `serve`.
     if matches!(&config.mode, Mode::Tls(files) if files.certificate.exists()) {
         load_certificates(config)?;
     }

@@ -49,8 +49,9 @@ pub(crate) struct Operations {
     local: Local,
     /// This node's addresses as configured. The membership may still have older ones.
     configured: Member,
+    /// How the node was set up (by hand, cluster file or Helm), which decides the advice in alarms.
     setup: pi_health::Setup,
-    /// A drained node hands over leadership whenever it has it, until a restart or an undrain.
+    /// Set while an operator has drained this node: it then gives up leadership whenever it has it.
     drained: watch::Sender<bool>,
     pub gateways: GatewayPolls,
     meters: Meters,
@@ -133,7 +134,7 @@ impl OperationsHandler for Operations {
     }
 
     fn has_room(&self, sent: IncomingData) -> Result<(), String> {
-        // After each timeout, the leader sends its whole backlog again.
+        // The leader resends its entries after each timeout, and they would pile up in memory.
         let pending = self.core.replica().metrics().pending_write();
         if pending >= WRITE_HANGS_AFTER {
             return Err(format!(

@@ -1,5 +1,5 @@
 //! Machines and pods: the API for tenants' pods (`service`), the API for kubelets (`kubelets`,
-//! `watch`), and the leader's `scheduler`. No code here can open a payload.
+//! `watch`), and the leader's `scheduler`. No code here can decrypt a secret.
 
 mod heartbeats;
 mod kubelets;

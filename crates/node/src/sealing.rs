@@ -1,8 +1,8 @@
-//! Seals (encrypts) payloads before they are proposed, and opens them after they are read.
+//! Seals (encrypts) payloads before they are proposed, and opens (decrypts) them after a read.
 //!
 //! The state machine, the log, snapshots, backups and peers see only sealed bytes. `pi-seal`
-//! implements the encryption, with keys derived from the region's seeds. The seeds are replicated
-//! state, and `operations::keys` unwraps them for this module.
+//! implements the encryption, with keys derived from the region's seeds. These random secrets are
+//! stored wrapped (encrypted) by the KMS. `operations::keys` unwraps them into the keyring.
 //!
 //! **Invariant:** no unsealed payload is proposed, and no payload stored unsealed is returned.
 

@@ -46,7 +46,7 @@ impl SecretService {
         Self { core, sealing, watches, catalogs: Catalogs::default() }
     }
 
-    /// Opens a stored payload, which must have been sealed for exactly this metadata.
+    /// Decrypts a stored payload, which must have been encrypted for exactly this metadata.
     async fn open(
         &self,
         call: &Call,
@@ -64,8 +64,8 @@ impl SecretService {
         }
     }
 
-    /// Whether the key of this seed is probably lost: the seed cannot be unwrapped, although the
-    /// KMS works and has unwrapped the active seed. Only the payloads sealed with it are affected.
+    /// Whether the KMS has probably lost the key of this seed, from which payloads' keys are
+    /// derived: it cannot decrypt the seed, although it works and has decrypted the active one.
     fn is_lost(&self, seed_id: SeedId) -> bool {
         let keyring = self.sealing.keyring();
         let has_active_seed = || {

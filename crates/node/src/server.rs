@@ -49,9 +49,9 @@ use crate::secrets::SecretService;
 /// The largest response: a full page of a list, with a margin.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A connection that is idle for this long is pinged, and closed if it does not answer. Until then,
-/// the watches of a dead gateway keep the permits that they need to resume through another one.
+/// the watches of a dead gateway count against the limits, and can block their clients' retries.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
-/// On a slow link, the ping waits behind the data of a backup.
+/// Generous, because on a slow link the ping waits behind the data of a backup.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The limit on streams that a client resets before they are accepted (HTTP/2 rapid reset attack).
 const PENDING_RESETS_MAX: usize = 64;
@@ -89,7 +89,8 @@ pub(crate) fn routes(
         RequestLimit::new(core.region().as_str(), &config.plain.limits, leader, metrics.clone(), traces);
     let credentials = &Arc::new(Credentials::new(core.clone()));
     let mut relayed = Vec::new();
-    // Serves one service directly and through the relay. tonic's servers share no trait for this.
+    // Serves a service directly and through the relay, a stream that carries many of a gateway's
+    // requests. It is a macro because tonic's servers share no trait for this.
     macro_rules! add {
         ($server:ident, $methods:path, $service:ident) => {
             let server = $server::from_arc(Arc::clone($service))

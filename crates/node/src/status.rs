@@ -60,8 +60,9 @@ fn proposal(failure: &Failure, kind: &Kind, info: &RequestInfo) -> Proposal {
         | Kind::ShuttingDown(())
         | Kind::NotBootstrapped(())
         | Kind::MembersAbsent(_) => Proposal::NotMade { leader: None },
-        // `Fatal` arises while reading, before any proposal. `UnexpectedOutcome` has the same kind,
-        // but follows a proposal.
+        // `Fatal` arises while reading, before any proposal. Match on the failure, because
+        // `UnexpectedOutcome` maps to the same `Kind` but follows a proposal. `UnexpectedOutcome`
+        // has the same kind, but follows a proposal.
         _ if matches!(failure, Failure::Fatal(_)) => Proposal::NotMade { leader: None },
         _ => Proposal::Unreported,
     }
@@ -188,7 +189,7 @@ fn rejected(reject: &Reject, info: &RequestInfo) -> Kind {
         }
         Reject::RequestReused => Kind::RequestReused(()),
         Reject::RequestTableFull => Kind::RequestTableFull(reached(limits::REQUESTS_PER_TENANT_MAX, info)),
-        // The credential changed between admission and apply. Both report it in the same words.
+        // The credential changed after the request was admitted. Report it as admission would.
         Reject::CallerUnknown => bad_token(&jwt::Error::UnknownKey, info),
         Reject::CallerDisabled => bad_token(&jwt::Error::Disabled, info),
         Reject::CallerExpired { ago_ms } => {
@@ -266,7 +267,7 @@ fn denied(caller: &Caller, action: Action) -> Kind {
     }
 }
 
-/// A status has one reason for all violations. An oversized payload wins over the general one.
+/// A status has one reason for all violations. It is PAYLOAD_TOO_LARGE if any of them is.
 fn invalid(violations: &[Violation]) -> Kind {
     let is_too_large = violations.iter().any(|violation| violation.reason == reason::PAYLOAD_TOO_LARGE);
     let to_wire = |Violation { field, description, .. }| problem::Violation { field, description };
@@ -276,6 +277,7 @@ fn invalid(violations: &[Violation]) -> Kind {
     if is_too_large { Kind::PayloadTooLarge(all) } else { Kind::InvalidFields(all) }
 }
 
+/// The error for a request id that is too old for the region to remember its answer.
 fn forgotten(age_ms: i64, info: &RequestInfo) -> Kind {
     let limit_ms = limits::REQUEST_AGE_MS_MAX;
     let id = info.request_id.as_deref().and_then(|id| id.parse::<RequestId>().ok());
@@ -303,7 +305,7 @@ fn object(named: &Option<(Namespace, impl ToString + Clone)>) -> Object {
     Object { namespace: or_unknown(&namespace), name: or_unknown(&name) }
 }
 
-/// A request can fail before its names are known.
+/// The name, or "?" because a request can fail before its names are known.
 fn or_unknown(name: &Option<impl ToString>) -> String {
     name.as_ref().map_or_else(|| "?".to_owned(), ToString::to_string)
 }

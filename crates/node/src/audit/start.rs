@@ -21,7 +21,8 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
     }
     let dir = section.dir(&config.plain.data_dir);
     let origin = Origin { region: region.to_owned(), node };
-    // On a shared disk, the trail must not use the space that the store released for deletions.
+    // When its disk fills, the store releases reserved space so that secrets can still be deleted.
+    // A trail on the same disk must not take that space.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
     let for_store = 2 * pi_health::disk::Levels::new(config.plain.disk.floor_bytes, 0).critical();

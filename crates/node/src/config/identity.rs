@@ -15,7 +15,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The values that a sealed payload is cryptographically bound to.
+    /// The associated data of a payload's encryption: it decrypts only with these same values.
     pub(crate) fn seal_context<'a>(
         &'a self,
         tenant: &'a TenantId,

@@ -1,5 +1,5 @@
 //! The first and last steps of every request. Admission checks the deadline, the region, the
-//! credential, the permission and the scope, in that order. The reply audits the outcome.
+//! credential, the permission and the namespace, in that order. The reply audits the outcome.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ use crate::{Failure, Result};
 /// then gets "outcome unknown, repeat with this id" instead of a bare timeout.
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 
-/// The subject of a request, for the audit record if admission fails.
+/// The secret or image that a request names, for the audit record if admission fails.
 pub(crate) enum Named {
     Secret(Target),
     Image(ImageName),
@@ -57,7 +57,7 @@ impl Core {
         named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<(Call, T), Status> {
         let is_dry_run = request.extensions().get::<DryRun>().is_some();
-        // The extensions hold the permit of `server::limit`.
+        // The extensions hold the request's permit of the listener's limit (`server::limit`).
         let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
         let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -91,8 +91,8 @@ impl Core {
         drop(permit);
 
         // A node that lags, was just elected or has not joined yet may lack the caller's
-        // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
-        // point the configured operator is the only credential.
+        // credential, so it refuses one only after a majority has confirmed that it leads. The
+        // exception is bootstrap: at that point the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
         if !forming
             && let Err(refused) = &admitted

@@ -62,7 +62,7 @@ impl Change {
 }
 
 impl Clone for Change {
-    /// Only the original call owes the record.
+    /// A clone starts without a change, because only the original call must write its audit record.
     fn clone(&self) -> Self {
         Self::default()
     }
@@ -126,8 +126,8 @@ impl Call {
         recorded
     }
 
-    /// Audits a success while `may_send` is pending. If the response is then not sent, for any
-    /// reason, a second record marks it as withheld.
+    /// Audits a success while `may_send` still decides whether the response may be sent. If the
+    /// response is then not sent, for any reason, a second record marks it as withheld.
     pub(super) async fn record_ahead<E>(
         &self,
         revision: u64,

@@ -6,8 +6,8 @@
 //! regardless of which one leads.
 //!
 //! The majority may be wrong, and no node can detect that. Reports therefore show only which clocks
-//! differ and by how much ([`Clock::ahead_ms`], the alarm `CLOCKS_DIFFER`), not which one to set. A
-//! wrong majority has no lasting effect: see `crates/state/src/apply/requests.rs`.
+//! differ and by how much ([`Clock::ahead_ms`], the alarm `CLOCKS_DIFFER`), not which one to set.
+//! The state recovers once the clocks are corrected: see `crates/state/src/apply/requests.rs`.
 //!
 //! Between comparisons the time advances by the monotonic clock, so setting the system clock has no
 //! effect until the next comparison.
@@ -90,8 +90,8 @@ impl Clock {
         self.started_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
-    /// The time for the node's own proposals: the corrected time, or that of the earliest clock if
-    /// no majority agrees.
+    /// The time for commands that the node proposes by itself: the corrected time, or that of the
+    /// earliest clock if no majority agrees.
     pub(crate) fn cautious_ms(&self) -> i64 {
         self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }

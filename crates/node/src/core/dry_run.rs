@@ -1,5 +1,5 @@
 //! Dry runs. A request takes the path of the real change, but the state machine applies its command
-//! to a transaction that is discarded. No check is written twice, and nothing reaches the log.
+//! to a transaction that is discarded. So it passes the same checks, and nothing reaches the log.
 
 use pi_raft::ProposeError;
 use pi_state::{Command, Header, Outcome, Response, query};

@@ -1,4 +1,4 @@
-//! Drives the leader's periodic work: pauses, wake-ups, retries and the log of failures.
+//! Drives *duties*, the leader's periodic tasks: pauses, wake-ups, retries and the log of failures.
 //!
 //! A duty derives its work from the replicated state. So shutdown may cancel it at any await point,
 //! and the next leader continues it.
@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Work that a node repeats while it leads.
 pub(crate) trait Duty: Send {
-    /// What the duty does. The log reports "cannot ...".
+    /// What the duty does, as a verb phrase. A failure is logged as "the leader cannot PURPOSE".
     const PURPOSE: &str;
 
     /// The pause between two steps.
@@ -63,7 +63,7 @@ pub(crate) async fn run<D: Duty>(core: Arc<Core>, mut duty: D) -> anyhow::Result
             Err(failure) => (RETRY_AFTER, Some(format!("{:#}", anyhow::Error::from(failure)))),
         };
 
-        // A failure usually repeats in every step.
+        // A failure usually repeats in every step, so log it only when its cause changes.
         if cause.is_some() && cause != logged {
             tracing::warn!(cause, "the leader cannot {}; retrying", D::PURPOSE);
         }

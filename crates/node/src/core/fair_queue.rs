@@ -1,6 +1,7 @@
 //! A concurrency limit that is divided between tenants, and between the callers of each tenant.
 //!
-//! A request gets a permit while the running requests of its tenant, plus those of its caller, are
+//! A `Holder` is a caller: a `Member` within a `Group`, which is a tenant or a machine. A request
+//! gets a permit to run while the running requests of its tenant, plus those of its caller, are
 //! fewer than the free permits. So one tenant never takes all permits, and a new caller does not
 //! wait for a flood. Other requests wait, and start round-robin by tenant and caller. If the queue
 //! is full, a new request displaces a waiting one of the caller that has the most.
@@ -19,7 +20,6 @@ use tokio::sync::oneshot;
 /// reach this number. A tenant's only caller counts twice, so it reaches this with 64 requests.
 const BURST_FROM: usize = 128;
 
-/// The requests that run or wait.
 pub(super) struct FairQueue {
     /// The most requests that run or wait.
     open_max: usize,
@@ -35,7 +35,7 @@ struct State {
 struct Running {
     permits: usize,
     requests: usize,
-    /// By tenant or machine, and within it by caller. Has only those that run a request.
+    /// The running requests by tenant or machine, and within that by caller. Has no empty entries.
     groups: HashMap<Group, RunningInGroup>,
 }
 
@@ -48,9 +48,9 @@ struct RunningInGroup {
 /// Why a request did not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Busy {
-    /// The queue is full, and the caller has at least its share.
+    /// The queue is full, and the caller already has at least its fair share of it.
     Full,
-    /// The request waited for half of its time. A later start would probably be wasted.
+    /// Half of the time to the deadline has passed. A later start would probably be wasted.
     Late,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Busy {
 pub(crate) struct Permit {
     state: Arc<Mutex<State>>,
     holder: Holder,
-    /// Whether the request found many others of its tenant running.
+    /// Whether the request arrived as part of a burst: see `BURST_FROM`.
     pub(super) is_in_burst: bool,
     waiting: Option<(Ticket, oneshot::Receiver<()>)>,
 }
@@ -86,7 +86,8 @@ impl FairQueue {
         let may_start = own < running.free();
 
         if running.requests + waiting.entries() >= self.open_max {
-            // A request that may start is within its share, which no waiting one is.
+            // The queue is full, so a waiting request must leave. One that may start displaces
+            // another, because only callers that exceed their share wait.
             let displaced = if may_start {
                 waiting.largest().and_then(|largest| waiting.remove_oldest(&largest))
             } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::for_table(0)) {
@@ -158,7 +159,7 @@ impl Drop for Permit {
         running.remove(&self.holder);
         while let Some((holder, start)) = waiting.remove_next(|group, member| running.allows(group, member)) {
             running.add(holder);
-            // The receiver exists: its `Permit` leaves `waiting` before it is gone.
+            // Cannot fail: a `Permit` removes its sender from `waiting` before its receiver drops.
             _ = start.send(());
         }
     }

@@ -1,7 +1,7 @@
 //! The node's fair queues (`fair_queue.rs`), which keep one caller from using up a resource.
 //!
-//! - Two queues limit memory. Every request holds a permit until its reply, and a large change
-//!   holds a second one.
+//! - Two queues limit memory. Every request holds a permit until its reply, and a large change (a
+//!   big pod manifest, or an update that retries after a conflict) holds a second one.
 //! - Three queues divide CPU time: for checking the signature of a new token, for each step of a
 //!   request whose caller has many others running (a *burst*), and for a long computation.
 //!
@@ -24,7 +24,7 @@ use crate::{Result, audit};
 /// The most threads that compute for requests. A tenant gets one of them.
 const COMPUTING_MAX: usize = 2;
 /// The most large changes that run. A tenant gets half of them, so that its changes cannot fill the
-/// 64 MiB that may wait for the log.
+/// 64 MiB that pending Raft proposals may use.
 const LARGE_CHANGES_MAX: usize = 128;
 /// The most signatures that are checked before the runtime polls its sockets and timers again.
 const SIGNATURES_MAX: usize = 16;
@@ -44,8 +44,8 @@ impl FairQueues {
     pub(super) fn new(requests_max: usize, threads: Threads) -> Self {
         Self {
             requests: FairQueue::new(requests_max, requests_max),
-            // These requests still hold permits of `server::limit`. A sixteenth of those stays
-            // free, so that other callers' requests can reach this queue.
+            // These requests still count against the listener's limit (`server::limit`). A
+            // sixteenth of it stays free, so that other callers' requests can reach this queue.
             signatures: FairQueue::new(SIGNATURES_MAX, requests_max - requests_max / 16),
             bursts: FairQueue::new(BURST_STEPS_MAX, requests_max),
             large_changes: FairQueue::new(LARGE_CHANGES_MAX, requests_max),
@@ -166,6 +166,7 @@ impl Core {
     }
 }
 
+/// The caller's key in the queues. Its changes queue apart, so its reads do not wait for disks.
 fn holder_of(call: &Call) -> Holder {
     let holder = Holder::of(&call.identified.caller);
     if audit::is_change(call.action) { holder.for_changes() } else { holder }

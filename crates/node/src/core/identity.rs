@@ -1,7 +1,7 @@
 //! Authenticates callers from the `authorization` header, and checks their permissions.
 //!
-//! A signed token is verified against the replicated credentials that this node has applied: by
-//! the credential's key, or by the keys of the issuer that it names. An unsigned token is accepted
+//! A signed token is verified against the replicated credentials that this node has applied: by the
+//! credential's key, or by the keys of the OIDC issuer that it names. An unsigned token is accepted
 //! only if the configuration allows it. The permission table, [`pi_types::authorize`], is consulted
 //! more than once:
 //! - at admission, before any work is done;
@@ -27,7 +27,7 @@ use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 use super::operator::Operator;
 use crate::{Failure, Result};
 
-/// A token that a secret key signed is usually shorter than this, and an issuer's token longer.
+/// A token signed with a credential's own key is usually shorter, and an OIDC token longer.
 const KEY_TOKEN_BYTES_USUAL: usize = 512;
 
 pub(super) struct Identities {
@@ -51,16 +51,15 @@ impl Credentials for Replicated {
     }
 }
 
-/// A credential's record, and the issuer's token that proves it, if it has no key.
+/// A credential's record and, if the credential has no key of its own, the verified OIDC token.
 type Proof = (Arc<CredentialRecord>, Option<Arc<oidc::Login>>);
 
-/// An authenticated caller.
 #[derive(Clone)]
 pub(crate) struct Identified {
     pub caller: Caller,
     /// The credential at the time of verification. `None` for an unsigned token.
     pub credential: Option<Arc<CredentialRecord>>,
-    /// What the caller's token proves, if an issuer signed it.
+    /// What the caller's token proves, if it is an OIDC token.
     pub login: Option<Arc<oidc::Login>>,
     /// The version of this node's credentials when `credential` was read. While it is unchanged,
     /// the credential need not be read again. `None` if it must always be.
@@ -168,11 +167,11 @@ impl Identities {
         identified.credentials_version.is_some_and(|version| credentials.unchanged_since(version))
     }
 
-    /// Checks that the caller may perform this action at all. The table gives a tenant the same
-    /// answer for each of its secrets, and an operator the same for each tenant.
+    /// Checks that the caller may perform this action at all. The permission table gives a tenant
+    /// the same answer for each of its secrets, and an operator the same for each tenant.
     pub(super) fn permit(&self, caller: &Caller, action: Action) -> Result<()> {
         let decision = match (caller, action) {
-            // These depend on pods. `Core::permit_by_pods` decides them from the answer's view.
+            // These depend on the machine's pods, which `Core::permit_by_pods` checks later.
             (Caller::Kubelet { region, .. }, Action::AccessSecret | Action::SetPodStatus) => {
                 if *region == self.region { Decision::Allow } else { Decision::Deny }
             }
@@ -239,7 +238,7 @@ impl Identified {
     }
 
     /// Fails once the credential or an issuer's token has expired. A token that a secret key signed
-    /// may expire, because its holder could sign another one.
+    /// does not end the request when it expires, because its holder could sign another one.
     pub(super) fn check_times(&self, now_ms: i64) -> Result<(), jwt::Error> {
         self.credential.iter().try_for_each(|record| jwt::check_record(record, now_ms))?;
         self.login.iter().try_for_each(|login| login.check(now_ms))

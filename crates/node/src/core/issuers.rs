@@ -1,4 +1,4 @@
-//! Keeps this node's copy of each issuer's keys current. `pi_auth::oidc` verifies the tokens.
+//! Keeps this node's copy of each OIDC issuer's keys current. `pi_auth::oidc` verifies tokens.
 //!
 //! The node fetches each issuer's keys regularly, when no key verifies a token, and at a reload of
 //! its configuration. The last good keys are stored in the data directory, so they also outlast a
@@ -38,7 +38,7 @@ const REFRESH_EVERY: Duration = Duration::from_secs(15 * 60);
 /// The pause after a failed fetch. It is short, because the node may lack a new key.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// The least time from one fetch to the next, because anybody can send tokens with unknown keys. It
-/// is half of the time that a credential plugin waits for its answer.
+/// is half of the time that Pi's image pull plugin waits for its answer.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// Unchanged keys are stored again only after this time, so that callers cannot keep the disk busy.
 const STORE_EVERY: Duration = Duration::from_secs(10 * 60);
@@ -49,7 +49,7 @@ const KEYS_KEPT_MS: i64 = 25 * 3_600_000;
 /// The issuers in this node's configuration.
 pub(crate) struct Issuers {
     followed: Mutex<Vec<Arc<Followed>>>,
-    /// The same issuers, for the verifier.
+    /// The issuers of `followed`, in the form that the token verifier reads.
     trusted: Arc<oidc::Trusted>,
     configured: watch::Sender<Vec<config::Issuer>>,
     /// Where the last good keys are stored.
@@ -57,6 +57,7 @@ pub(crate) struct Issuers {
     threads: Threads,
 }
 
+/// One configured issuer, whose keys this node keeps fetching.
 struct Followed {
     config: config::Issuer,
     issuer: Arc<oidc::Issuer>,
@@ -95,7 +96,7 @@ impl Issuers {
     }
 
     /// Refuses a new credential whose issuer is unknown, or whose claims are unsafe or impossible.
-    /// The refusal has its own reason, because an earlier attempt may have met other issuers.
+    /// The error is `ISSUER_MISMATCH`, as an earlier attempt may have passed under other issuers.
     pub(crate) fn check(&self, restrictions: &Restrictions) -> Result<()> {
         self.check_binding(restrictions).map_err(|invalid| {
             Failure::Invalid(vec![Violation { reason: reason::ISSUER_MISMATCH, ..invalid.into() }])
@@ -223,7 +224,7 @@ impl Followed {
                 }
             }
 
-            // A request during the fetch or the pause is remembered, and causes the next fetch.
+            // `wanted` remembers a notification during the fetch, which then ends this pause.
             _ = tokio::time::timeout(pause, self.wanted.notified()).await;
             tokio::time::sleep_until(began + FETCH_INTERVAL_MIN).await;
         }

@@ -4,8 +4,8 @@
 //! machine remembers deleted access keys, so the configuration cannot bring one back.
 //!
 //! Until then, a node that started without a group accepts the configured operator's tokens, so
-//! that the operator can form the region. This covers only requests that need no state: views and
-//! commands are always authorized by the stored credentials.
+//! that the operator can form the region. This covers only requests that need no state: reads and
+//! writes of the state always require a stored credential.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +21,7 @@ use super::duty::{Duty, Next};
 use super::on_drop::OnDrop;
 use crate::Result;
 
+/// The credential's name, as the audit trail shows it.
 const PRINCIPAL: &str = "operator";
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

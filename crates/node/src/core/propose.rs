@@ -1,4 +1,4 @@
-//! Proposes commands, for a caller or for the node itself. Adds their time and their authority.
+//! Proposes commands, for a caller or for the node itself. Adds their time and credential.
 
 use std::time::Instant;
 
@@ -29,6 +29,7 @@ impl Core {
         let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
         let time_left = call.deadline.saturating_duration_since(Instant::now());
 
+        // Whether no earlier proposal of this call can have changed anything.
         let is_first = !call.change.has_begun();
         let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
             Err(error) => {
@@ -62,7 +63,7 @@ impl Core {
     }
 
     /// Proposes a command of the node itself. The state does not store its answer for retries, and
-    /// a rejection is an outcome. Full disks do not refuse it: resealing pauses by itself.
+    /// a rejection is returned as `Ok`. Full disks do not refuse it: re-encryption pauses itself.
     pub(crate) async fn propose_as_node(
         &self,
         tenant: Option<TenantId>,
@@ -79,9 +80,10 @@ impl Core {
         Ok(self.replica.propose(command, deadline).await?.outcome)
     }
 
-    /// The time of a node's own command and of its request id. The two agree even if the clock is
-    /// wrong. Before log format [`CLOCKS_MAY_GO_BACK`] the state keeps the latest such time
-    /// forever, so the node then repeats the log's time.
+    /// The time of a node's own command and of its request id. The state machine checks the id's
+    /// age by that time, so it cannot detect a wrong clock. Before log format
+    /// [`CLOCKS_MAY_GO_BACK`] the state's time never decreases, so the node then reuses that time
+    /// and cannot move it into the future.
     fn own_time_ms(&self) -> i64 {
         if self.replica.log_format() < CLOCKS_MAY_GO_BACK
             && let Ok(header) = Header::read(&*self.replica.read_stale())

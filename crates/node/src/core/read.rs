@@ -30,9 +30,9 @@ impl Core {
     pub(crate) async fn view_with(&self, call: &Call, freshness: Freshness) -> Result<View> {
         let view = match freshness {
             Freshness::Linearizable if call.is_in_burst => {
-                // One confirmation of leadership wakes all of this caller's reads, so they queue
-                // again before they continue. Any view taken after the confirmation is
-                // linearizable.
+                // One confirmation of leadership wakes all of this caller's reads, and it has many,
+                // so they queue again to let other callers run. Any view taken after the
+                // confirmation is linearizable.
                 self.read(call.deadline).await?;
                 self.pace(call).await?;
                 self.replica.read_stale()
@@ -45,8 +45,8 @@ impl Core {
         Ok(view)
     }
 
-    /// A view that is linearizable if [`Self::confirm_ahead`] later returns true. It lets an access
-    /// open and audit its payload while the majority confirms the leader. `None` during writes.
+    /// A view that is linearizable if [`Self::confirm_ahead`] later returns true. A request can so
+    /// decrypt and audit a payload while the majority confirms the leader. `None` during writes.
     pub(crate) fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
         let ahead = self.replica.read_ahead(call.deadline)?;
         self.stop_if_fatal(self.permit_in(call, &ahead.view)).is_ok().then_some(ahead)
@@ -99,7 +99,7 @@ impl Core {
         Ok(())
     }
 
-    /// Asks a majority whether this node leads.
+    /// The leadership probe: asks a majority whether this node leads.
     pub(crate) async fn probe(&self, deadline: Instant) -> bool {
         let led = self.leads();
         let read = self.read(deadline).await;
@@ -137,10 +137,11 @@ impl Core {
 /// The time of the last linearizable read. Only such a read proves leadership: a leader that is
 /// cut off from its majority still believes that it leads.
 pub(super) struct Confirmed {
-    /// On the timer's clock, like the probes that it judges.
+    /// On tokio's clock, like the timers of the probes, because the simulation controls that clock.
     since: time::Instant,
     /// Milliseconds after `since`, plus 1. 0 means never.
     at_ms: AtomicU64,
+    /// See `Core::is_cut_off`.
     cut_off: AtomicBool,
 }
 

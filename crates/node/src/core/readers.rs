@@ -25,7 +25,7 @@ use super::Call;
 pub(crate) const TENANT_ROWS_MAX: usize = 4_096;
 const BOUNDS: Bounds = Bounds { table: 65_536, group: TENANT_ROWS_MAX };
 
-/// The reads that this node served.
+/// The reads that this node served. Here a `Holder` is a namespace, and its `Group` the tenant.
 pub(crate) struct Readers {
     table: Mutex<Table>,
     /// The region's nodes at the last [`Self::follow_members`].
@@ -59,7 +59,7 @@ struct Key {
 
 #[derive(PartialEq, Eq, Hash)]
 enum ReaderId {
-    /// An unsigned token has no access key.
+    /// A tenant's caller, and its access key unless its token is unsigned.
     User(PrincipalName, Option<AccessKeyId>),
     Kubelet(NodeName),
 }
@@ -110,8 +110,8 @@ impl Readers {
         }
     }
 
-    /// Restarts the time since which lists are complete if a node has left the region, because the
-    /// reads that it served are lost with it.
+    /// If a node has left the region, the reads that it served are lost with it. Lists are then
+    /// complete only from `now_ms` on.
     pub(crate) fn follow_members(&self, members: BTreeSet<NodeId>, now_ms: i64) {
         let mut known = self.members.lock();
         if !known.is_subset(&members) {

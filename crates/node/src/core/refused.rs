@@ -1,5 +1,5 @@
 //! Tracks writes that fail through the region's own fault, for the alarm `CHANGES_REFUSED`. Full
-//! disks and sealing failures have separate alarms.
+//! disks and encryption failures have separate alarms.
 //!
 //! **Invariant:** a caller's mistake, such as an old request id, never raises the alarm.
 
@@ -16,7 +16,7 @@ use crate::Failure;
 const ALARM_TTL: Duration = Duration::from_secs(600);
 /// If a request id younger than this is rejected as too old, the region is at fault.
 const FRESH_MS: i64 = 60_000;
-/// If a proposal fails with at least this much time, the caller's deadline is not at fault.
+/// If a proposal fails although it began this long before its deadline, the region is at fault.
 const AMPLE_TIME: Duration = Duration::from_secs(2);
 
 /// Fewer consecutive refusals do not justify paging an operator.
@@ -28,9 +28,7 @@ pub(crate) struct Refused(Mutex<Option<Streak>>);
 
 #[derive(Clone, Debug)]
 struct Streak {
-    /// The time of the latest refusal.
     at: Instant,
-    /// The cause of the latest refusal.
     cause: String,
     count: u64,
 }

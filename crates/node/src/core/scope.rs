@@ -1,4 +1,4 @@
-//! Checks the namespace of a request against the scope of the caller's credential.
+//! Checks the namespace of a request against the caller's *scope*: its credential's namespaces.
 //!
 //! Admission takes only requests that implement [`Namespaced`], so a new method does not compile
 //! until it is listed here.

@@ -1,7 +1,8 @@
 //! The channel from a watch's task to its watcher, and the checks that end a watch.
 //!
-//! A watch ends when this node stops leading, its credential is revoked or it loses its permit,
-//! whether it is busy, idle or blocked by a watcher that does not read.
+//! A watch ends when this node stops leading, its credential is revoked or a newer watch displaces
+//! it at the limit of watches (it loses its *permit*), whether it is busy, idle or blocked by a
+//! watcher that does not read.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -75,8 +76,8 @@ pub(crate) struct Outlet<A> {
     permit: WatchPermit,
     sender: mpsc::Sender<A>,
     reason: oneshot::Sender<Status>,
-    /// On the timer's clock. If the system clock lagged behind it, as in simulation, a watch would
-    /// spin between an expired timer and a check that is not due yet.
+    /// On tokio's clock. If the system clock lagged behind it, as in simulation, a watch would spin
+    /// between an expired timer and a check that is not due yet.
     next_check: time::Instant,
 }
 

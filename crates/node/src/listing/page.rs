@@ -60,7 +60,7 @@ impl<'a> List<'a> {
         })
     }
 
-    /// Everything that a page token is bound to. The API promises that this includes the page size.
+    /// Hashes the arguments that must not change between pages. The API counts the page size too.
     pub(crate) fn fingerprint(
         &self,
         kind: &[u8],

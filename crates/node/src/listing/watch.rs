@@ -1,8 +1,8 @@
 //! Watches of secrets or pods: the current state, then every change in revision order.
 //!
-//! Each watch is one task with a short channel and no other queue. A slow watcher reads the state's
-//! change feed later. If the feed has dropped changes that it needs, the watch ends with
-//! `WATCH_TOO_OLD` and the caller must start over.
+//! Each watch is one task with a short channel and no other queue. A slow watcher reads the change
+//! feed, the stored list of its tenant's latest changes, later. If the feed has dropped changes
+//! that it needs, the watch ends with `WATCH_TOO_OLD` and the caller must start over.
 //!
 //! Guarantees:
 //! - Without a resume token, the stream has `EXISTING` for each object, `SYNCED`, then changes.
@@ -19,7 +19,7 @@
 //!   `UNAVAILABLE/NO_LEADER` within about 2 s, even under load. The last token resumes it.
 //! - A watch ends at the caller's deadline, if there is one.
 //! - A watch ends within a second after its credential is disabled, is deleted, expires or loses
-//!   the role. It ends with an issuer's token, but outlives a token that a secret key signed.
+//!   the role. It ends when an OIDC token expires, but not when a token signed with a key does.
 //! - A watch shows only the namespaces that its credential covers.
 
 use std::collections::HashSet;
@@ -167,7 +167,7 @@ impl Selected {
             (ChangeKind::Created, true, _) | (ChangeKind::Updated, true, Some(false)) => Some(Kind::Created),
             (ChangeKind::Updated, true, _) => Some(Kind::Updated),
             (ChangeKind::Created, false, _) | (_, false, Some(false)) => None,
-            // A deletion has the last labels. If they do not match, an earlier event removed it.
+            // The deleted object's last labels do not match, so it was not in the watched set.
             (ChangeKind::Deleted, false, None) => None,
             (ChangeKind::Updated, false, _) | (ChangeKind::Deleted, ..) => Some(Kind::Deleted),
         }

@@ -1,6 +1,7 @@
 //! Limits the number of watches on this node: in total, per tenant and per machine.
 //!
-//! At a limit, a new watch ends the oldest one of a caller or tenant that has more than its share.
+//! At a limit, a new watch ends the oldest one of a caller or tenant that has more than its fair
+//! share, which *displaces* it. A `Holder` is a caller, and its `Group` a tenant or a machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,7 @@ impl Watches {
         let mut open = self.open.lock();
         match open.make_room(&holder, Bounds { table: self.max, group: group_max }) {
             Room::Free => {}
-            // `Reached::Group` displaces within the tenant, so the error names no other one.
+            // A tenant's limit displaces only its own watches, so the error names no other tenant.
             Room::Taken(other, reached) => _ = other.set(error(reached)),
             Room::Full(reached) => return Err(error(reached).into()),
         }

@@ -75,8 +75,8 @@ impl Operations {
             return Err(Failure::UnexpectedOutcome);
         };
         check_retry(!response.replayed || secrets_max.is_none_or(|wanted| wanted == quota))?;
-        // The response has no figures for pods, so read them from this node's state, which includes
-        // the command. A retry therefore gets the current ones.
+        // The state machine's outcome has no pod figures, so read them from this node's state,
+        // which has applied the command. A retry therefore gets the current ones.
         let Usage { used: pods_used, quota: pods_max } =
             query::pod_usage(&*self.core.replica().read_stale(), &tenant)?;
         let revision = response.revision;

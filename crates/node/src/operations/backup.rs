@@ -1,8 +1,8 @@
 //! Takes backups on request (`stream`) or periodically (`schedule`). `pi-region` restores them.
 //!
-//! A backup is a consistent copy of the state, without the vote, the log or the directory's marker.
-//! Payloads stay sealed and seeds stay wrapped, so a backup reveals no payload without the KMS. The
-//! guide for operators is `docs/operating/backups.md`.
+//! A backup is a consistent copy of the state, without the Raft vote, the log or the node's
+//! identity. Payloads and the seeds of their keys stay encrypted, so a backup reveals no payload
+//! without the KMS. The guide for operators is `docs/operating/backups.md`.
 
 pub mod file;
 pub(crate) mod schedule;

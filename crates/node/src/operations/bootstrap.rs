@@ -49,7 +49,7 @@ impl Operations {
             // is bounded, because the region may have no majority.
             let until = call.deadline.min(Instant::now() + FORMED_WAIT);
             self.core.await_operator(until).await;
-            // Until the nodes have the seed, `pi cluster status` would show alarms about sealing.
+            // Until the nodes have the seed, `pi cluster status` would show encryption alarms.
             _ = tokio::time::timeout_at(until.into(), self.all_have_a_seed()).await;
             Ok(BootstrapResponse {})
         };
@@ -65,9 +65,9 @@ impl Operations {
         }
     }
 
-    /// Fills in each member's store id and the newest log format that all members can read. The
-    /// store id lets peers refuse a member that returns with another disk. Fails unless every
-    /// member is reachable at both of its addresses.
+    /// Fills in each member's store id (the id of its data directory) and the newest log format
+    /// that all members can read. The store id lets peers refuse a member that returns with another
+    /// disk. Fails unless every member is reachable at both of its addresses.
     async fn identify(&self, members: &mut BTreeMap<NodeId, Member>) -> Result<()> {
         // This node does not call itself, so it compares the ports with its configuration.
         let me = self.core.node_id();

@@ -1,4 +1,4 @@
-//! One inspection of this node's own parts, from memory, so it also works while a disk hangs.
+//! The health of this node's disks, keys, audit trail and certificates. Reading it needs no disk.
 //!
 //! `/readyz` and gRPC health read it directly. Alarms, leadership and metrics get it with the
 //! node's status.
@@ -11,12 +11,14 @@ use pi_runtime::time::now_ms;
 
 use super::{Local, Operations};
 
-/// How long the status reports a gap in the audit trail. The trail's own record of it stays.
+/// How long the status reports a gap in the audit trail. The trail records the gap for good.
 const GAP_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// The state of the parts that can fail while the node keeps running.
 pub(super) struct Condition {
+    /// Whether an operator has taken the node out of service, to stop it safely.
     pub is_drained: bool,
+    /// Whether the node can seal (encrypt) and open (decrypt) payloads.
     pub seal: SealStatus,
     pub audit: AuditStatus,
     pub speed: Speed,

@@ -1,6 +1,6 @@
 //! `pi.admin.v1.Credentials`: operators manage the region's API credentials. A tenant's admin may
 //! list those of its tenant, and with the role `manage` change them. The state machine keeps such
-//! changes within the caller's own rights. `tenants.rs` serves the credentials of manifests.
+//! changes within the caller's own rights. `tenants.rs` serves credentials from manifests.
 
 pub mod requests;
 mod tenants;
@@ -29,8 +29,8 @@ use crate::{Failure, Result};
 
 pub(crate) struct Credentials {
     core: Arc<Core>,
-    /// Orders revocations below log format [`KEEPS_AN_OPERATOR`], so that two operators who revoke
-    /// themselves concurrently do not each count on the other one to remain.
+    /// Serializes revocations while the log format is older than [`KEEPS_AN_OPERATOR`]. Otherwise
+    /// two operators could revoke themselves concurrently, and leave the region without one.
     revoking: Mutex<()>,
 }
 
@@ -39,8 +39,8 @@ enum OperatorGuard<'a> {
     /// The change is forced, or revokes nothing.
     None,
     StateMachine,
-    /// The log format cannot express the check. The leader's own check misses a revocation whose
-    /// caller gave up while it was still in the log.
+    /// The log format is too old for the state machine's check, so the leader checks. It misses a
+    /// revocation that is proposed but not applied yet, if that one's caller has given up.
     Leader {
         _revoking: MutexGuard<'a, ()>,
     },
@@ -106,13 +106,13 @@ impl Credentials {
         Ok(CreateCredentialResponse { credential: Some(credential) })
     }
 
-    /// Notes a requested credential for the audit record, and checks it against the issuers.
+    /// Notes a requested credential for the audit record, and checks it against the OIDC issuers.
     fn check_new(&self, call: &mut Call, change: &str, new: &NewCredential) -> Result<()> {
         call.notes.credential = Some(new.access_key_id);
         note_change(call, change, &new.principal, &new.grant);
 
         if let Some(restrictions) = new.grant.restrictions() {
-            // A follower's issuers may differ, and only the leader's count.
+            // Each node configures its own issuers, and only the leader's decide.
             self.core.check_leads()?;
             self.core.issuers().check(restrictions)?;
         }

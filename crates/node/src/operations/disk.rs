@@ -19,7 +19,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long the last report of an unreachable node stays valid.
 const REPORT_TTL: Duration = Duration::from_secs(10);
 
-/// Measures this node's disk, adjusts its reserve and checks its files. Fails if the disk is gone.
+/// Measures this node's disk and checks its files. Also adjusts the *reserve*: a preallocated file
+/// whose space is released when the disk fills. Fails if the disk is gone.
 pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let mut held = 0;
     loop {
@@ -40,7 +41,8 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     }
 }
 
-/// Adjusts the reserve. Returns the free bytes, the thresholds and the reserved bytes.
+/// Adjusts the reserve, which has `held` bytes. `configured` is the setting `disk.floor_bytes`.
+/// Returns the free bytes, the thresholds of free space and the reserve's new size.
 fn measure(store: &dyn Store, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
     let stats = store.stats()?;
     let levels = Levels::new(configured, stats.state_file_bytes.max(stats.log_file_bytes));
@@ -71,7 +73,7 @@ struct Report {
 }
 
 impl Disks {
-    /// Decides from the leader's latest inspection whether commands that add data are refused.
+    /// Decides from the members' statuses in `seen` whether commands that add data are refused.
     pub(crate) fn update(&mut self, seen: &Inspection, disk: &Disk) {
         let now = Instant::now();
         self.0.retain(|id, _| seen.members.nodes.contains_key(id));

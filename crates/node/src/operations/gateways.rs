@@ -1,5 +1,5 @@
-//! What the gateways report with their polls: how they reach each node, and their own problems.
-//! The node keeps one record for each gateway, and sums them up in its status.
+//! Gateways poll each node for the members, and report their links to the nodes and their problems.
+//! The node keeps each gateway's last report, and sums them up in its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -39,9 +39,10 @@ struct Poll {
     at: Instant,
     /// The name in the gateway's certificate. Empty in plaintext.
     name: String,
+    /// The nodes that do not answer this gateway.
     out_of_reach: BTreeSet<NodeId>,
     round_trip_ms: BTreeMap<NodeId, u64>,
-    /// Its seed addresses that do not work, if too few do.
+    /// The node addresses in its configuration (*seeds*) that lead to no member, if too few work.
     outdated_seeds: Option<String>,
     /// When its certificate expires, if that is soon.
     certificate_end_ms: Option<i64>,
@@ -101,7 +102,7 @@ impl GatewayPolls {
         parts
     }
 
-    /// What the gateways have loaded.
+    /// The CAs that each gateway has loaded, and the result of its last configuration reload.
     pub(crate) fn loaded(&self) -> Vec<GatewayReport> {
         self.distinct(|poll| {
             Some(GatewayReport { name: poll.name.clone(), loaded: Some(poll.loaded.clone()?) })
@@ -120,7 +121,7 @@ impl GatewayPolls {
     /// When the certificates expire that do so soon, by the gateway's name.
     pub(crate) fn certificate_ends_ms(&self) -> BTreeMap<String, i64> {
         let mut ends = self.distinct(|poll| Some((poll.name.clone(), poll.certificate_end_ms?)));
-        // Gateways can share a name. In this order, the earliest expiry is the one that stays.
+        // Gateways can share a name. The map keeps the last value, so put the earliest expiry last.
         ends.sort_unstable();
         ends.into_iter().rev().collect()
     }
@@ -146,7 +147,7 @@ impl GatewayPolls {
             let median_ms = all_ms[(all_ms.len() - 1) / 2];
             reach.round_trip_ms.insert(id, median_ms);
 
-            // The median hides the others, whose requests time out as if they missed the node.
+            // A gateway far slower than the median times out, so count the node as missing for it.
             let hidden = all_ms.iter().filter(|ms| **ms >= median_ms.saturating_add(TOO_SLOW_MS));
             for _ in hidden {
                 *reach.missing.entry(id).or_default() += 1;

@@ -1,6 +1,7 @@
-//! Turns history on and off, and lets the leader drop the earlier payloads that it must not keep.
+//! Turns history (the keeping of secrets' earlier payloads) on and off, and erases expired ones.
 //!
-//! A version is unusable as soon as it expires or history is turned off. This task only erases it.
+//! An earlier payload, a *version*, is unusable as soon as it expires or history is turned off. The
+//! leader's `Eraser` only deletes its bytes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ use crate::{Failure, Result};
 const PASS_EVERY_MS: u64 = 600_000;
 /// Versions scanned per view of the state.
 const BATCH: usize = 256;
-/// A count ends after this many batches (25,600 secrets), so that it meets its deadline.
+/// Counting versions stops after this many batches (25,600 secrets), to meet its deadline.
 const COUNTED_BATCHES_MAX: usize = 100;
 /// Concurrent proposals. The number is low, to leave capacity for users' writes.
 const CONCURRENCY: usize = 8;
@@ -69,10 +70,10 @@ impl Operations {
 /// A complete pass over all versions.
 struct Pass {
     time_ms: i64,
+    /// The revision at which history was last turned off. A change calls for a new pass.
     history_cleared: u64,
 }
 
-/// Drops unusable versions.
 pub(crate) struct Eraser {
     core: Arc<Core>,
     last: Option<Pass>,

@@ -1,7 +1,7 @@
-//! The seeds that payloads are sealed with, and `pi.admin.v1.Keys`, which rotates them.
+//! `pi.admin.v1.Keys` rotates the *seeds*: the secrets from which the payloads' keys are derived.
 //!
-//! A rotation is one log entry. `keeper` then opens the new seed on each node, and `reseal` moves
-//! the payloads to it.
+//! A rotation is one log entry with a new seed, which the KMS has wrapped (encrypted). `keeper`
+//! then opens (decrypts) it on each node, and `reseal` re-encrypts the payloads with it.
 
 pub(crate) mod keeper;
 pub(crate) mod reseal;

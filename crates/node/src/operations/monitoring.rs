@@ -26,7 +26,7 @@ use super::Operations;
 use super::condition::Room;
 use crate::metrics::Metrics;
 
-/// How old the proof of leadership may be. The health task renews it every half second.
+/// How long ago a majority may have confirmed this leader. `health` asks every half second.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
 pub(crate) struct Monitoring {

@@ -1,4 +1,4 @@
-//! Serves `pi.secrets.v1.Readers`: merges the lists that each node keeps in `core::readers`.
+//! `pi.secrets.v1.Readers` lists who fetched a secret. It merges each node's `core::readers`.
 //!
 //! Only a leader serves reads, but any node may have led before, so all are asked.
 
@@ -88,8 +88,8 @@ impl Operations {
     }
 }
 
-/// Notes the time at which a node leaves the region. Otherwise the next list would have to assume
-/// that it has only just left, and report a shorter complete period.
+/// Notes when a node leaves the region, because its reads are lost and lists are complete only from
+/// then on. Otherwise the next list would have to assume that the node has only just left.
 pub(crate) async fn follow_members(core: Arc<Core>) -> anyhow::Result<()> {
     loop {
         check_members(&core);

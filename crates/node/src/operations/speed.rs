@@ -21,18 +21,18 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::Operations;
 
-/// A write that is pending for this long counts as a sample of the disk's speed. A younger one may
-/// just consist of two syncs, so probes measure better.
+/// A write that is pending for this long counts as a sample of the disk's speed. A shorter wait may
+/// just be two ordinary syncs, so only the probes count then.
 const WRITE_OVERDUE: Duration = Duration::from_secs(2);
 const PROBE_LINK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a probe without an answer. It is short, because a link that is down lowers the
-/// region's tolerance.
+/// number of failures that the region reports it can tolerate.
 const RETRY_LINK_AFTER: Duration = Duration::from_millis(250);
 /// The pause after a probe that was refused. A peer logs each request that it refuses.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(10);
 /// How long its peers may take to notice that a node has started.
 pub(crate) const NOTICED_WITHIN: Duration = Duration::from_secs(1);
-/// The timer whose delays show starvation. It must be well below a CPU quota's period of 100 ms.
+/// The period of a timer whose delays show a lack of CPU. Well below a CPU quota's 100 ms period.
 const TICK: Duration = Duration::from_millis(25);
 /// The delays of this period make one sample.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -117,11 +117,12 @@ impl LinkMeter {
 
 #[derive(Debug, Default)]
 struct ProcessorMeter {
+    /// The share of each `WINDOW` by which the timer was late.
     starved_percent: Samples,
+    /// The timer's longest delay in each `WINDOW`.
     delays_ms: Samples,
 }
 
-/// The recent measurements.
 #[derive(Debug, Default)]
 pub(crate) struct Meters {
     log_disk: Mutex<DiskMeter>,
@@ -159,7 +160,7 @@ impl Operations {
     }
 }
 
-/// Never returns.
+/// Runs all probes, and never returns. `cpu_wait` is a delay that only the simulation adds.
 pub(crate) async fn run(
     node: Arc<Operations>,
     threads: Threads,
@@ -185,7 +186,7 @@ async fn time_disk(
     loop {
         let started = Instant::now();
         meter.lock().probing_since = Some(started);
-        // The store and the trail report a disk's errors when they write.
+        // Only the time matters. The store and the audit trail report errors when they write.
         _ = threads.blocking(probe.clone()).await;
         {
             let mut meter = meter.lock();

@@ -75,6 +75,7 @@ impl Operations {
         Ok(StatusResponse { abilities: Some(abilities), ..status })
     }
 
+    /// The node's CAs, and the result of its last configuration reload.
     fn loaded(&self) -> Loaded {
         let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.local.security.cas());
         Loaded {
@@ -85,6 +86,7 @@ impl Operations {
         }
     }
 
+    /// The thresholds by which `pi-health` judges the members' disk space and speed.
     pub(super) fn limits(&self) -> Limits {
         let vote_deadline = self.core.replica().elections().timing().vote_deadline();
         Limits { room: self.local.disk.levels(), vote_deadline }

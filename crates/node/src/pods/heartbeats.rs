@@ -5,8 +5,8 @@
 //! a machine lost, and binds pods only to machines that sent it a heartbeat.
 //!
 //! **Two kubelets never act for one machine concurrently**, if clocks run at about the same rate:
-//! - The log names the acting instance ([`pi_state::KubeletMeta`]). Heartbeats of other instances
-//!   are refused.
+//! - An *instance* is one run of a kubelet. The Raft log names the one that acts for the machine
+//!   ([`pi_state::KubeletMeta`]). Heartbeats of other instances are refused.
 //! - A kubelet stops acting three quarters of the grace period after it *sent* its last
 //!   acknowledged heartbeat.
 //! - A new instance takes over only if the old one has certainly exited, or if this node has led
@@ -40,7 +40,6 @@ struct State {
 
 #[derive(Clone, Copy, Debug)]
 struct LastHeartbeat {
-    /// The kubelet process that sent the heartbeat.
     instance: Uid,
     at: Instant,
 }

@@ -71,7 +71,7 @@ impl PodService {
             return Err(Failure::UnexpectedOutcome);
         };
 
-        // Registering counts as a heartbeat. The outcome proves that this node led.
+        // Registering counts as a heartbeat. The applied command proves that this node led.
         let HeartbeatResponse { heartbeat_ms, grace_ms } = self.beat(&machine.name, instance)?;
         Ok(RegisterResponse { heartbeat_ms, grace_ms })
     }
@@ -92,7 +92,7 @@ impl PodService {
         Ok(HeartbeatResponse { heartbeat_ms: grace_ms / 4, grace_ms })
     }
 
-    /// Checks that the machine is registered, and that this kubelet instance acts for it.
+    /// Checks that the machine is registered, and that `instance` is its current kubelet process.
     pub(super) fn check_acting(&self, view: &View, name: &NodeName, instance: Uid) -> Result<()> {
         let machine = query::machine(&**view, name)?.filter(|machine| machine.deleted_ms.is_none());
         let acting = machine.and_then(|machine| machine.kubelet).ok_or(Kind::MachineNotRegistered(()))?;
@@ -105,7 +105,7 @@ impl PodService {
         let Some(kubelet) = acting else { return Failure::Rejected(Reject::MachineTaken) };
         let active_ms = u64::try_from(now_ms().saturating_sub(kubelet.since_ms)).unwrap_or_default();
 
-        // The other kubelet's place and version were validated when it registered.
+        // Safe to quote: `place` (where it runs) and `version` were validated when it registered.
         let other = problem::Kubelet {
             machine: Some(self.liveness(name)),
             place: kubelet.place,
@@ -169,7 +169,7 @@ impl PodService {
         Ok(ListResponse { nodes: nodes.collect(), more })
     }
 
-    /// Proposes even if the machine does not exist, because a retry must find its stored answer.
+    /// Proposes even if the machine does not exist, because a retry must get the first answer.
     async fn delete_machine(&self, call: &mut Call, request: DeleteRequest) -> Result<DeleteResponse> {
         let node_name = requests::node_name(&request.node_name)?;
         call.about_machine(&node_name);

@@ -18,8 +18,10 @@ pub(super) struct Candidate {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
+    /// The pod's tenant, namespace and name.
     pub place: PodPlace,
     pub uid: Uid,
+    /// What happens to the pod.
     pub placement: Placement,
 }
 

@@ -7,8 +7,8 @@ use pi_types::{PodName, RegionName, TenantId};
 use crate::Result;
 use crate::listing::{Change, Changes, Filter, Head, Object, Page, Place};
 
-/// Phrases that the state machine stores, and how callers see them. The stored ones cannot change,
-/// because nodes of every release must store the same bytes.
+/// Pairs of a phrase that the state machine stores and the one that callers see. The first cannot
+/// change, because nodes of every release must store the same bytes.
 const REWORDED: [(&str, &str); 4] = [
     ("has not been heard of", "has stopped sending heartbeats"),
     ("what became of the pod is unknown", "the pod's status is unknown"),

@@ -11,8 +11,8 @@ use pi_types::{Labels, Namespace, PodName, TenantId, Uid};
 use crate::validate::{Fields, Target, validated};
 use crate::{Failure, Result};
 
-/// The limit on earlier instances in a registration. A kubelet may restart several times before a
-/// registration is acknowledged.
+/// The most exited kubelet processes (*instances*) that a registration may list. A kubelet may
+/// restart several times before a registration is acknowledged.
 const ENDED_MAX: usize = 16;
 
 /// Parses a new pod. Its namespace may be in the request, in the manifest, or the same in both.
@@ -45,7 +45,7 @@ pub struct Register {
     pub(super) node_name: NodeName,
     pub(super) labels: Labels,
     pub(super) pods_max: u32,
-    /// The handler fills in `instead_of`.
+    /// The registering process. The handler fills in `instead_of`, the instance that it replaces.
     pub kubelet: NewKubelet,
     /// Earlier instances that are known to have ended.
     pub ended: Vec<Uid>,

@@ -1,4 +1,4 @@
-//! Binds waiting pods to machines, and marks or releases the pods of lost and deleted machines.
+//! Binds pending pods to machines, and handles those of deleted and *lost* (timed-out) machines.
 //!
 //! Runs only on the leader. The state machine checks each decision again ([`Placement`]), so a
 //! deposed leader or an old view does no harm. The pure function [`plan`] chooses the machine.
@@ -35,6 +35,7 @@ const WAITING_MAX: usize = 10_000;
 #[derive(PartialEq)]
 struct Inputs {
     revision: u64,
+    /// The machines that have sent a heartbeat within the timeout (`grace`).
     live: HashSet<NodeName>,
     lost: HashSet<NodeName>,
 }
@@ -106,8 +107,8 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
         }
     }
 
-    // The pods of a deleted machine are released. Those of a lost one are only marked, because its
-    // kubelet may return.
+    // The pods of a deleted machine are released, to be scheduled again. Those of a lost one are
+    // only marked as unknown, because its kubelet may return.
     let mut decisions = Vec::new();
     for MachineMeta { name, deleted_ms, .. } in &machines {
         if deleted_ms.is_none() && !lost.contains(name) {

@@ -18,8 +18,8 @@ use crate::listing::{List, Listed, Messages, Object as _, Watch};
 use crate::validate::{Fields, Freshness, Target};
 use crate::{Failure, Result};
 
-/// A larger manifest can take a millisecond to parse, and counts as a large change: many of them
-/// would fill the memory for pending proposals.
+/// A larger manifest can take a millisecond to parse, so it is parsed on another thread. It also
+/// needs a permit, because many of them would fill the memory for pending proposals.
 const SMALL_MANIFEST_BYTES_MAX: usize = 8 * 1024;
 
 #[tonic::async_trait]
@@ -92,7 +92,7 @@ impl PodService {
             return Err(Failure::UnexpectedOutcome);
         };
 
-        // The stored answer of a retry has no manifest, so compare with the pod itself.
+        // A retry must have the first request's manifest. The replayed answer lacks it, so read it.
         if response.replayed {
             let view = self.core.replica().read_stale();
             let stored = query::pod(&*view, tenant, &pod.namespace, &pod.name)?;

@@ -118,7 +118,7 @@ impl Task {
     /// Reads each manifest only when it is sent, because together they may be large.
     async fn send_differences(&mut self, view: View) -> Result<(), End> {
         match self.service.check_acting(&view, &self.machine, self.instance) {
-            // A deleted machine loses its pods one by one, and its kubelet must see that.
+            // Keep watching a deleted machine: its kubelet must see its pods being removed.
             Err(Failure::Problem(kind)) if matches!(*kind, Kind::MachineNotRegistered(())) => {}
             Ok(()) => {}
             Err(failure) => return Err(failure.into()),

@@ -31,7 +31,7 @@ impl Counted {
     }
 }
 
-/// A key file has no gRPC codes, so the metric only separates retryable errors from the others.
+/// A KMS may be a key file without gRPC codes, so this only tells retryable errors from others.
 fn code(error: &Error) -> Code {
     match error {
         Error::Unavailable { .. } | Error::Unhealthy { .. } => Code::Unavailable,

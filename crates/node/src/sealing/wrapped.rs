@@ -1,4 +1,4 @@
-//! Encodes a KMS-wrapped seed for the replicated state, and decodes it.
+//! The stored form of a wrapped seed: the secret behind the payloads' keys, encrypted by the KMS.
 
 use pi_proto::raft::v1 as pb;
 use pi_seal::WrappedSeed;

@@ -2,7 +2,7 @@
 //! of every secret.
 //!
 //! An index holds no credentials, and is never stale: each use first compares it with the caller's
-//! view of the state, and applies the tenant's change feed up to that view.
+//! view of the state, and applies the tenant's change feed (its latest changes) up to that view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Catalogs {
             return index.clone();
         }
         if tenants.len() >= TENANTS_MAX {
-            // Any tenant will do, because its index can be built again.
+            // Evict a random tenant, because its index can be built again.
             tenants.swap_remove_index(rand::random_range(0..TENANTS_MAX));
         }
         tenants.entry(tenant.clone()).or_default().clone()
@@ -141,6 +141,7 @@ impl Index {
     }
 }
 
+/// A secret's sort key in a catalog: older secrets come first.
 pub(super) fn age_of(secret: &SecretMeta) -> Age {
     Age { create_time_ms: secret.create_time_ms, name: secret.name.clone() }
 }

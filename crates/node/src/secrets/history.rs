@@ -1,8 +1,9 @@
-//! Serves `pi.secrets.v1.History`: lists versions, and prepares rollbacks. Purges are in `write`.
+//! `pi.secrets.v1.History`: lists a secret's *versions* (its payloads, past and present), and rolls
+//! back to one. Purges, which erase the earlier versions, are in `write`.
 //!
-//! A rollback opens the earlier payload and seals it for the next generation, or for a new uid. It
-//! is proposed even if no version was found: the state machine decides, and a retry must get its
-//! stored answer although the first attempt used up the version.
+//! A payload is sealed (encrypted) for one uid and generation, so a rollback decrypts the earlier
+//! one and seals it again. It is proposed even if no version was found: the state machine decides,
+//! and a retry must get the first answer even if the first attempt has removed the version.
 
 use std::time::Instant;
 
@@ -91,8 +92,8 @@ impl SecretService {
 
         loop {
             let (tenant, view) = (call.tenant()?, self.core.view(call).await?);
-            // A region whose log format is too old has no versions to return to. Advice to finalize
-            // the upgrade would therefore mislead.
+            // A region whose log format is too old has no versions to return to. Report that,
+            // because the usual advice to finalize the upgrade would not help.
             if Header::read(&*view)?.log_format < PAYLOAD_HISTORY {
                 return Err(Failure::Rejected(Reject::HistoryOff));
             }

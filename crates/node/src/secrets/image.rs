@@ -1,7 +1,8 @@
 //! AccessImage: returns the login that pulls an image, without the rest of its payload.
 //!
-//! The rule is in `pi_types::docker_config`. The secrets' metadata shows which payloads can match,
-//! and these are opened best first, until no other can be better. No payload is cached.
+//! `pi_types::docker_config` ranks the logins; an `Offer` is one secret's best. The metadata shows
+//! which payloads can match. These are opened (decrypted) best first, until no other can be better.
+//! No payload is cached.
 
 use pi_proto::secrets::v1::{AccessImageRequest, AccessImageResponse};
 use pi_seal::OpenError;
@@ -17,7 +18,7 @@ use crate::core::{Call, View};
 use crate::listing::Object as _;
 use crate::{Failure, Result, sealing};
 
-/// How many other secrets the reason for a choice names.
+/// The most other secrets that the answer names when it explains why a login was chosen.
 const REASONS_MAX: usize = 3;
 /// After this many payloads a search lets other tasks run, such as Raft's heartbeats.
 const OPENED_PER_YIELD: usize = 4;
@@ -91,7 +92,7 @@ impl SecretService {
             };
             return Ok(AccessImageResponse {
                 reason: search.reason_for(&offer.rank, describe),
-                // The entry's own key is not returned if it could contain another password.
+                // `None` if the registry's name in the payload could contain another password.
                 registry: offer.registry.unwrap_or_else(|| image.host().to_owned()),
                 username: offer.username.to_string(),
                 // The message must own its text. tonic frees it after encoding, without wiping.
@@ -145,6 +146,7 @@ impl SecretService {
             match self.open(call, &tenant, &stored).await {
                 Ok(payload) => {
                     if let Some(offer) = Offer::of(&payload, &age_of(&stored.0), image, now_ms) {
+                        // A user's personal login ranks last, unless the request names secrets.
                         let personal =
                             if secrets.is_empty() { stored.0.annotations.get(PERSONAL_LOGINS) } else { None };
                         search.add(offer.deferring(personal.unwrap_or_default()), stored.0);
@@ -157,7 +159,7 @@ impl SecretService {
                         search.unreadable.push((name.clone(), error));
                     }
                 }
-                // Another node, or a retry, may open it. The answer must not depend on the node.
+                // Fail instead of skipping it: another node may decrypt it, and choose this login.
                 Err(unavailable) => {
                     call.about_secret(namespace, name);
                     return Err(unavailable.into());
@@ -176,6 +178,7 @@ impl SecretService {
 }
 
 impl Search {
+    /// Whether a secret whose best possible rank is `at_best` could beat the login found so far.
     fn can_improve(&self, at_best: &Rank) -> bool {
         self.best.as_ref().is_none_or(|(best, _)| *at_best > best.rank)
     }

@@ -17,7 +17,6 @@ use crate::listing::{List, Listed, Messages, Object as _, Watch};
 use crate::validate::{Freshness, Target, validated};
 use crate::{Failure, Result};
 
-/// A valid `AccessRequest`.
 struct Access {
     tenant: TenantId,
     target: Target,
@@ -44,6 +43,7 @@ impl SecretService {
         request: AccessRequest,
     ) -> Result<AccessResponse> {
         let access = read_access(call, &request)?;
+        // Fast path: decrypt and audit while a majority confirms this leader. Send only after that.
         if let Some(ahead) = self.core.view_ahead(call)
             && let Ok(answer) = self.core.stop_if_fatal(self.reveal(call, &ahead.view, &access).await)
         {

@@ -64,7 +64,7 @@ impl Update {
         Self::parse(request, false)
     }
 
-    /// Parses a request that purges, and therefore need not change anything else.
+    /// Parses a request that also erases the earlier payloads, so it need not change anything else.
     pub(super) fn read_purging(request: UpdateRequest) -> Result<Self> {
         Self::parse(request, true)
     }

@@ -1,4 +1,4 @@
-//! Create, Update and Delete of secrets: seal, propose, answer.
+//! Create, Update and Delete of secrets: seals (encrypts) the payload, and proposes the command.
 //!
 //! The state machine decides existence, quota, preconditions and retries. This file decides only
 //! what needs the plaintext:
@@ -8,8 +8,9 @@
 //! - An update is proposed even if nothing differs. That costs a log entry, but `changed = false`
 //!   then holds at its place in the log and is stored for retries. `validate_only` costs no entry.
 //! - A payload is sealed for, or found equal to, one uid and generation. If another update came
-//!   first, the state machine answers `Reseal`. If the seed was retired, it answers `SealAgain`. It
-//!   stores neither answer, and the handler retries with the same request id until the deadline.
+//!   first, the state machine answers `Reseal`. If the encryption seed was rotated and deleted, it
+//!   answers `SealAgain`. It stores neither answer, and the handler retries with the same request
+//!   id until the deadline.
 
 use std::time::Instant;
 
@@ -31,7 +32,7 @@ use crate::validate::Target;
 use crate::{Failure, Result, sealing};
 
 const FIRST_GENERATION: u64 = 1;
-/// A payload may have dozens of registries, and the first overlaps show the pattern.
+/// The most warnings about registries that another secret also covers. There may be dozens.
 const OVERLAP_WARNINGS_MAX: usize = 3;
 
 /// A secret's uid and the generation of its payload.
@@ -123,8 +124,8 @@ impl SecretService {
 
         // Each attempt seals the payload for the secret's next generation. If a concurrent update
         // takes that generation, the state machine answers `Reseal`, and the loop tries again. Only
-        // one update succeeds each time, so a retry needs a permit, which limits the futile
-        // proposals.
+        // one of the concurrent updates succeeds each time, so a retry takes a permit of the limit
+        // on large changes, which bounds the futile proposals.
         let mut permit = None;
         loop {
             let (payload, equal_to) = self.prepare(call, &update).await?;
@@ -271,8 +272,8 @@ impl SecretService {
         let Update { target, payload: Some(payload), .. } = update else { return Ok((None, None)) };
         let view = self.core.view(call).await?;
         let version = match query::payload(&*view, call.tenant()?, &target.namespace, &target.name)? {
-            // Still proposed, because a retry must find its answer after the secret was deleted. If
-            // the secret appears meanwhile, the unused uid causes `Reseal`.
+            // The secret is absent. Propose anyway, because a retry must get its first answer after
+            // a deletion. If the secret appears meanwhile, the random uid causes `Reseal`.
             None => new_version(),
             Some(stored) if self.is_stored(call, &stored, payload).await? => {
                 return Ok((None, Some((stored.0.uid, stored.0.generation))));

@@ -1,5 +1,5 @@
-//! Middleware for direct and relayed requests: a concurrency limit, metrics, traces, and the
-//! translation of tonic's own errors.
+//! Middleware for all requests, also those that a gateway relays over a shared stream: a
+//! concurrency limit, metrics, traces, and the translation of tonic's own errors.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -25,8 +25,8 @@ use crate::metrics::Metrics;
 use crate::status;
 
 /// Counts concurrent requests, and limits those whose caller is not known yet. An authenticated
-/// request returns its permit and enters the core's fair queue. So a new caller reaches that queue
-/// even while a flood fills it.
+/// request returns its permit and enters a queue that is fair between callers (`core::fairness`).
+/// So a new caller reaches that queue even while a flood fills it.
 #[derive(Clone)]
 pub(super) struct RequestLimit {
     region: Arc<str>,
@@ -40,7 +40,7 @@ pub(super) struct RequestLimit {
 
 type CurrentLeader = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
 
-/// An extension of a request, so that it is dropped when the core has checked the credential.
+/// Stored in the request's extensions. `Core::admit` drops it once it has checked the credential.
 #[derive(Clone)]
 struct Permit {
     _permit: Arc<OwnedSemaphorePermit>,

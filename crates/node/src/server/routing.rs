@@ -1,5 +1,5 @@
-//! `pi.raft.v1.Routing`: leader discovery and the request relay for gateways. Neither method blocks
-//! or needs an API credential.
+//! `pi.raft.v1.Routing`: leader discovery for gateways, and the relay: one stream that carries many
+//! callers' requests. Neither method blocks or needs an API credential.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Routing for RoutingService {
         self.operations.gateways.note(gateway, name, request.get_ref());
 
         let members = self.core.replica().members();
-        // While a node is replaced on its own machine, the address belongs to the newer one.
+        // A node and its replacement may share an address. List only the leader, or the newer one.
         let rank = |id: &u64| (members.leader == Some(*id), *id);
         let current = members.nodes.iter().filter(|(id, member)| {
             let mut newer = members.nodes.iter().filter(|(other, _)| rank(other) > rank(id));
@@ -51,7 +51,7 @@ impl Routing for RoutingService {
             id: *id,
             raft_address: member.raft_address.clone(),
             client_address: member.client_address.clone(),
-            // Gateways do not need the store id.
+            // Gateways do not need the data directory's id.
             ..WireNode::default()
         });
         // A partitioned leader still believes that it leads. Hide it, or gateways would consider

@@ -12,12 +12,12 @@ use pi_runtime::config::{Problem, Problems};
 use pi_types::credential::IssuerName;
 use serde::{Deserialize, Serialize};
 
-/// Each issuer has a task and a row in the node's status.
+/// Limited, because each issuer has a task and a row in the node's status.
 const ISSUERS_MAX: usize = 64;
 /// A token cannot be revoked at its issuer, so even an operator cannot allow much more than a day.
 /// Entra's tokens for managed identities last a day and a few minutes.
 const LIFETIME_S_MAX: u32 = 90_000;
-/// The node's status lists the audiences of all its issuers.
+/// Limited, because the node's status lists the audiences of all its issuers.
 const AUDIENCES_MAX: usize = 256;
 const AUDIENCE_BYTES_MAX: usize = 256;
 
@@ -171,7 +171,7 @@ impl Issuer {
         }
     }
 
-    /// Names the issuer and the source of its keys. Stored keys of another origin are not used.
+    /// Names the issuer and the source of its keys. Saved keys are ignored once this changes.
     pub(super) fn origin(&self) -> String {
         let file = self.keys_file.as_ref().map(|file| file.display().to_string());
         match self.keys_url.clone().or(file) {

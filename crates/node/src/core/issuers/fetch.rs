@@ -1,4 +1,4 @@
-//! Gets an issuer's keys once: from a file, from a configured URL, or through discovery.
+//! Gets an OIDC issuer's keys once: from a file, from a configured URL, or through discovery.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::config::Issuer;
 
-/// The limit for each of the two documents.
+/// The time limit for each of the two downloads: the discovery document and the key set.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Ten times the largest key set of the common issuers.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
@@ -23,8 +23,8 @@ const CA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The longest host name, with a scheme and a port.
 const SERVER_CHARS_MAX: usize = 270;
 
-/// Returns the keys, and the document that lists them. `threads` reads `keys_file`, the only source
-/// that can be simulated.
+/// Returns the keys, and the document that lists them. `threads` runs the read of `keys_file`, the
+/// only source that the simulation tests use.
 pub(super) async fn keys(issuer: &Issuer, threads: Threads) -> Result<(KeySet, String)> {
     match (&issuer.keys_file, &issuer.keys_url) {
         (Some(file), _) => off_runtime(threads, file, read_keys).await,
@@ -43,7 +43,7 @@ pub(super) async fn keys(issuer: &Issuer, threads: Threads) -> Result<(KeySet, S
 }
 
 /// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
-/// otherwise replace an issuer that works. At a start, it only raises an alarm.
+/// otherwise replace an issuer that works. At a start, such a path only raises an alarm.
 pub fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
     let mut problems = Problems::default();
     for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {

@@ -112,7 +112,7 @@ pub fn verify(path: &Path) -> Result<Metadata, Error> {
     Backup::open(io::BufReader::new(std::fs::File::open(path)?))?.pairs(&mut |_, _| Ok(()))
 }
 
-/// Writes a frozen state as a backup. Reads the state twice: for its totals, then for its content.
+/// Writes a view as a backup. Reads it twice: for its key count and digest, then for its content.
 pub fn write(view: &dyn StateView, origin: &Origin<'_>, out: &mut dyn Write) -> io::Result<()> {
     let (keys, digest) = view.totals()?;
     let manifest = SnapshotManifest {

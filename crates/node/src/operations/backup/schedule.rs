@@ -23,7 +23,7 @@ use crate::operations::Operations;
 
 /// The longest interval between checks whether a backup is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// How long a shutdown waits for a backup to notice it. A hanging disk takes longer.
+/// How long a shutdown waits for a backup to notice it. A backup on a hanging disk is abandoned.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const EXTENSION: &str = "pibackup";
 
@@ -91,7 +91,7 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
 
 fn take_if_due(backups: &Backups, dir: &Path) -> anyhow::Result<()> {
     let Backups { core, config, .. } = backups;
-    // Several nodes, and regions, may share a directory.
+    // Nodes of several regions may share a directory, so the file names begin with both.
     let own = format!("{}-node{}-", core.region(), core.node_id());
     let before = list(dir, &own)?;
     let now = now_ms();

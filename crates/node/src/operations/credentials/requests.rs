@@ -23,7 +23,7 @@ pub fn create(request: wire::CreateCredentialRequest, here: &RegionName) -> Resu
     let mut fields = Fields::default();
     let id = fields.parse("access_key_id", &request.access_key_id);
     let public_key = take_public_key(&mut fields, &request);
-    // Must be a DNS label, like a namespace, to fit into names and URIs. The state is less strict.
+    // The name must be a DNS label to fit into URIs, so check it by the rule for namespaces.
     let label = fields.named::<Namespace>("principal", &request.principal);
     let principal = label.and_then(|_| fields.take(request.principal.parse()));
     let grant = match request.grant {
@@ -49,7 +49,7 @@ pub fn create(request: wire::CreateCredentialRequest, here: &RegionName) -> Resu
     Ok(NewCredential { access_key_id, public_key, principal, grant })
 }
 
-/// Parses a declared credential, and derives its access key.
+/// Parses a credential that a manifest declares. Its access key derives from its tenant and name.
 pub fn apply(request: wire::ApplyCredentialRequest) -> Result<NewCredential> {
     let mut fields = Fields::default();
     let label = fields.named::<Namespace>("name", &request.name);

@@ -1,5 +1,6 @@
-//! Unwraps the region's seeds with the KMS and publishes them to `sealing`. On the leader, it also
-//! creates the first seed, and rewraps all seeds when the KMS's key changes.
+//! Payloads' keys are derived from *seeds*, which are stored wrapped (encrypted) by the KMS. This
+//! unwraps them into the in-memory *keyring* of `sealing`. On the leader, it also creates the first
+//! seed, and rewraps all seeds when the KMS's key changes.
 //!
 //! Each iteration derives its work from the replicated state, so a restart or a change of leader
 //! loses nothing. If two nodes both propose a first seed, the state machine accepts only one.
@@ -25,8 +26,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// The normal interval. A change of the seeds or of the KMS's key ends it.
 const IDLE: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a retired seed stays in memory. A request that read the state before the retirement
-/// must still be able to open its payload.
+/// How long a retired (deleted) seed stays in memory. A request that read the state before the
+/// retirement must still be able to open its payload.
 const RETIRED_FOR: Duration = Duration::from_secs(60);
 
 /// Why an iteration failed. The task retries after each of these.
@@ -65,7 +66,7 @@ pub(crate) async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     let at_reloads = async {
         loop {
             pi_runtime::reload::requested().await;
-            // The monitor records a failure.
+            // A failure is ignored here, because `monitor` records it.
             _ = monitor.poll().await;
         }
     };
@@ -112,8 +113,8 @@ pub(crate) async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     }
 }
 
-/// Unwraps the stored seeds that the keyring lacks, the active one first. While the active seed is
-/// not open, the node seals nothing, because the state machine may refuse other seeds.
+/// Unwraps the stored seeds that the keyring lacks, the active one first. Until the active seed is
+/// unwrapped, the node encrypts nothing, because the state machine may refuse other seeds.
 async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
     let mut stored = node.stored()?;
     stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
@@ -206,6 +207,7 @@ impl Duty for Wrapper {
     }
 }
 
+/// Creates the first seed, or rewraps the seeds. Does nothing while the KMS allows no writes.
 async fn wrap(node: &Keys, pause: &mut Option<Pause>) -> Result<(), Error> {
     let stored = node.stored()?;
     let monitor = node.sealing.monitor();

@@ -1,14 +1,14 @@
-//! After a key rotation, the leader reseals all payloads with the active seed through the Raft log,
-//! and then retires the unused seeds.
+//! After a key rotation, the leader *reseals* (re-encrypts) all payloads with the active seed, the
+//! secret from which their keys are derived. It then retires (deletes) the unused seeds.
 //!
 //! The remaining work follows from each seed's payload count in the replicated state, so it starts
 //! automatically and survives restarts and leader changes. Each step is a compare-and-set on (uid,
 //! generation, seed): a concurrent update or deletion wins, and users see no change.
 //!
-//! Earlier payloads are resealed too, and a damaged one is dropped. One whose seed does not unwrap
-//! is kept: another node may have the key, or an operator may bring it back.
+//! Payloads in a secret's history are resealed too, and a damaged one is dropped. One whose seed
+//! the KMS cannot decrypt is kept: another node may have the key, or an operator may bring it back.
 //!
-//! Resealing also gives secrets of earlier releases their summary: registries and expiry.
+//! Resealing also gives secrets of earlier releases their *summary*: registries and expiry time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ struct Pass {
     unreadable: u64,
     /// Why a seed is not open on this node, if that made payloads unreadable.
     unopened: Option<String>,
-    /// One of the payloads that do not open.
+    /// One of the payloads that do not open (cannot be decrypted).
     blocker: Option<VersionId>,
 }
 
@@ -54,14 +54,12 @@ enum IfUnreadable {
     Drop,
 }
 
-/// The result for one payload.
 enum Attempt {
     Resealed,
     DoesNotOpen,
     SeedNotOpen(String),
 }
 
-/// Reseals payloads and retires seeds.
 pub(crate) struct Resealer {
     node: Arc<Keys>,
     seeds: watch::Receiver<u64>,
@@ -89,8 +87,8 @@ impl Duty for Resealer {
 /// Reseals the secrets that have no summary, once the upgrade is finalized.
 pub(crate) struct Summaries {
     node: Arc<Keys>,
-    /// Every new payload has a summary, so the work ends. A second pass finds a write that was in
-    /// flight when the upgrade was finalized.
+    /// Whether a pass has found nothing to do. The work ends after a second such pass, which finds
+    /// a write that was in flight when the upgrade was finalized. Later writes have a summary.
     had_complete_pass: bool,
 }
 
@@ -177,7 +175,7 @@ async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Next> {
     }
     *stuck = None;
     if left > 0 {
-        // Resealing writes every payload again.
+        // Resealing writes every payload again, so it pauses while the disks are full.
         if node.disk.full().is_some() {
             return Ok(Next::Period);
         }

@@ -11,7 +11,8 @@ use pi_transport::{OperationsHandler as _, PeerError, StatusDetail};
 use crate::operations::Operations;
 
 impl Operations {
-    /// Collects the full status of every member. It waits for a slow node as long as Raft does.
+    /// Collects every member's full status, and its brief one, which uses the heartbeats'
+    /// connection and so may arrive alone. It waits for a slow node as long as Raft does.
     pub(crate) async fn inspect(&self) -> Inspection {
         let collect = |detail| self.collect(detail, self.core.replica().elections().timing().delay_max());
         let (mut full, brief) = tokio::join!(collect(StatusDetail::Full), collect(StatusDetail::Brief));

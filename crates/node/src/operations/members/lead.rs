@@ -12,7 +12,7 @@ use pi_transport::StatusDetail;
 use crate::Result;
 use crate::operations::Operations;
 
-/// How long to wait for the new leader. An election needs up to eight syncs in a row.
+/// How long to wait for the new leader. An election needs up to eight disk syncs in a row.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// The longest time that [`Operations::stop_leading`] takes.

@@ -5,8 +5,8 @@
 //! `raft.moved` in their configuration and elect a leader, which records the new addresses.
 //!
 //! **Invariant:** a peer's new address is used only after that peer answered there, with its own
-//! certificate and the store that it joined with. A copy of a node has both, and is refused only
-//! while the original answers.
+//! certificate and the data directory that it joined with. A copy of a node has both, and is
+//! refused only while the original answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ impl Operations {
                 self.configured.raft_address
             ));
         };
-        // The old address may be another name of the same process, which reports the same client
-        // address.
+        // Refuse a copy of a node that still runs. If the client addresses are equal, the old
+        // address is just another name of the same process.
         if member.raft_address != raft_address
             && let Ok(original) = self.network.probe(id, member).await
             && original.client_address != moved.client_address
@@ -62,7 +62,7 @@ impl Operations {
         Ok(moved)
     }
 
-    /// Reverts to the address in the membership, which undoes a redirect that was never recorded.
+    /// Makes the transport use the address in the membership again, instead of a redirected one.
     fn use_recorded_address(&self, id: NodeId) {
         if let Some(member) = self.core.replica().members().nodes.get(&id) {
             self.network.redirect(id, &member.raft_address);
@@ -89,7 +89,7 @@ pub(crate) async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) 
     Ok(())
 }
 
-/// Passes changed addresses to the network, where an earlier redirect would otherwise hide them.
+/// Passes changed addresses to the transport, which would otherwise keep an earlier redirect.
 async fn follow_membership(node: &Operations) {
     let mut before = node.core.replica().members().nodes;
     loop {

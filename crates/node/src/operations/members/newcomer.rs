@@ -31,7 +31,7 @@ impl Operations {
             return Err(Failure::invalid("raft_address", why));
         }
 
-        // A reserved id has never voted, so an empty disk cannot have lost its votes.
+        // Only an unused id may join: with an empty disk, an earlier member could vote twice.
         if !query::node_ids(&*self.core.view(call).await?)?.reserved.contains(&id) {
             let why = format!(
                 "node id {id} is not reserved for a new node. Each id can be used only once. To reserve a \

@@ -112,7 +112,7 @@ impl Operations {
     ) -> Result<FinalizeUpgradeResponse> {
         self.core.check_leads()?;
         let format = plan::finalize(&self.inspect().await)?;
-        // The command's time decides which request ids may be forgotten, so the clocks must agree.
+        // The state expires stored request ids by this command's time, so the clocks must agree.
         if let Some(by) = self.core.clock().differ_by() {
             let why = format!(
                 "the nodes' clocks differ by {} s. Fix the wrong clocks \
@@ -134,6 +134,7 @@ impl Operations {
     }
 
     async fn reserve(&self, call: &mut Call, request: ReserveNodeRequest) -> Result<ReserveNodeResponse> {
+        // The new id must exceed those of all members.
         let above = self.core.replica().members().nodes.into_keys().max().unwrap_or_default();
         if request.validate_only {
             call.skip_audit = true;
@@ -390,8 +391,8 @@ impl From<ChangeError> for Failure {
     }
 }
 
-/// Builds a node's report, without the region-wide lists that every node would repeat. `term`
-/// is the leader's.
+/// Builds a node's report, without the region-wide lists that every node would repeat. `term` is
+/// the leader's. A node's `silence` is the reason why it did not answer.
 fn report(node: Inspected, voters: &BTreeSet<NodeId>, term: u64) -> NodeReport {
     let (status, silence) = match node.status {
         Ok(mut status) => {

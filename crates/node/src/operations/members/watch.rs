@@ -1,6 +1,6 @@
-//! The leader's background work on the membership. It finishes interrupted changes, records the
-//! members' store ids after a restore, and checks their disk space. It transfers leadership when it
-//! is drained or another node would serve better.
+//! The leader's background work on the membership. It finishes interrupted changes, records the ids
+//! of the members' data directories (stores) after a restore, and checks their disk space. It
+//! transfers leadership when an operator has drained it or another node would serve better.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::operations::Operations;
 use crate::operations::disk::Disks;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// A joint consensus that lasts this long was abandoned. Until it ends, every commit needs a
-/// majority of both voter sets.
+/// A joint consensus (Raft's change of voters) that lasts this long was abandoned. Until it ends,
+/// every commit needs a majority of both voter sets.
 const SETTLE_AFTER: Duration = Duration::from_secs(5);
 /// The timeout of the membership changes in this file.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Never returns. Failures are logged and retried.
+/// Never returns. Failures are logged and retried. Only the simulation turns `hands_over` off.
 pub(crate) async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Result<()> {
     let inspecting = async {
         sleep(CHECK_EVERY).await;
@@ -83,6 +83,7 @@ impl Duty for Inspector {
 struct Maintainer {
     node: Arc<Operations>,
     drained: watch::Receiver<bool>,
+    /// The log index of the current joint consensus, and when this node first saw it.
     unsettled: Option<(u64, Instant)>,
 }
 

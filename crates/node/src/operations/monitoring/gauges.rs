@@ -1,4 +1,4 @@
-//! The metrics that are read at each scrape, most of them from the node's status.
+//! The metrics that are read at each scrape into a new registry, `now`. Most come from the status.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -52,7 +52,7 @@ pub(super) fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     Ok(now)
 }
 
-/// Saturates. Only a file system's free space can exceed 2^63.
+/// A constant gauge that saturates at `i64::MAX`. Only a file system's free space can exceed that.
 fn gauge(value: impl TryInto<i64>) -> ConstGauge {
     ConstGauge::new(value.try_into().unwrap_or(i64::MAX))
 }

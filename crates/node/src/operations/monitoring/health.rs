@@ -1,8 +1,8 @@
 //! The gRPC health service, and the first steps of a shutdown.
 //!
-//! The empty name is the process, which is healthy unless it is drained. A service is healthy while
-//! the node can serve linearizable requests. Create and Access have their own names, because a
-//! restart repairs neither the KMS nor the audit trail.
+//! The empty service name stands for the process, which is healthy unless an operator has drained
+//! it. A service is healthy while the node can serve linearizable requests. Create and Access
+//! report the KMS and the audit trail under their own names, because a restart fixes neither.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ use crate::operations::members::lead::HANDING_OVER_MAX;
 
 const CREATE: &str = "pi.secrets.v1.Secrets/Create";
 const ACCESS: &str = "pi.secrets.v1.Secrets/Access";
-/// The probe also keeps watches alive on an idle leader: see `listing/outlet.rs`.
+/// How often a majority is asked to confirm this leader. Watches end without a recent confirmation.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
-/// A read may need three round trips. Without a majority it fails sooner, when the lease ends.
+/// A read may need three round trips. Without a majority it fails sooner, with the leader's lease.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long gateways get to see NOT_SERVING before connections close.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);
@@ -50,12 +50,12 @@ pub(crate) async fn run(
     let names = [&[""], PUBLIC_SERVICES, &[CREATE, ACCESS]].concat();
     set(&reporter, &names, false).await;
     sleep(HEALTH_LEAD).await;
-    // Hand over first. Otherwise the region would have no leader during the drain, and for an
-    // election timeout after it.
+    // Hand over first. Otherwise the region would have no leader while open requests finish, and
+    // for an election timeout after that.
     if let Err(failure) = monitoring.node.stop_leading().await {
         tracing::warn!(%failure, "cannot transfer leadership before shutdown");
     }
-    // Ends the streams of health watchers, which would delay the drain until its timeout.
+    // Ends the streams of health watchers, which would delay the shutdown until its timeout.
     for name in names {
         reporter.clear_service_status(name).await;
     }

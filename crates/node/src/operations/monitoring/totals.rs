@@ -19,10 +19,10 @@ const EVERY: Duration = Duration::from_secs(5);
 /// The pause after a count is at least this many times as long as the count, which limits CPU
 /// usage.
 const PAUSE_FACTOR: u32 = 500;
-/// The longest pause between two counts. Some credentials last only an hour.
+/// The longest pause between two counts. Some registry logins last only an hour.
 const EVERY_MAX: Duration = Duration::from_secs(60);
-/// A credential counts as expiring in the last tenth of its lifetime: 72 minutes of twelve hours,
-/// or five weeks of a year. A timely renewal happens before that.
+/// A registry login counts as expiring in the last tenth of its lifetime: 72 minutes of twelve
+/// hours, or five weeks of a year. A timely renewal happens before that.
 const LAST_PART: i64 = 10;
 
 /// The numbers of secrets whose registry logins expire soon or have expired.
@@ -47,7 +47,6 @@ impl Durations {
     }
 }
 
-/// The cached expiry times of all tenants.
 #[derive(Default)]
 struct ExpiryCache {
     /// The cache is current up to this revision.
