@@ -1,4 +1,4 @@
-//! An in-memory copy of the region's credentials, so that verifying a token needs no disk read.
+//! An in-memory copy of the region's API credentials, so that verifying a token needs no disk read.
 //!
 //! The state machine updates the copy after it commits a batch, and before it answers a proposer or
 //! releases a reader. So once a caller learns that a credential is disabled, this node refuses it.
@@ -61,13 +61,13 @@ impl Credentials {
     }
 
     /// Must be called before a credential changes in the state, and be followed by [`Self::load`]
-    /// or [`Self::update`]. Until then there is no version, so readers check their own view.
+    /// or [`Self::update`]. Until then there is no version, so readers look into the state.
     pub(crate) fn begin_change(&self) {
         self.changes.fetch_or(1, Ordering::AcqRel);
     }
 
     fn end_change(&self) {
-        // Advance to the next even number. The load at startup begins at an even one.
+        // Advance to the next even number. The counter may be even already, at startup.
         _ = self.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |changes| Some((changes | 1) + 1));
     }
 

@@ -1,7 +1,7 @@
 //! Decides when a node sends heartbeats, gives up on its leader, campaigns and supports others.
 //!
-//! openraft counts the votes and keeps them safe. Its timers are too slow for us, so the timing of
-//! elections is decided here (ADR 0017):
+//! openraft counts the votes and keeps them safe. Its timers replace a failed leader too slowly, so
+//! the timing of elections is decided here (`docs/adr/0017`):
 //!
 //! - [`Election`] makes every decision. It has no I/O and reads no clock.
 //! - [`Elections`] feeds it with events and carries out its actions. It holds every workaround for

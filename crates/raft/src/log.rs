@@ -8,9 +8,9 @@
 //! - The writer stores all queued entries with one sync (group commit) and reports them flushed.
 //! - Votes and truncations wait for the disk. A purge is only queued in order.
 //!
-//! The committed position is not saved, which avoids one write per batch; the applied position is
-//! stored with the state. So after a power cut, stale reads may lack the last batches until a
-//! leader contacts the node.
+//! The commit index is not saved, which avoids one write per batch; the applied position is stored
+//! with the state. So after a power cut, stale reads may lack the last batches until a leader
+//! contacts the node.
 
 mod tail;
 mod writer;

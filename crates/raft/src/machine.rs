@@ -72,7 +72,7 @@ pub(crate) struct Progress {
     pub(crate) touched: broadcast::Sender<Touched>,
     /// Counts batches that changed pods or machines.
     pub(crate) pods: watch::Sender<u64>,
-    /// Counts changes of the seeds.
+    /// Counts changes of the encryption seeds.
     pub(crate) seeds: watch::Sender<u64>,
     pub(crate) metrics: ReplicaMetrics,
     /// The latest format of commands that the log may hold.
@@ -105,7 +105,7 @@ pub struct Machine {
     pub(crate) progress: Arc<Progress>,
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// Must be reset when a snapshot replaces the state.
+    /// Data that `Txn` keeps between batches. Must be reset when a snapshot replaces the state.
     cache: pi_state::Cache,
 }
 

@@ -29,13 +29,13 @@ pub enum Change {
         /// A voter that becomes a learner in the same change.
         instead_of: Option<NodeId>,
     },
-    /// Updates the stores of learners and makes them voters, in one entry.
+    /// After a restore: records the ids of learners' data directories and makes them voters.
     Admit(BTreeMap<NodeId, Member>),
     /// Makes a voter a learner.
     Demote(NodeId),
     /// Removes a learner.
     Leave(NodeId),
-    /// Updates a member's addresses or store id.
+    /// Updates a member's addresses or the id of its data directory (store).
     Update(NodeId, Member),
     /// Leaves a joint configuration that an interrupted change of voters left behind.
     Settle,
@@ -51,7 +51,7 @@ pub enum ChangeError {
         leader: Option<NodeId>,
     },
     /// The membership changed after the step was planned, another change is in progress, or a new
-    /// leader does not know yet whether an earlier leader's change is.
+    /// leader does not know yet whether an earlier leader's change is still in progress.
     #[error("the region's membership changed concurrently: {0}")]
     Moved(String),
     /// The step may have taken effect, or may still.

@@ -18,7 +18,7 @@ pub struct ReplicaMetrics {
     pub snapshots_taken: Counter,
     /// Snapshots received from a peer and installed.
     pub snapshots_installed: Counter,
-    /// When the log writer called the store, until the call returns.
+    /// When the log writer's current write began. `None` between writes.
     writing_since: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -39,7 +39,7 @@ impl ReplicaMetrics {
 
 impl Default for ReplicaMetrics {
     fn default() -> Self {
-        // From 1 ms to 4 s: a leader whose disk takes longer has lost its followers.
+        // Buckets from 1 ms to 4 s. With a slower disk, a leader has already lost its followers.
         let durations = || Histogram::new(exponential_buckets(0.001, 2.0, 13));
         Self {
             appends: durations(),

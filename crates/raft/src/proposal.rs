@@ -2,8 +2,8 @@
 //!
 //! The proposer decodes the bytes that it encoded, because an undecodable entry would stop every
 //! node. Apply reuses that result, so the leader decodes once and applies exactly what followers
-//! decode. The `Responder` owns the decoded command and the log entry has only a weak reference.
-//! So the command is freed with the proposal's permits, even if the entry stays in memory.
+//! decode. The proposal's `Responder` owns the decoded command, and the log entry has only a weak
+//! reference. So the command is freed when the proposal ends, even if the entry stays in memory.
 
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //! the permanent loss of a majority.
 //!
 //! 1. The rest of the log is applied, committed or not, because no quorum is left to overrule it.
-//! 2. An entry with the new members is appended. It raises the revision above any that the former
-//!    group can have issued.
+//! 2. An entry with the new members is appended. It raises the revision (the counter of changes)
+//!    above any that the former group can have issued.
 //! 3. The log is purged, so that new members receive a snapshot. Replaying the old entries would
 //!    give them different revisions.
 //!
@@ -70,8 +70,8 @@ pub fn survey(store: &dyn Store) -> io::Result<Survey> {
 }
 
 /// Starts a group of `members`. `node_id` is the store's own node and must be one of them. Another
-/// member whose store is unknown starts as a learner ([`crate::Members::awaits_voters`]). Fails if
-/// the store is empty.
+/// member whose data directory's id is unknown starts as a learner
+/// ([`crate::Members::awaits_voters`]). Fails if the store is empty.
 pub fn run(
     store: Arc<dyn Store>,
     node_id: NodeId,

@@ -94,7 +94,7 @@ struct Inner {
     store: Arc<dyn Store>,
     group: Group,
     elections: Elections,
-    /// Ends with the last handle.
+    /// The election timers' task, which is aborted when the last `Replica` is dropped.
     _timers: JoinSet<()>,
     reads: Reads,
     progress: Arc<Progress>,
@@ -169,7 +169,7 @@ impl Replica {
 
     /// Proposes a command and waits for its answer until `deadline`.
     ///
-    /// A refusal is an answer. An oversized or undecodable command is refused without a log entry.
+    /// The state machine's rejection is `Ok`. An oversized or undecodable command is rejected too.
     pub async fn propose(
         &self,
         command: Command,
@@ -268,8 +268,8 @@ impl Replica {
         self.inner.progress.pods.subscribe()
     }
 
-    /// A receiver that is notified after each applied batch that changes the seeds. To miss no
-    /// change, call this before reading them.
+    /// A receiver that is notified after each applied batch that changes the encryption seeds. To
+    /// miss no change, call this before reading them.
     pub fn seeds_changed(&self) -> watch::Receiver<u64> {
         self.inner.progress.seeds.subscribe()
     }

@@ -59,8 +59,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// The members whose stores the group has not recorded yet, as after a restore. Empty if it has
-    /// recorded none, because stores in memory need no ids.
+    /// The members whose data directory (store) ids the group has not recorded yet, as after a
+    /// restore. Empty if it has recorded none, because stores in memory need no ids.
     pub fn unrecorded(&self) -> BTreeSet<NodeId> {
         let unknown = self.nodes.iter().filter(|(_, member)| member.store == StoreId::UNKNOWN);
         let unknown: BTreeSet<_> = unknown.map(|(id, _)| *id).collect();

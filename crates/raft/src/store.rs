@@ -45,7 +45,7 @@ pub trait StateView: Send + Sync + 'static {
     /// The applied position and membership. Must come from the view, never from the live state.
     fn meta(&self) -> &SnapshotMeta;
     /// The number of pairs and their digest in key order, which [`StateReceiver::finish`] checks.
-    /// Unlike the digest in the state's header, this one also covers the header.
+    /// The state's header record has a digest of all other pairs. This one also covers the header.
     fn totals(&self) -> io::Result<(u64, [u8; 16])>;
     /// Calls `visit(key, value)` for every pair in key order.
     #[expect(

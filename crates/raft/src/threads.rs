@@ -1,7 +1,7 @@
 //! Chooses where blocking work runs: the log writer, and building or installing snapshots.
 //!
-//! Production uses threads. A simulation runs everything on one thread, so that a seed determines
-//! the schedule. Every thread that this crate starts must depend on this choice.
+//! Production uses threads. A simulation runs everything on one thread, so that a run is
+//! reproducible. Every thread that this crate starts must depend on this choice.
 
 use std::io;
 use std::sync::OnceLock;

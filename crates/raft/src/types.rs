@@ -44,7 +44,7 @@ pub struct Member {
     pub raft_address: String,
     /// `host:port` of the listener for clients and gateways.
     pub client_address: String,
-    /// The id of the store that the node joined with.
+    /// The id of the store (data directory) that the node joined with.
     pub store: StoreId,
     /// For the region's first members, the latest command format that all of them read; else 0.
     pub log_format: u32,
@@ -98,7 +98,7 @@ macro_rules! random_id {
                 if *self == Self::UNKNOWN {
                     return f.write_str("unknown");
                 }
-                // As a UUID, like in the marker file.
+                // As a UUID, like in the data directory's `marker.json`.
                 write!(f, "{}", pi_types::Uid::from_bytes(self.0))
             }
         }
@@ -117,7 +117,7 @@ random_id! {
     /// Identifies one incarnation of a region's group. A restore or a recovery starts a new one,
     /// which excludes the former nodes.
     ///
-    /// Later ids are greater: they start with a timestamp (UUIDv7), and the first id with zeros.
+    /// Later ids are greater: they start with a timestamp (UUIDv7), the first with zeros.
     GroupId
 }
 

@@ -12,7 +12,7 @@ use pi_state::Read;
 
 use crate::store::Store;
 
-/// The latest view, while a reader holds it. An unused view would keep deleted data on disk.
+/// The latest view. The reference is weak, because an unused view would keep deleted data on disk.
 #[derive(Default)]
 pub(crate) struct SharedView(Mutex<Option<Weak<dyn Read + Send + Sync>>>);
 

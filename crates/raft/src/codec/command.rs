@@ -5,17 +5,17 @@
 //!
 //! | format | adds |
 //! |--:|---|
-//! | 2 | the caller, and seeds. Every command of format 1 is from `Caller::Insecure` |
+//! | 2 | the caller, and encryption seeds. Format 1 implies `Caller::Insecure` |
 //! | 3 | pods and machines |
 //! | 4 | which kubelet acts for a machine, deleting machines, the pod quota, node ids |
 //! | 5 | raising the log's format |
-//! | 6 | the log's time may go back ([`pi_state::CLOCKS_MAY_GO_BACK`]) |
+//! | 6 | the state's clock may go back ([`pi_state::CLOCKS_MAY_GO_BACK`]) |
 //! | 7 | payload summaries and the role `pull` ([`pi_state::SUMMARIES_AND_PULLERS`]) |
 //! | 8 | keeping the last operator ([`pi_state::KEEPS_AN_OPERATOR`]) |
-//! | 8 | a reseal adds a missing summary ([`pi_state::RESEALS_ADD_SUMMARIES`]) |
+//! | 8 | re-encryption adds a missing summary ([`pi_state::RESEALS_ADD_SUMMARIES`]) |
 //! | 8 | restricted credentials and the role `manage` ([`pi_state::RESTRICTED_CREDENTIALS`]) |
 //! | 8 | earlier payloads and rollbacks ([`pi_state::PAYLOAD_HISTORY`]) |
-//! | 9 | rollbacks evict nothing and keep logins personal ([`pi_state::LOSSLESS_ROLLBACKS`]) |
+//! | 9 | rollbacks erase no earlier payload ([`pi_state::LOSSLESS_ROLLBACKS`]) |
 //! | 9 | credentials from manifests ([`pi_state::DECLARED_CREDENTIALS`]) |
 
 pub(super) mod decode;
@@ -26,7 +26,7 @@ use std::sync::LazyLock;
 use pi_state::NEWEST_FORMAT;
 use pi_types::pod::{ConditionStatus, Phase};
 
-/// The latest format that a log may hold before its first upgrade is finalized.
+/// The latest format that every log may hold. Later ones must be enabled for the region.
 pub(crate) const BASE_FORMAT: u32 = 4;
 
 // The log stores a value of these enums as its index here, so only append to these lists.

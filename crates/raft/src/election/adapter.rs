@@ -5,8 +5,9 @@
 //!
 //! | openraft | workaround |
 //! |---|---|
-//! | uses its timers as deadlines too (P15) | `configure` makes them long, and `run` has ours |
-//! | cannot cancel a lease (P22) | `campaign`, `pre_vote` and `vote` |
+//! | uses its timers as deadlines too (P15) | `configure` makes them long, and `run` has its own |
+//! | cannot end a follower's lease on its leader (P22) | `campaign`, `pre_vote`
+//! and `vote` |
 //! | reports its old role while it saves a vote (P23) | `leader` and `leads` |
 //! | pauses entries too if it pauses heartbeats (P27) | `pauses_heartbeats` |
 //! | abandons an election for a later pre-vote | `PendingVotes` |
@@ -76,11 +77,11 @@ fn replicated(metrics: &Metrics) -> Option<LogId> {
 pub(crate) struct SharedElection {
     machine: Mutex<Election>,
     timing: Timing,
-    /// The same moment in openraft's type and in ours.
+    /// The same moment as openraft's instant and as tokio's, for converting between them.
     started: (OpenraftInstant, Instant),
     /// Wakes [`Elections::run`] when an event has brought the deadline forward.
     is_due_sooner: Notify,
-    /// The vote of the leader that was last to be probed.
+    /// The vote of the leader that is suspected to be dead. `Elections::listen` probes its process.
     suspect: watch::Sender<Option<Vote>>,
 }
 
@@ -113,7 +114,7 @@ impl SharedElection {
         actions
     }
 
-    /// Steps with `begin` now, and with `end` when the result is dropped.
+    /// Sends the state machine the event `begin` now, and `end` when the result is dropped.
     fn during(self: &Arc<Self>, begin: Event, end: Event) -> EndsWith {
         self.step(begin);
         EndsWith(Arc::clone(self), end)
@@ -171,7 +172,7 @@ impl Elections {
                         }
                         self.campaign(lost_leader).await?;
                     }
-                    // These answer other events.
+                    // A tick never yields these actions.
                     Action::SendStandbyHeartbeats(_)
                     | Action::ProbeLeader(_)
                     | Action::GrantPreVote
@@ -185,8 +186,8 @@ impl Elections {
     }
 
     async fn campaign(&self, lost_leader: Option<Vote>) -> Answer<()> {
-        // openraft has no call to end the lease. But that is the only effect of a leader transfer
-        // on a node that is not its target, so this fakes one. Only a target refuses.
+        // openraft has no call to end the old leader's lease. A leader transfer has just that
+        // effect on a node that is not its target, so fake one to the old leader itself.
         if let Some(vote) = lost_leader {
             let transfer = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
             _ = self.group.handle_transfer_leader(transfer).await?;
@@ -215,7 +216,7 @@ impl Elections {
         }
     }
 
-    /// openraft's instants cannot be unwrapped. This reads no clock, so equal ones stay equal.
+    /// Converts openraft's opaque instant. It reads no clock, so equal instants stay equal.
     fn to_tokio(&self, at: OpenraftInstant) -> Instant {
         let (theirs, ours) = self.shared.started;
         ours + (at - theirs)
@@ -250,6 +251,7 @@ impl Elections {
         self.shared.machine.lock().lease(Instant::now())
     }
 
+    /// The vote for another node that this node is still saving, if any.
     pub(crate) fn yielding(&self) -> Option<Vote> {
         self.shared.machine.lock().yielding()
     }
@@ -284,7 +286,8 @@ impl Elections {
         !leases.is_multiple_of(3) && self.has_lost_majority(&metrics)
     }
 
-    /// The vote for heartbeats from the standby thread, if it should send some after this `delay`.
+    /// The vote with which the transport's standby thread sends heartbeats, if it should send some
+    /// now that the node's busy runtime is late by `delay`.
     pub fn standby_vote(&self, delay: Duration) -> Option<Vote> {
         match self.observe_and_step(Event::RuntimeLate(delay))[..] {
             [Action::SendStandbyHeartbeats(vote)] => Some(vote),

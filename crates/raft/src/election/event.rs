@@ -1,4 +1,5 @@
-//! What the election state machine is told, and what it asks for.
+//! The election state machine's input and output. A `Vote` is openraft's: a term and the node voted
+//! for. It is *committed* once that node has won, and then identifies the leader.
 
 use std::time::Duration;
 
@@ -17,12 +18,12 @@ pub enum Event {
 
     /// The node has begun to save a new vote. openraft does nothing else meanwhile.
     SavingVote(Vote),
-    /// That vote is durable.
+    /// The vote of `SavingVote` is durable.
     SavedVote,
 
     /// Peers can reach this node from now on.
     ListenerOpened,
-    /// They no longer can, so a silent leader means nothing.
+    /// Peers can no longer reach this node, so the leader's silence is no sign of its failure.
     ListenerClosed,
     /// A peer has opened an append stream.
     StreamOpened(NodeId),
@@ -37,7 +38,7 @@ pub enum Event {
     LeaderDead(Vote),
     /// A heartbeat waits for openraft, and so perhaps for the disk. No further one comes meanwhile.
     HeartbeatWaits,
-    /// That heartbeat was answered or dropped.
+    /// The heartbeat of `HeartbeatWaits` was answered or dropped.
     HeartbeatEnded,
 
     /// A candidate asks whether this node would vote for it.
@@ -61,7 +62,7 @@ pub enum Event {
 pub enum Action {
     /// Send a heartbeat to each member.
     SendHeartbeats,
-    /// Send them from the standby thread, with this vote.
+    /// Send heartbeats with this vote from a separate thread, because the runtime is too busy.
     SendStandbyHeartbeats(Vote),
     /// Find out whether the process of the leader with this vote is dead.
     ProbeLeader(Vote),

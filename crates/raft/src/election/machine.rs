@@ -26,8 +26,8 @@ use super::event::{Action, Event, Observation};
 use super::timeouts::{Timeouts, Timing};
 use crate::types::{LogId, NodeId, Vote};
 
-/// The delay between the campaigns of two followers. Rank alone settles a race between two
-/// candidates only if they need each other's votes.
+/// The delay between the campaigns of two followers. Without it, two candidates could split the
+/// vote, unless each needs the other's pre-vote.
 const STAGGER: Duration = Duration::from_millis(20);
 /// The first delay between a campaign's attempts; it doubles each time. Retries are needed because
 /// the other followers refuse until they notice the loss too.
@@ -63,14 +63,13 @@ enum State {
     HandingOver,
 }
 
-/// The election timer.
 #[derive(Clone, Copy, Debug)]
 struct ElectionTimer {
     length: Duration,
     counted_until: Instant,
 }
 
-/// What a node has done since it gave up.
+/// What a node has done since it gave up waiting for its leader or candidate.
 #[derive(Clone, Copy, Debug, Default)]
 struct Vacancy {
     campaigns: u32,
@@ -95,6 +94,7 @@ struct Leadership {
 /// What arrives from the peers.
 #[derive(Debug, Default)]
 struct Inbox {
+    /// Whether this node's listener accepts peers.
     is_open: bool,
     /// How many append streams each peer has open to this node.
     streams: BTreeMap<NodeId, usize>,
@@ -395,7 +395,7 @@ impl Election {
         self.restart_timer(now);
     }
 
-    /// Of two rivals only one grants the other's pre-vote, so they do not split the vote.
+    /// Decides on a pre-vote. Of two rivals only one grants the other's, so no vote is split.
     fn pre_vote(&mut self, vote: Vote, last_log: Option<LogId>, now: Instant) -> Option<Action> {
         let could_win = vote >= self.raft.vote && last_log >= self.raft.last_log;
         if !could_win || !self.wants_successor(now) {
@@ -444,7 +444,7 @@ impl Election {
         }
     }
 
-    /// A busy leader is kept, but one that is stuck must be replaced.
+    /// Has the standby thread send heartbeats for a busy leader, but not for one that is stuck.
     fn cover_delay(&self, delay: Duration) -> Option<Action> {
         let leads = matches!(self.state, State::Leading(_)) && self.vote.committed;
         (leads && delay < self.timeouts.timing.delay_max())

@@ -60,9 +60,9 @@ impl Timing {
 #[derive(Debug)]
 pub(super) struct Timeouts {
     pub(super) timing: Timing,
-    /// Delays that a follower or candidate must sit out without suspecting a failure.
+    /// Normal delays, such as gaps between heartbeats, that must not cause an election.
     pub(super) delays: Peak,
-    /// The ages that a majority's last answer reached before the next one arrived.
+    /// On a leader, how old a majority's last answer was when the next one arrived.
     pub(super) answer_ages: Peak,
 }
 
@@ -87,7 +87,7 @@ impl Timeouts {
     }
 }
 
-/// The longest delay of the current period and the one before it.
+/// The longest delay of the current period of `MEMORY` and of the one before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Peak {
     period_began: Instant,

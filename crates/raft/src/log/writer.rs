@@ -68,6 +68,7 @@ struct Writer {
     bytes: usize,
     /// Callbacks to complete when `records` are durable.
     flushed: Vec<IOFlushed<TypeConfig>>,
+    /// The first storage error, with which every later operation fails.
     failed: Option<(io::ErrorKind, String)>,
     /// Dropped last, so that [`WriterEnded`] resolves after the store is released.
     _alive: watch::Sender<()>,

@@ -11,6 +11,7 @@ use pi_state::Command;
 pub struct EncodedCommand {
     /// A `pi.raft.v1.Command`.
     pub(crate) bytes: Bytes,
+    /// The decoded command, while this node's proposal of it is pending.
     pub(crate) decoded: Weak<Decoded>,
 }
 
@@ -32,7 +33,7 @@ impl PartialEq for EncodedCommand {
 
 impl fmt::Debug for EncodedCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the content: even a sealed payload must not reach a log line.
+        // Never the content: even an encrypted payload must not reach a log line.
         write!(f, "EncodedCommand({} bytes)", self.bytes.len())
     }
 }

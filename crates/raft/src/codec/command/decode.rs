@@ -42,7 +42,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command> {
     let kind = kind(command.kind.ok_or(Error::Missing(COMMAND, "kind"))?)?;
     Ok(Command {
         time_ms: command.time_ms,
-        // Only a command about the region itself may lack a tenant. Apply has the same rule.
+        // Only a command about the region itself may lack a tenant. `pi-state` checks this too.
         tenant: if tenant.is_empty() && kind.is_region_wide() { None } else { Some(valid(COMMAND, tenant)?) },
         caller: match command.caller {
             None => Caller::Insecure,
@@ -104,7 +104,7 @@ fn kind(kind: Kind) -> Result<CommandKind> {
             name: valid(RESEAL, reseal.name)?,
             expect_seed: seed(&reseal.expect_seed)?,
         },
-        // Formats before 4 always set the quota of secrets, and write no bytes for 0.
+        // Formats before 4 always set the secrets quota but omit a 0, so "neither" means that 0.
         Kind::SetQuota(pb::SetQuota { secrets_max: None, pods_max: None, .. }) => {
             SetQuota { secrets_max: Some(0), pods_max: None }
         }
@@ -230,7 +230,7 @@ fn grant(grant: put_credential::Grant) -> Result<Grant> {
     })
 }
 
-/// A command has no node and no transition times: the state machine sets them.
+/// A command omits the pod's machine and its transition times, which the state machine sets.
 fn status(pb::PodStatus { phase, reason, message, conditions, containers }: pb::PodStatus) -> Result<Status> {
     let condition = |pb::PodCondition { r#type: kind, status, reason, message }| {
         let status = numbered("condition", &CONDITIONS, status)?;

@@ -27,7 +27,7 @@ pub fn encode_command(command: Command) -> Bytes {
         kind: Some(kind(command.kind)),
     };
     if let Some(Kind::SetQuota(quota)) = &mut message.kind {
-        // An operator sets a quota: the tenant is the command's object, not its author.
+        // An operator sets the quota, so the tenant is stored as the target and not as the author.
         quota.tenant = std::mem::take(&mut message.tenant);
     }
     message.encode_to_vec().into()
