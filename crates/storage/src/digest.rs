@@ -1,7 +1,7 @@
 //! The digest of a snapshot's pairs, which sender and receiver compute and compare.
 //!
-//! It detects flipped bits and lost or repeated pairs, but not tampering. Unlike the digest in the
-//! state's header, it covers the header too and depends on the order.
+//! It detects flipped bits and lost or repeated pairs, but not tampering. Unlike the digest that
+//! `pi-state` keeps in its header record, it covers that record too and depends on the order.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The errors of the store on disk, and their conversion to the contract's `io::Error`.
+//! The errors of the store on disk, and their conversion to the `io::Error` that `Store` returns.
 //!
 //! None is retried: the caller stops the process ([`pi_raft::store`], rule 4). A message names the
 //! place, the problem and the remedy. The cause is in `source()`.
@@ -56,7 +56,7 @@ pub enum Error {
     /// An earlier write failed, so nothing more is written.
     #[error("storage is read-only because an earlier write failed. Restart this node")]
     Poisoned,
-    /// No marker: never formatted, wiped, or the wrong path.
+    /// The marker file, which names the owner, is missing: never formatted, wiped, or a wrong path.
     #[error(
         "the data directory has no node data: {path} is missing. If this is a new node, run `pi-region init \
          --config FILE`. If node {node_id} has run before, its data is lost and its id must not be reused. \
@@ -98,7 +98,7 @@ pub enum Error {
          restore it again: that would lose every later write (/usr/share/doc/pi-secrets/operating/backups.md)"
     )]
     HoldsNode { path: PathBuf },
-    /// The database or the high-water file belongs to another store than the marker.
+    /// The database or the file `high-water` comes from another data directory than the marker.
     #[error(
         "files from two data directories are mixed: {path} comes from the directory with id {found}, but \
          this directory has id {expected}. Replace the node with `pi cluster replace-node` \
@@ -157,7 +157,7 @@ impl From<Error> for io::Error {
             Error::Poisoned => Other,
             Error::NoSpaceToRewrite { .. } => StorageFull,
             Error::Locked { .. } => ResourceBusy,
-            // The remaining errors mean that a call broke the store's contract, or named the wrong
+            // The remaining errors mean that a call broke the rules of `Store`, or named the wrong
             // directory.
             _ => InvalidInput,
         };

@@ -46,7 +46,6 @@ pub(crate) struct Watermark {
     pub(crate) last: Option<LogId>,
 }
 
-/// The content of a slot.
 struct Slot {
     store: Uuid,
     /// Counts the writes to both slots, so the newer slot has the higher number.

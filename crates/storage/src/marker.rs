@@ -20,7 +20,7 @@ use crate::files::{Layout, is_absent, write_atomically};
 /// The layout of the data directory that this build writes and reads.
 const FORMAT: u32 = 3;
 
-/// Why a new group is started on a directory.
+/// Why a new Raft group is started on a directory's existing data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rebootstrap {
@@ -75,6 +75,7 @@ struct MarkerJson {
     node_id: u64,
     store_uuid: String,
     group_id: Option<String>,
+    /// `Marker::rebootstrap`, under the name that released versions store.
     founding: Option<Rebootstrap>,
 }
 

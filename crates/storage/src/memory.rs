@@ -1,4 +1,4 @@
-//! The storage contract in memory, for tests and simulation.
+//! `pi_raft::store::Store` in memory, for tests and simulation.
 //!
 //! One lock guards all data, so each call is atomic. The state is copy-on-write, so freezing it is
 //! cheap.
@@ -34,7 +34,7 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// Sets the purge limit.
+    /// Sets how far the log may be purged.
     #[must_use]
     pub fn with_purge_limit(self, purge_limit: PurgeLimit) -> Self {
         MemoryStore { purge_limit, ..self }

@@ -1,4 +1,4 @@
-//! The storage contract's rules for positions, votes and snapshots, shared by both implementations.
+//! The rules of `pi_raft::store` for log positions, votes and snapshots, on disk and in memory.
 
 use std::cmp::Ordering;
 
@@ -131,7 +131,7 @@ pub(crate) fn check_install(applied: Option<LogId>, meta: &SnapshotMeta) -> Resu
     }
 }
 
-/// Whether `view` may replace the current snapshot. One frozen before an install is too old.
+/// Whether `view` may replace the current snapshot. A view from before an install is too old.
 pub(crate) fn supersedes(current: Option<&dyn StateView>, view: &dyn StateView) -> bool {
     current.is_none_or(|current| current.meta().last_log_id <= view.meta().last_log_id)
 }

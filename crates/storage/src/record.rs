@@ -1,4 +1,4 @@
-//! The on-disk format of log records and meta values.
+//! The on-disk format of log records and of meta values, such as the vote and the applied position.
 //!
 //! A log record's key is its big-endian index. Its value is:
 //!

@@ -1,4 +1,4 @@
-//! The storage contract on RocksDB. Vote, log and state share one database and write-ahead log.
+//! `pi_raft::store::Store` on RocksDB. Vote, log and state share one database and write-ahead log.
 //!
 //! This file passes each call to `log.rs` or `state.rs`; `open.rs` formats and opens a directory.
 //! `OVERVIEW.md` lists each call's writes and the effect of a crash during it.
@@ -45,7 +45,7 @@ pub struct RocksStore {
     in_place: Mutex<InPlace>,
     id: StoreId,
     group: JoinedGroup,
-    /// A copy of the marker file.
+    /// A copy of the marker file, which names the directory's node and Raft group.
     marker: Mutex<Marker>,
     /// Counts snapshot receivers, to name their directories.
     receivers: AtomicU64,
@@ -186,7 +186,7 @@ impl RocksStore {
         self.database.setup.db.get_ticker_count(rocksdb::statistics::Ticker::WalFileSynced)
     }
 
-    /// Does the work of the cleaner's thread, without a purge.
+    /// Deletes the log's files up to the index `purged`, as a thread does after a purge.
     pub(crate) fn delete_log_files(&self, purged: u64) -> Result<()> {
         cleaner::delete(&self.database, purged)
     }

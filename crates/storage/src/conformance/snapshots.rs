@@ -8,7 +8,7 @@ use pi_raft::types::{SnapshotMeta, Vote};
 use super::{Case, append, commit, live, membership, pairs, puts, read, send, text};
 use crate::position::log_id;
 
-/// The contract's time limit for a freeze.
+/// The time limit for `Store::freeze`, which takes an immutable view of the state.
 const FREEZE_MAX: Duration = Duration::from_millis(50);
 
 pub(super) fn cases() -> Vec<Case> {

@@ -1,8 +1,8 @@
 //! Deletes the log's files that hold only purged records.
 //!
-//! A purge alone frees no space. The current snapshot was pinned before it, so a compaction must
-//! keep every purged record. Deleting whole files ignores pins, which is safe because no view reads
-//! the log.
+//! A purge alone frees no space: the current Raft snapshot holds a RocksDB snapshot from before it,
+//! so a compaction must keep every purged record. Deleting whole files ignores RocksDB snapshots,
+//! which is safe because none is used to read the log.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

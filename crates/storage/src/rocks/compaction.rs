@@ -1,8 +1,8 @@
 //! Starts the compactions of the log, if the disk has space for them.
 //!
-//! Files of the log that overlap are rewritten right after an open. Those of 0.1.0 and 0.2.0 all
-//! overlap, so their first open rewrites the whole log. If that filled the disk, the node would
-//! stop, and again at every restart.
+//! Files of the log that overlap are rewritten right after an open. Those that releases 0.1.0 and
+//! 0.2.0 wrote all overlap, so their first open rewrites the whole log. If that filled the disk,
+//! the node would stop, and again at every restart.
 
 use rocksdb::{LiveFile, Range, WaitForCompactOptions};
 
@@ -15,8 +15,8 @@ use crate::record::log_key;
 const MIB: u64 = 1 << 20;
 /// Space for what a rewrite adds to the records: indexes, checksums and the manifest.
 const OVERHEAD_BYTES: u64 = 4 * MIB;
-/// With less space than this to spare, the rewrite must finish before the node starts. The node
-/// reserves space for its next start and its audit trail, which the rewrite would then lack.
+/// With less space than this to spare, the rewrite must finish before the node starts. A running
+/// node reserves space for its next start and its audit trail, which the rewrite would then lack.
 const SPARE_BYTES_MIN: u64 = 1_024 * MIB;
 
 /// Enables compactions, which are off in a database that was just opened. `first` is the index of

@@ -1,7 +1,7 @@
 //! Wraps the open RocksDB: column families, meta values, writes and syncs, and live state reads.
 //!
 //! Every write to a formatted store must use [`Database::write`], which records how much was
-//! synced. After a power cut, `wal.rs` tells by that whether a gap in the log has lost synced data.
+//! synced. After a power cut, `wal.rs` uses that to detect synced data that the disk has lost.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::files::Layout;
 use crate::record::{decode_meta, decode_u64, encode_meta};
 
-/// The number of a new store's state.
+/// Each installed snapshot gets a new, numbered column family: a *state*. This is the first number.
 pub(super) const FIRST_STATE: u64 = 1;
 
 /// RocksDB in the mode that can add and drop column families while it is shared.
@@ -40,7 +40,6 @@ pub(super) enum Durability {
 
 /// The keys of the meta column family. Stored on disk: never change one.
 pub(crate) mod key {
-    /// The store's uuid.
     pub(crate) const STORE: &str = "store";
     pub(crate) const VOTE: &str = "vote";
     /// The key of the last purged position, and of the checksum that the next record chains from.
@@ -49,9 +48,7 @@ pub(crate) mod key {
     pub(crate) const START: &str = "start";
     /// The number of the current state.
     pub(crate) const STATE: &str = "state";
-    /// The applied position.
     pub(crate) const APPLIED: &str = "applied";
-    /// The membership of the state.
     pub(crate) const MEMBERSHIP: &str = "membership";
 }
 
@@ -64,6 +61,7 @@ pub(super) struct Database {
     /// The number of the current state. Write-locked during a switch, so that no view combines the
     /// old column family with the new meta values.
     state: RwLock<u64>,
+    /// Set after a failed write. All later writes are refused.
     poisoned: AtomicBool,
     /// The highest RocksDB sequence number that is known to be durable.
     synced: AtomicU64,

@@ -1,7 +1,7 @@
 //! Notices when another program has deleted, replaced or truncated files of the open database.
 //!
-//! RocksDB keeps using the files that it has open, so the node would work until its next start. It
-//! is not stopped: a clean-up job may have hit all nodes, and only a running one can take a backup.
+//! RocksDB keeps using the files that it has open, so the node would work until its next start. The
+//! node is not stopped: a clean-up job may have hit all nodes, and only a running one can back up.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -20,11 +20,10 @@ pub(super) struct InPlace {
     newest_wal: Option<Wal>,
 }
 
-/// A write-ahead log.
 struct Wal {
     number: u64,
     inode: u64,
-    /// After a truncation, RocksDB writes behind a hole. Only the first bytes show that.
+    /// After a truncation RocksDB writes at its old offset, so only the zeroed start reveals it.
     first_bytes: Vec<u8>,
 }
 
@@ -51,7 +50,7 @@ impl InPlace {
             return Ok(Some(layout.db.join("MANIFEST-*")));
         }
 
-        // The second look excludes a table that a compaction has just deleted.
+        // List the files twice, so that a table that a compaction has just deleted is not reported.
         let missing = needed_files(database)?.into_iter().find(|path| is_missing(path));
         Ok(missing.filter(|path| needed_files(database).is_ok_and(|needed| needed.contains(path))))
     }
@@ -63,8 +62,8 @@ impl InPlace {
             return Ok(());
         }
 
-        // A flush starts a new log, unless there was nothing to flush. Each check repeats it until
-        // then.
+        // A flush saves the data from memory and starts a new log. With nothing to flush it starts
+        // none, so each check flushes until a new log exists.
         let families = [database.family(LOG)?, database.family(META)?, database.state_family()?];
         let flushed = database.db.flush_cfs_opt(&families.each_ref(), &Default::default());
         flushed.map_err(database.rocks("save the data of a lost write-ahead log"))?;

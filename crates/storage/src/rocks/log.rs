@@ -22,7 +22,6 @@ use crate::high_water::{HighWater, Watermark};
 use crate::position::{check_follows, check_range, check_vote, log_id, not_in_log, term};
 use crate::record::{CHAIN_START, Stored, check_chain, damaged, decode_log, decode_u64, encode_log, log_key};
 
-/// The log's part of the store.
 pub(super) struct Log {
     writer: Mutex<Writer>,
     removal: RwLock<()>,
@@ -33,7 +32,7 @@ pub(super) struct Log {
 
 /// State that only the writing thread uses.
 struct Writer {
-    /// The checksum of the last record, which the next one carries.
+    /// The checksum of the last record. The next one stores it, so that the records form a chain.
     chain: u32,
     vote: Option<Vote>,
     high_water: HighWater,
@@ -51,7 +50,7 @@ struct Bounds {
 
 impl Log {
     /// Verifies the whole log. Refuses a gap, a broken checksum chain, and a log or vote that is
-    /// behind the high-water file.
+    /// behind the high-water file, which records outside RocksDB what this node has acknowledged.
     pub(super) fn open(database: Arc<Database>, mut high_water: HighWater) -> Result<Self> {
         let vote = database.meta(key::VOTE, codec::decode_vote)?;
         let (purged, mut chain) = read_purged(&database)?;

@@ -1,9 +1,10 @@
 //! Formats and opens a data directory. The order of the steps makes both crash-safe.
 //!
-//! Format writes `FORMATTING`, the database, the high-water file and the marker, and then removes
-//! `FORMATTING`. Open locks the directory, checks the marker, releases the reserve, reads the
-//! high-water file and repairs the write-ahead logs ([`super::wal`]). Then it opens the database,
-//! checks its store id, removes a crash's leftovers, verifies the log and starts its compactions.
+//! Format writes `FORMATTING`, the database, the high-water file (what the node has acknowledged)
+//! and the marker (which node owns the directory), and then removes `FORMATTING`. Open locks the
+//! directory, checks the marker, frees the reserved disk space, reads the high-water file and
+//! repairs the write-ahead logs ([`super::wal`]). Then it opens the database, checks its store id,
+//! removes a crash's leftovers, verifies the log and starts its compactions.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -81,7 +82,7 @@ impl RocksStore {
         let (layout, lock, marker) = claim(data_dir, expect)?;
         marker.check_not_joined(data_dir)?;
 
-        // The marker of a member that release 0.1.0 formed names no group.
+        // Release 0.1.0 wrote no group into the marker, so also look for Raft data in the store.
         if marker.rebootstrap.is_none() {
             let lock = lock.try_clone().map_err(at("lock", &layout.lock))?;
             let store = Self::open_locked(&layout, lock, marker.clone(), Options::default())?;
@@ -198,7 +199,7 @@ fn open_database(layout: &Layout, options: Options, lock: File) -> Result<Databa
     Ok(Database::new(db, setup, layout, Some(lock)))
 }
 
-/// Drops states that are not the current one, and received snapshots that were never installed.
+/// Drops the column families of replaced states, and received snapshots that were never installed.
 fn remove_leftovers(database: &Database) -> Result<()> {
     let rocks = database.rocks("delete leftover state data");
     let current = state_name(*database.state_number());

@@ -12,9 +12,8 @@ use crate::position::PurgeLimit;
 
 const MIB: usize = 1 << 20;
 
-/// The column family of the log.
 pub(super) const LOG: &str = "log";
-/// The column family of vote, positions, membership and the pointer to the state.
+/// The column family of vote, positions, membership and the number of the current state.
 pub(super) const META: &str = "meta";
 /// RocksDB requires this column family; it stays empty.
 pub(super) const DEFAULT: &str = "default";
@@ -24,7 +23,7 @@ const STATE_RUNS: i32 = 6;
 /// The last of RocksDB's seven levels.
 pub(super) const LAST_LEVEL: i32 = 6;
 
-/// The name of the column family of state `number`.
+/// The name of the state's column family. Each installed snapshot gets the next `number`.
 pub(super) fn state_name(number: u64) -> String {
     format!("state-{number}")
 }
@@ -140,7 +139,7 @@ impl Setup {
                 family.set_target_file_size_base(16 * MIB as u64);
                 merge_whole_runs(&mut family);
                 set_state_layout(&mut table);
-                // A create checks every run's filter for two keys, so these are never evicted. They
+                // Creating a secret checks every run's filter, so filters are never evicted. They
                 // take 2 bytes per key and 40 per block: 20 MB for a million secrets.
                 table.set_cache_index_and_filter_blocks(false);
             }
@@ -187,7 +186,7 @@ fn keep_files_in_key_order(mut family: rocksdb::Options) -> Result<rocksdb::Opti
 
 /// Universal compaction rewrites a byte two or three times, and needs up to twice the space.
 /// Leveled compaction rewrote the state's scattered keys about ten times, which tripled the CPU
-/// time of a create after 250,000 of them.
+/// time of creating a secret once there were 250,000.
 fn merge_whole_runs(family: &mut rocksdb::Options) {
     let mut universal = UniversalCompactOptions::default();
     universal.set_max_size_amplification_percent(100);

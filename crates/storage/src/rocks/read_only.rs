@@ -1,9 +1,9 @@
 //! Reads a data directory's state without changing any file: next to a running node, or on a disk
 //! that is evidence in an audit.
 //!
-//! It takes no lock, removes no leftovers, and replays the write-ahead log only in memory. If that
-//! log has a hole, a truncated copy is replayed ([`super::wal`]). Unlike a normal open, it accepts
-//! a database that has lost acknowledged data.
+//! It takes no lock, removes no leftovers, and replays the write-ahead log only in memory. If a
+//! power cut left a hole in that log, a truncated copy is replayed ([`super::wal`]). Unlike a
+//! normal open, it accepts a database that has lost acknowledged data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ impl RocksStore {
             let before = version(&layout.db)?;
             let opened = open(&layout, store);
             // RocksDB reads the manifest, then the write-ahead logs. It would miss data that a
-            // running node flushed in between. The node removes a flushed log a little later.
+            // running node flushed in between. The node may also remove a flushed log meanwhile.
             let removed = matches!(&opened, Err(Error::File { source, .. }) if is_absent(source));
             if version(&layout.db)? == before && !removed {
                 return opened;

@@ -1,9 +1,9 @@
 //! The replicated state on RocksDB: commits, and taking and installing snapshots.
 //!
-//! A snapshot is a pinned view, so taking one costs microseconds. A view exposes only the state's
-//! column family, so vote and log never leave the node. Pins do not survive a restart; the state
-//! itself, which covers all purged entries, then becomes the current snapshot. See
-//! `docs/adr/0003-snapshots-are-pinned-views.md`.
+//! A Raft snapshot is a *pinned view*, a RocksDB snapshot, so taking one costs microseconds. A view
+//! exposes only the state's column family, so vote and log never leave the node. Pins do not
+//! survive a restart; the state itself, which covers all purged entries, then becomes the current
+//! snapshot. See `docs/adr/0003-snapshots-are-pinned-views.md`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ use crate::error::Result;
 use crate::position::{Refused, check_advances, check_install, supersedes};
 use crate::{failpoint, files};
 
-/// The state's part of the store.
 pub(super) struct State {
     /// Locked during a commit, an install and a freeze, so a view lies between two commits.
     membership: Mutex<StoredMembership>,

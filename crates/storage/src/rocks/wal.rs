@@ -10,8 +10,9 @@
 //!
 //! **A hole in synced data** means that the disk lost acknowledged writes. The open then fails
 //! without changing anything. Two sources show that data was synced: the manifest has the synced
-//! length of each closed log, and every batch after the hole has a synced mark ([`batch`]). If no
-//! later write survived, only the high-water file can detect the loss.
+//! length of each closed log, and every batch after the hole has a *synced mark*, the sequence
+//! number synced before it ([`batch`]). If no later write survived, only the check in
+//! `high_water.rs` can detect the loss.
 
 mod batch;
 mod decode;
@@ -32,7 +33,6 @@ use uuid::Uuid;
 use crate::error::{Error, Result};
 use crate::files::{at, list};
 
-/// A write-ahead log.
 #[derive(Debug)]
 struct Wal {
     number: u64,

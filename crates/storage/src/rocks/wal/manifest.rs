@@ -41,6 +41,7 @@ pub(super) struct Manifest {
     first_log: u64,
     /// The sequence number of the last change when the manifest was written.
     pub(super) last_sequence: u64,
+    /// The synced length of each log in bytes, by the log's number.
     synced: BTreeMap<u64, u64>,
 }
 

@@ -37,7 +37,6 @@ mod kind {
 /// The result of reading the next record.
 #[derive(Debug)]
 pub(super) enum NextRecord<'a> {
-    /// A record's content.
     Record(&'a [u8]),
     /// The end of the file, after a complete record.
     End,
@@ -201,7 +200,7 @@ impl Records {
         if end <= self.block.len() || !self.is_last {
             return Fragment::Damaged;
         }
-        // The checksum does not cover the length.
+        // The checksum omits the length. If the rest of the file matches it, the length is corrupt.
         if masked_crc(&self.block[checked..]) == checksum { Fragment::Unreported } else { Fragment::TooLong }
     }
 
