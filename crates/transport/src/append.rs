@@ -51,8 +51,9 @@ const _: () = {
     assert!(ENTRIES_PER_REQUEST_MAX * 8 < OVERHEAD_BYTES_MAX);
 };
 
-/// How long a commit-only request waits for entries to piggyback on. This delays only stale reads.
-/// Sending it immediately would wake both nodes just when the leader is answering a client.
+/// How long a *commit-only* request, which only raises the commit index, waits for entries to join.
+/// This delays only stale reads. Sending it immediately would wake both nodes just when the leader
+/// is answering a client.
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
 
 /// The log positions that a request covers. Without entries, `last` equals `prev`.
@@ -183,7 +184,7 @@ pub(crate) async fn open(
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     answer_timeout: Duration,
 ) -> Result<Results<'_>, CallError> {
-    // The first piece travels with the call, which saves a round trip for each probe.
+    // The first piece travels with the call, which saves a round trip on each new stream.
     let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
     // A follower that has lost acknowledged entries gets no more.
     peer.channels.reverted.check(peer.id, &first.vote)?;
@@ -238,7 +239,6 @@ struct Pipeline<'a, S> {
     /// `None` once everything is sent. Its capacity is the window's, so it always has room.
     outgoing: Option<mpsc::Sender<pb::AppendRequest>>,
     incoming: Streaming<pb::AppendResponse>,
-    /// The timeout for each answer.
     answer_timeout: Duration,
     /// The deadline for the next answer. Meaningless while nothing is in flight.
     deadline: Instant,

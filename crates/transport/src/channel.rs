@@ -1,8 +1,8 @@
 //! The pool of connections to peers: one per peer and purpose, opened on first use.
 //!
 //! Separate connections keep heartbeats from waiting behind large appends or snapshots. A failed
-//! connection is dropped, because reusing it would leave a restarted follower a candidate forever.
-//! HTTP/2 keepalive detects an unresponsive peer within three seconds.
+//! connection is dropped, because a restarted follower would never hear its leader over it. HTTP/2
+//! keepalive detects an unresponsive peer within three seconds.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -25,7 +25,6 @@ pub(crate) type Client = RaftClient<Channel>;
 /// The timeout for connecting, including the handshake. A slower DNS lookup continues, and serves
 /// the retry. Calls also have their own deadlines.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between HTTP/2 pings.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection is closed if a ping stays unanswered this long.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,7 +42,7 @@ pub(crate) enum Purpose {
     /// Heartbeats, leader transfer and brief statuses: small messages that decide who leads.
     Heartbeat,
     Snapshot,
-    /// Measures a link. If that loses large packets, only this connection gets stuck.
+    /// Large probes of the link to a peer. If it loses large packets, only these get stuck.
     Link,
     /// Checks whether a peer is at an unconfirmed address. Ignores [`Channels::redirect`].
     Probe,

@@ -1,9 +1,9 @@
 //! Converts openraft's requests and responses to and from `pi.raft.v1`.
 //!
 //! Incoming requests are checked against openraft's assumptions, because a failed assertion there
-//! would stop the node. A vote must be the sender's own: committed for a leader, uncommitted for a
-//! candidate. Entries must follow `prev_log_id` without a gap, and their terms must neither
-//! decrease nor exceed the vote's.
+//! would stop the node. A vote must be the sender's own. It must be committed (openraft's mark of a
+//! won election) for a leader, and not for a candidate. Entries must follow `prev_log_id` without a
+//! gap, and their terms must neither decrease nor exceed the vote's.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
@@ -93,7 +93,7 @@ fn hint_to_proto(hint: &ConflictHint<TypeConfig>) -> LogOutline {
     LogOutline { ids: hint.log_ids.iter().map(log_id_to_proto).collect() }
 }
 
-/// `None` if the outline is impossible: a follower's log ends before the entry that conflicts.
+/// Converts a follower's outline of its log. `None` unless it ascends and ends before `conflict`.
 pub(crate) fn hint_from_proto(log: &LogOutline, conflict: LogId) -> Option<ConflictHint<TypeConfig>> {
     let ids: Vec<LogId> = log.ids.iter().map(log_id_from_proto).collect();
     let indexes = ids.iter().chain([&conflict]).map(|id| id.index);

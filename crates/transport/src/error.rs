@@ -22,13 +22,13 @@ pub(crate) enum Error {
     WrongPeer(String),
     #[error("{}", Problem::from(Kind::NodeRemoved(*.0)))]
     Removed(NodeId),
-    /// The sender or the receiver has a new store, so it has lost its acknowledged data.
+    /// The sender or the receiver has a new data directory, so it has lost its acknowledged data.
     #[error("{}", Problem::from(Kind::OtherStore(.0.clone())))]
     OtherStore(String),
-    /// The sender or the receiver belongs to the group from before a restore or recovery.
+    /// The sender or the receiver belongs to the Raft group from before a restore or recovery.
     #[error("{}", Problem::from(Kind::OtherGroup(.0.clone())))]
     OtherGroup(String),
-    /// See `reverted.rs`.
+    /// The follower has lost entries that it had acknowledged (`reverted.rs`).
     #[error("node {0} has lost Raft log entries that it had acknowledged, so it is sent no more")]
     Reverted(NodeId),
     #[error("malformed {what}: {reason}")]

@@ -20,14 +20,14 @@ pub struct Identity {
     pub region: RegionName,
     /// The node within the region.
     pub node_id: NodeId,
-    /// The id of the node's store.
+    /// The id of the node's store (its data directory).
     pub store: StoreId,
     /// The Raft group that the store belongs to.
     pub group: JoinedGroup,
 }
 
 impl Identity {
-    /// The `peer` field of a request to `target`, which joined the group with `store`.
+    /// The `peer` field of a request to `target`, which became a member with the store id `store`.
     pub(crate) fn to(&self, target: NodeId, store: StoreId) -> pb::Peer {
         pb::Peer {
             cluster: self.cluster.as_str().to_owned(),

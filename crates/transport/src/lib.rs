@@ -1,7 +1,7 @@
 //! The gRPC transport between the nodes of a region. See `OVERVIEW.md`.
 //!
 //! [`Network`] calls peers and [`serve`] answers them. Two services share these connections: Raft
-//! itself, and [`Operations`] for status, drain, clocks and audit heads.
+//! itself, and [`Operations`] for status, drain, clocks and the audit trails' latest hashes.
 //!
 //! Not here: consensus, elections, storage and the bytes of entries and votes (`pi_raft`),
 //! handshakes and certificates (`pi_net`).

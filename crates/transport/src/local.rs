@@ -1,4 +1,4 @@
-//! The context that both services share: checks of a request's sender, and logging of refusals.
+//! What the Raft and operations services share: checks of a request's sender, and logs of refusals.
 
 use std::sync::Arc;
 
@@ -58,12 +58,12 @@ impl LocalNode {
         if joined { Ok(()) } else { Err(self.identity.other_group(from, theirs)) }
     }
 
-    /// The store that `node` became a member with. A node that is new or lags may not know it.
+    /// The data directory id that `node` joined with. If this node is new or lags, it may not know.
     fn joined_with(&self, node: NodeId) -> Result<StoreId, Error> {
         if let Some(store) = self.store_of_member(node) {
             return Ok(store);
         }
-        // A removed node still has a valid certificate.
+        // A removed node still has a valid certificate, so it must be refused here.
         let has_left = pi_raft::has_left(&*self.store, node);
         let has_left =
             has_left.map_err(Error::storage("checking whether the sender was removed from the region"))?;

@@ -1,6 +1,6 @@
 //! openraft's network: one [`PeerClient`] for each peer and purpose.
 //!
-//! Every call has a deadline from openraft's option, because openraft cuts none off. A failure
+//! Every call has a deadline from openraft's option, because openraft enforces none. A failure
 //! never becomes an answer: an unreachable peer has granted no vote and no pre-vote.
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Network {
         Self { channels: Arc::new(Channels::new(identity, security)), threads }
     }
 
-    /// Takes the members' store ids from `raft`. Call it as soon as the replica has started.
+    /// Takes the members' data directory ids from `raft`. Call it as soon as Raft has started.
     pub fn follow_stores(&self, raft: &pi_raft::Group) {
         self.channels.recorded.follow(raft);
     }
@@ -104,7 +104,7 @@ impl PeerClient {
         limit: Duration,
     ) -> Result<AppendResult<TypeConfig>, CallError> {
         let peer = &self.peer;
-        // Taken, so that a late answer cannot be mistaken for the next heartbeat's.
+        // Take the stream, so a timeout drops it and no late answer is taken for the next one's.
         let (lease, open) = match self.heartbeats.take() {
             Some((lease, stream)) => (lease, Some(stream)),
             None => (peer.lease()?, None),
@@ -227,7 +227,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, CallError> {
         let request = convert::transfer_to_proto(&rpc, self.peer.header());
         let method = async |mut client: Client, request| client.transfer_leader(request).await;
-        // The leader may be handing over because its appends are stuck.
+        // Use the heartbeats' connection: the leader may be handing over because appends are stuck.
         let peer = Peer { purpose: Purpose::Heartbeat, ..self.peer.clone() };
         let client = Self { peer, threads: self.threads, heartbeats: None };
         let answer = client.call(RPCTypes::TransferLeader, request, option, method).await?;

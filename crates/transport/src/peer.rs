@@ -36,7 +36,7 @@ impl Peer {
         self.channels.identity.to(self.id, self.channels.recorded.store_of(self.id, self.member.store))
     }
 
-    /// Fails if this node must not count the peer's vote.
+    /// Fails if the peer's vote must not count: a data directory is unrecorded (`recorded.rs`).
     pub(crate) fn check_vote(&self) -> Result<(), Error> {
         self.channels.recorded.check_vote(self.channels.identity.node_id, self.id)
     }
@@ -76,8 +76,8 @@ impl Peer {
         NoAnswer::Timeout(limit)
     }
 
-    /// Drops the connection, unless the status came from the peer: it has one of our reasons, or an
-    /// older version does not know the method.
+    /// Drops the connection, unless the status came from the peer: it has one of Pi's error
+    /// reasons, or an older version does not know the method.
     pub(crate) fn failed(&self, lease: &Lease, status: Status) -> NoAnswer {
         if status.code() == Code::Unimplemented || pi_proto::status::decode(&status).reason.is_some() {
             self.channels.succeeded(lease);

@@ -20,7 +20,7 @@ const PROBES_MAX: u32 = 20;
 pub(crate) async fn is_process_dead(address: &str) -> bool {
     for _ in 0..PROBES_MAX {
         let was_closed = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
-            // Without TLS, a live server speaks first.
+            // Data also shows that it is alive: without TLS, an HTTP/2 server sends first.
             Ok(Ok(mut socket)) => {
                 matches!(timeout(ALIVE_AFTER, socket.wait_for_data()).await, Ok(Ok(false) | Err(_)))
             }

@@ -39,7 +39,7 @@ pub(crate) async fn snapshot(
     let manifest = checked_manifest(&node.identity, &begin, &vote)?;
     node.join_group_of(from, begin.peer.as_ref())?;
 
-    // A deposed leader gets the higher vote before it sends a whole state.
+    // Answer a deposed leader with the higher vote now, so that it does not send a whole state.
     let own_vote = node.metrics(|now| now.vote);
     if own_vote > vote {
         return Ok(own_vote);
@@ -70,7 +70,7 @@ fn checked_manifest(identity: &Identity, begin: &Begin, vote: &Vote) -> Result<S
     if manifest.cluster != identity.cluster.as_str() || manifest.region != identity.region.as_str() {
         return Err(Error::WrongPeer("the snapshot was taken in another cluster or region".to_owned()));
     }
-    // openraft asserts both, and a peer's mistake must not stop this node.
+    // openraft asserts the next two conditions, and a peer's mistake must not stop this node.
     let last = manifest
         .meta
         .last_log_id

@@ -1,10 +1,10 @@
-//! The store ids in this node's current membership, for the requests that it sends.
+//! The ids of the members' stores (data directories), as this node's membership records them.
 //!
-//! A receiver can refuse a request for its former store only if the request names that store
+//! Each request names its receiver's store, so that a receiver whose disk was replaced refuses it
 //! (`identity.rs`). After a restore, the group does not know every member's store yet.
 //!
 //! **Invariant:** an election counts only stores that the candidate's log records. Such a store has
-//! every entry that it ever acknowledged, and an unrecorded one may have replaced one that had.
+//! every entry that it ever acknowledged, but an unrecorded one may be an empty replacement.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -14,8 +14,8 @@ use pi_raft::types::{NodeId, TypeConfig, Vote};
 
 use crate::error::Error;
 
-/// The term in which each follower was found to be reverted. In a later term, the leader knows of
-/// no acknowledgement.
+/// The term in which each follower was found to be reverted. The finding ends with that term,
+/// because a new leader knows of no earlier acknowledgement.
 #[derive(Debug, Default)]
 pub(crate) struct Reverted(Mutex<BTreeMap<NodeId, u64>>);
 

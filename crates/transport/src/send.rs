@@ -1,4 +1,4 @@
-//! Sends a snapshot: a thread reads a frozen view frame by frame, and a call streams the frames.
+//! Sends a snapshot: a thread reads a view of the state into frames, and a call streams them.
 //!
 //! At most a few frames are in memory. The reader stops as soon as the call ends, because the
 //! call's future owns the other end of the reader's channel.
@@ -61,7 +61,7 @@ pub(crate) async fn snapshot(
         answer = &mut call => answer,
         forwarded = forward(frames, body) => {
             forwarded.map_err(|_| failed(peer.timed_out(&lease, STALL_MAX)))?;
-            // If our storage failed, the peer would only report an incomplete stream.
+            // Report a local read error first: the peer would only report an incomplete stream.
             let unfinished = |error| io::Error::other(format!("the task that reads the snapshot did not finish: {error}"));
             if let Err(error) = reading.await.map_err(unfinished).flatten() {
                 let cause = TypeConfig::err_from_error(&error);

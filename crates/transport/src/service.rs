@@ -45,7 +45,7 @@ impl RaftService {
 
     /// Answers requests in order. A refusal ends the stream, after the answers to earlier requests.
     ///
-    /// Does not wait for the first request: a leader of 0.4.0 sends it only on an open stream.
+    /// Does not wait for the first request: a leader of release 0.4.0 awaits the response headers.
     pub(crate) fn append_stream(
         self: &Arc<Self>,
         request: Request<Streaming<pb::AppendRequest>>,
@@ -77,8 +77,8 @@ impl RaftService {
         answers.chain(stream::iter(refusal)).take_until(self.closing.requested()).boxed()
     }
 
-    /// Answers heartbeats one by one. From the first request with entries on, the stream is
-    /// openraft's, which pipelines it.
+    /// Answers heartbeats one by one. From the first request with entries on, openraft takes over
+    /// the stream and pipelines it.
     fn append_in_order(
         self: &Arc<Self>,
         requests: BoxStream<'static, Append>,

@@ -25,7 +25,7 @@ use crate::local::LocalNode;
 use crate::network::Network;
 use crate::peer::Peer;
 
-/// How often a regular heartbeat waits for its turn on the node's runtime.
+/// How many times a regular heartbeat queues on the node's runtime before it is sent.
 const TURNS: usize = 4;
 
 /// Stops the thread when it is dropped.
@@ -73,7 +73,7 @@ impl Standby {
         }
     }
 
-    /// Sends heartbeats until the node's runtime has run a task that is queued as a heartbeat is.
+    /// Spawns a task that queues as often as a heartbeat does, and sends heartbeats until it ends.
     async fn cover_delay(&self) {
         let mut probe = self.watched.spawn(async {
             for _ in 0..TURNS {

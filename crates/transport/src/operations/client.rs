@@ -15,13 +15,13 @@ use crate::network::Network;
 use crate::peer::{NoAnswer, Peer, with_causes};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Fills the largest packet of a network with jumbo frames.
+/// Makes a probe as large as a jumbo frame, so that it finds a link that loses large packets.
 static PADDING: [u8; 9_216] = [0; 9_216];
 
 /// A node's description of itself, which it gives even before it is a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// The id of the node's store.
+    /// The id of the node's data directory.
     pub store: StoreId,
     /// Whether the node already belongs to a group.
     pub formed: bool,
@@ -135,7 +135,7 @@ impl Network {
         Ok(peer.call(limit, async |mut client| client.forward_status(request).await).await?)
     }
 
-    /// Prepares a peer for being stopped.
+    /// Drains a peer before it is stopped: it then gives up leadership whenever it has it.
     pub async fn drain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), PeerError> {
         let peer = self.peer(target, member, Purpose::Append);
         let request = pb::DrainRequest { peer: Some(peer.header()) };
@@ -169,7 +169,7 @@ impl Network {
         Ok(peer.call(limit, async |mut client| client.get_readers(request).await).await?)
     }
 
-    /// Reports this node's audit head to the leader.
+    /// Reports the number and hash of the last record in this node's audit trail to the leader.
     pub async fn report_audit_head(
         &self,
         leader: NodeId,

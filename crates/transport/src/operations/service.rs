@@ -23,7 +23,7 @@ pub struct Operations {
     pub handler: Arc<dyn OperationsHandler>,
     /// Fetches the statuses that this node forwards.
     pub network: Network,
-    /// Receives the followers' audit heads. If it is full a head is dropped; followers repeat it.
+    /// Receives followers' last audit records. If it is full, the follower reports again later.
     pub audit_heads: mpsc::Sender<ReportedHead>,
 }
 
@@ -58,7 +58,7 @@ pub trait OperationsHandler: Send + Sync + 'static {
 /// How much of a node's status is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatusDetail {
-    /// Only the node's health. It travels with the heartbeats, and so arrives whenever they do.
+    /// Only the node's health. It uses the heartbeats' connection, so it arrives whenever they do.
     Brief,
     /// Everything.
     Full,
@@ -101,7 +101,7 @@ impl Operations {
         }
     }
 
-    /// Any peer may ask, because a node that is joining knows no members yet.
+    /// Answers non-members too, because this node knows no members while it is joining.
     pub(crate) fn status(&self, request: &pb::GetStatusRequest) -> Result<StatusResponse, Error> {
         self.handler.status(detail_of(request.brief)).map_err(Error::Stopped)
     }
