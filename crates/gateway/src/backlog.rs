@@ -1,8 +1,9 @@
 //! Bounds what the gateway holds for clients that do not read.
 //!
 //! A connection's *backlog* is the data that waits for its client. It costs memory, and fills the
-//! receive window of a node's connection, which all tenants share. A stalled stream also keeps its
-//! permit, even after the node has ended it, so it counts as a minimum number of bytes.
+//! receive window of a node's connection, which all tenants share. A stalled stream also counts
+//! against its region's limit of streams, even after the node has ended it, so it is charged a
+//! minimum number of bytes.
 //!
 //! When all backlogs together are too large, the client address with the largest total loses its
 //! connection with the largest backlog. Ending single streams would not free their send buffers,
@@ -160,7 +161,7 @@ impl Clients {
         streams_max: usize,
         shutdown: Shutdown,
     ) -> anyhow::Result<()> {
-        // Stalled streams then exceed the limit as soon as they hold over half of the permits.
+        // This charge makes stalled streams exceed `BYTES_MAX` at over half of `streams_max`.
         let stalled_bytes_min = BYTES_MAX / (streams_max.div_ceil(2) + 1) + 1;
 
         let mut throttle = LogThrottle::default();

@@ -1,6 +1,7 @@
 //! The response body for clients: a node's frames, or the gateway's own answer.
 //!
-//! **Invariant:** a client never sees `pi-not-proposed` or `pi-leader` in trailers.
+//! **Invariant:** a client never sees the *markers*: the trailers `pi-not-proposed` and
+//! `pi-leader`, by which a node lets the gateway retry elsewhere.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

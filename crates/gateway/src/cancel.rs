@@ -1,8 +1,9 @@
 //! Keeps a cancelled request within the limits while a node works on it.
 //!
 //! hyper drops a request's future when the client cancels or disconnects. A node cannot withdraw a
-//! relayed request or a proposed change. If the drop freed the permits, a client that cancels early
-//! could have any number of requests at the node. So the current attempt ends in the background.
+//! change that it has proposed, or a request on a stream that many share. If the drop freed the
+//! request's place in the limits, a client that cancels early could have any number of requests at
+//! the node. So the current attempt ends in the background.
 
 use std::pin::Pin;
 use std::sync::Arc;

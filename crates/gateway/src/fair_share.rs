@@ -34,7 +34,7 @@ impl<K: Copy + Eq + Hash> FairShares<K> {
         Self((setting > 0).then(Mutex::default))
     }
 
-    /// Counts a request if the rule [`allows`] it. The error is the number that `holder` has.
+    /// Counts a request if the rule [`allows`] it. The error is how many `holder` already has.
     pub(crate) fn take(&self, holder: K, spare: usize) -> Result<SharePermit<'_, K>, usize> {
         if let Some(holders) = &self.0 {
             let mut holders = holders.lock();

@@ -3,9 +3,9 @@
 //! Retrying is safe because the region recognises a mutation by its request id. A stream is retried
 //! only before its first message.
 //!
-//! **Invariant:** the answer is "nothing changed" only if no attempt was [`SendError::Broken`].
-//! After such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Only the refusals that
-//! [`pi_proto::reason::settles_earlier_attempts`] lists pass unchanged.
+//! **Invariant:** the answer is "nothing changed" only if no attempt was [`SendError::Broken`]. A
+//! node may have executed such an attempt, so a later refusal ([`Attempt::NotAdmitted`]) becomes
+//! OUTCOME_UNKNOWN, unless [`pi_proto::reason::settles_earlier_attempts`] lists it.
 
 mod answer;
 mod attempt;
@@ -75,7 +75,7 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
             Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
                 failures.not_proposed = Some(Box::new(answer));
                 failures.is_redirect = leader.is_some() && !overloaded;
-                // A retry would keep a permit of the region, which other tenants need.
+                // Retrying at an overloaded leader would use up the region's request limit.
                 if overloaded && leader.is_none_or(|leader| leader == node.id) {
                     return failures.answer(call);
                 }

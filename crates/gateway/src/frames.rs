@@ -21,7 +21,7 @@ pub(crate) enum SendError {
 /// The frames of one answer.
 pub(crate) enum NodeFrames {
     Stream(h2::RecvStream),
-    /// The data, which is empty for an error, and the trailers.
+    /// A whole answer from a stream that requests share: data (empty for an error) and trailers.
     Relayed(Bytes, Option<HeaderMap>),
 }
 

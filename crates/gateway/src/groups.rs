@@ -8,7 +8,7 @@
 //! before. An earlier group cannot appear there, because its data on that machine was replaced.
 //!
 //! **Invariant:** the gateway returns to a group that it has left only if an operator changes the
-//! seeds.
+//! node addresses in its configuration.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use pi_proto::raft::v1::GetMembersResponse;
 
 #[derive(Default)]
 pub(crate) struct Groups {
-    /// Empty before the region is formed, and for data of the first release.
+    /// The followed group's id. Empty before the region is formed, and for data of release 0.1.0.
     followed: Bytes,
     /// The addresses at which a node of the followed group has answered.
     addresses: BTreeSet<String>,

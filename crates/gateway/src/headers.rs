@@ -43,14 +43,14 @@ pub(crate) fn size(headers: &HeaderMap) -> Result<Size, String> {
     ))
 }
 
-/// Adds the headers that gRPC requires of an HTTP/2 stream. A relayed request does not need them.
+/// Adds the headers that gRPC requires of an HTTP/2 stream. A request on a shared stream has none.
 pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
     headers.insert(CONTENT_TYPE, APPLICATION_GRPC);
     headers.insert(TE, HeaderValue::from_static("trailers"));
     headers
 }
 
-/// A request id, and the client's few allowed headers. Each attempt adds `grpc-timeout`.
+/// The headers for the node: a request id, and a few of the client's. Attempts add `grpc-timeout`.
 pub(crate) fn for_node(mut client: HeaderMap) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
     if let Some(mut authorization) = client.remove(AUTHORIZATION) {

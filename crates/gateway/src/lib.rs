@@ -1,7 +1,7 @@
 //! The gateway: a stateless gRPC proxy between clients and regions.
 //!
 //! Protobuf field 1 of every request names a region. The gateway forwards the bytes to that
-//! region's leader, and retries after failures. It remembers only members and leaders, opens no
+//! region's leader, and retries after failures. It remembers only members and leaders, decrypts no
 //! payload, and leaves authentication to the nodes.
 //!
 //! A request passes `server.rs` (sockets), `service.rs` (limits), `forward/` (retries), `route.rs`
@@ -93,8 +93,8 @@ impl Server {
         Ok(Self { listener, monitor_listener, regions, address, config, certificates })
     }
 
-    /// Returns a function that gives the running gateway the regions and seeds of a reloaded
-    /// configuration.
+    /// Returns a function that gives the running gateway the regions and their node addresses from
+    /// a reloaded configuration.
     pub fn region_setter(&self) -> impl Fn(&Config) + Send + use<> {
         let regions = Arc::clone(&self.regions);
         move |config| regions.reload(&config.regions)

@@ -19,7 +19,7 @@ use crate::config::Reflection;
 
 /// The path prefixes of these services.
 pub(crate) const PACKAGES: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
-/// How often the health is evaluated for watches. A check evaluates it itself.
+/// How often the health is evaluated for watches. A `Check` call evaluates it immediately.
 const HEALTH_EVERY: Duration = Duration::from_millis(500);
 
 /// The gRPC health service. It reports SERVING exactly when `/readyz` succeeds.
@@ -52,7 +52,7 @@ impl Health {
         self.update().await;
     }
 
-    /// Open health watches would make the drain last until its deadline.
+    /// Ends the health watches, which would otherwise delay the shutdown until its deadline.
     pub(crate) async fn end_watches(&self) {
         let mut reporter = self.reporter.clone();
         for service in [""].iter().chain(PUBLIC_SERVICES) {
@@ -86,7 +86,7 @@ pub(crate) fn services(
     Ok((health, routes.into_axum_router().fallback(unknown).into()))
 }
 
-/// `/proto` without the protocol between nodes.
+/// The descriptors of the API, without those of the protocol between nodes.
 fn public_descriptors() -> anyhow::Result<FileDescriptorSet> {
     let mut set = FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET)
         .context("cannot decode the built-in protobuf descriptors")?;

@@ -25,6 +25,7 @@ const PREFIX: &str = "pi_gateway";
 
 /// The data behind `/metrics` and `/readyz`.
 pub(crate) struct Page {
+    /// The metrics that are updated as events happen. `measure` reads the others at each scrape.
     counted: Registry,
     pub(crate) requests: Arc<Requests>,
     regions: Arc<Regions>,
@@ -152,7 +153,7 @@ impl Monitored for Page {
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
             let route = region.route();
             let found = match region.config.nodes.ready_needs {
-                // A reload reaches all gateways together, so it must not make them unready.
+                // Not for a region that a reload added: all gateways would turn unready together.
                 ReadyNeeds::EveryRegion if !route.was_found && region.is_initial() => {
                     CheckResult::Unready(NOT_FOUND)
                 }

@@ -28,7 +28,7 @@ use crate::relay::{self, Relay};
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// All tenants share this window, so the answers that some do not read must not fill it.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * crate::backlog::BYTES_MAX as u32;
-/// Far more than a working node sends.
+/// The limit on an answer's headers: far more than a working node sends.
 const ANSWER_HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// How many cancelled streams h2 remembers. They are cheap, and a late response on a forgotten
 /// stream looks like a protocol error.
@@ -38,7 +38,7 @@ const FAILURE_SHARED: Duration = Duration::from_millis(50);
 
 /// A node's client listener.
 pub(crate) struct Node {
-    /// 0 for a seed whose id is not known yet; node ids start at 1.
+    /// 0 for a *seed*, an address from the configuration whose node is unknown. Ids start at 1.
     pub(crate) id: u64,
     pub(crate) address: String,
     /// Notified while the node hangs and another one leads. It ends the idle watches of this node.
@@ -47,6 +47,7 @@ pub(crate) struct Node {
     connector: Connector,
     config: Nodes,
     links: Box<[Arc<Link>]>,
+    /// Counts requests, to use `links` round-robin.
     turn: AtomicUsize,
     /// Why TLS refused the last connection. The server runs then, but is not the expected one.
     pub(crate) refusal: Mutex<Option<String>>,
@@ -112,8 +113,8 @@ impl Node {
         self.send_over(&self.links[0], path, &HeaderMap::new(), body, || {}).await
     }
 
-    /// Uses the [`Relay`] if possible. The slow paths are boxed to keep every request's future
-    /// small: it is moved several times.
+    /// Uses the [`Relay`], one stream that carries many small requests, if possible. The slow paths
+    /// are boxed to keep every request's future small.
     async fn send_over(
         &self,
         link: &Arc<Link>,

@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// About 25 reads of a secret, or 6 creates.
+/// The size of about 25 requests that read a secret, or of 6 that create one.
 const BUDGET_BYTES: usize = 2 * 1024;
 
 /// The bytes that a connection may still read before other tasks run.
@@ -52,7 +52,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
     ) -> Poll<io::Result<()>> {
         let left = self.budget.0.load(Relaxed);
         if left == 0 {
-            // The task continues after those that are ready.
+            // Yield: this task runs again after the other tasks that are ready.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

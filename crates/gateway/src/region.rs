@@ -1,4 +1,5 @@
-//! One region: its limits, its seeds, and its published [`Route`]. `view.rs` keeps that current.
+//! One region: its limits, its *seeds* (the node addresses in the configuration), and its [`Route`]
+//! (the known members and leader), which `view.rs` keeps current.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -30,13 +31,14 @@ pub(crate) struct Region {
     pub(crate) certificates: Certificates,
     /// Identifies this gateway to the region's nodes, which count their gateways.
     pub(crate) gateway_id: NonZeroU64,
-    /// For seeds, whose ids are not known.
+    /// Accepts any node of the region. It is for seeds, whose node ids are not known.
     any_node: Connector,
     pub(crate) seeds: Mutex<Seeds>,
-    /// Each request that waits for a change holds a receiver.
+    /// Each request that waits for another leader holds a receiver.
     route: watch::Sender<Arc<Route>>,
     /// Makes `follow.rs` poll the nodes early.
     pub(crate) refresh: Notify,
+    /// Counts the changes of the leader, for a metric.
     pub(crate) leaders: Leaders,
     round_robin: AtomicUsize,
     /// A permit for each request that waits for the first message of its answer.
@@ -108,7 +110,7 @@ impl Region {
             let (state, leader) = (route.state, route.leader);
             change(Arc::make_mut(route));
 
-            // Redirects wake no request, because two nodes may name each other.
+            // A leader that only a redirect names wakes no request: two nodes may name each other.
             route.state != state || (route.leader != leader && matches!(route.leader, Leader::Confirmed(_)))
         });
     }
@@ -159,7 +161,7 @@ impl Region {
         });
     }
 
-    /// Sends no more requests to former seeds, and to all current ones if no member is known.
+    /// Removes former seeds from the route. Adds all current ones if no member is known.
     pub(crate) fn route_to_seeds(&self) {
         self.update(|Route { nodes, .. }| {
             nodes.retain(|node| node.id != 0 || self.is_seed(node));

@@ -1,7 +1,7 @@
 //! The regions that a running gateway serves, and their tasks.
 //!
-//! **Invariant:** a reload adds regions and changes seeds, but removes no region. An outdated
-//! configuration therefore cannot end the requests and watches of a region before a restart.
+//! **Invariant:** a reload adds regions and changes their seeds (node addresses), but removes none.
+//! So an outdated configuration cannot end a region's requests and watches before a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct Regions {
     by_name: ArcSwap<ByName>,
     /// Wakes [`follow_all`] after a region was added.
     added: Notify,
-    /// The configuration at startup. A new region gets its limits.
+    /// The configuration at startup. Its limits also apply to regions that are added later.
     config: Arc<Config>,
     certificates: Certificates,
 }

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 
-/// A member that has not answered for this long is reported to the others, because it may be a
-/// leader that no client can reach.
+/// A member that has not answered for this long is reported to the other nodes in the polls,
+/// because it may be a leader that no client can reach.
 const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
 /// Describes a region that is not [reachable](State::is_reachable).
 pub(crate) const UNREACHABLE: &str = "none of the region's nodes is reachable";
@@ -25,7 +25,7 @@ pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from
 
 #[derive(Clone, Default)]
 pub(crate) struct Route {
-    /// The members, or the seeds until members are known.
+    /// The members or, until they are known, the seeds: the configured addresses, with the id 0.
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) leader: Leader,
     pub(crate) state: State,
@@ -49,7 +49,7 @@ pub(crate) enum State {
     Leaderless,
     /// No node has answered for `silent_after_ms`.
     Unreachable,
-    /// Only nodes of another group answer.
+    /// Only nodes of another Raft group answer, such as the one from before a restore.
     Ignored,
 }
 
@@ -65,7 +65,7 @@ impl State {
 pub(crate) enum Leader {
     #[default]
     Unknown,
-    /// A redirect named it while no leader was available. It may be dead.
+    /// A node's refusal (a *redirect*) named it while no leader was available. It may be dead.
     Named(u64),
     /// A redirect named it while a leader was available.
     Successor(u64),
@@ -91,7 +91,7 @@ impl Leader {
         match named {
             None if node == self.id() => Self::Unknown,
             None => self,
-            // An old leader may not know of the new one.
+            // A node that names itself may be an old leader that does not know of the new one.
             Some(id) if id == node && self != Self::Unknown => self,
             Some(id) if self.is_available() => Self::Successor(id),
             Some(id) => Self::Named(id),
@@ -129,7 +129,7 @@ impl Route {
         let addresses: Vec<_> = self.nodes.iter().map(|node| node.address.as_str()).collect();
         let tried = format!("{UNREACHABLE} (the gateway tried {})", addresses.join(", "));
 
-        // One unknown name may only be that of a pod that is down.
+        // Blame DNS only if all names fail. A single one may belong to a pod that is down.
         let dns_problems: Option<Vec<_>> =
             addresses.iter().map(|address| pi_net::dns::problem(address)).collect();
         match addresses.iter().find_map(|address| self.foreign_servers.get_key_value(*address)) {

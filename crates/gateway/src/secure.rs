@@ -15,6 +15,7 @@ use crate::config::{Config, Tls};
 /// The gateway's loaded certificates. Empty in plaintext.
 #[derive(Clone)]
 pub(crate) struct Certificates {
+    /// The certificate and the CAs for connections to nodes.
     nodes: Security,
     /// The cluster, which this gateway's own certificate names; `None` in plaintext.
     pub(crate) cluster: Option<ClusterName>,
@@ -54,12 +55,12 @@ impl Certificates {
         Ok(self.nodes.connector(match (&self.cluster, node) {
             (Some(cluster), Some(id)) => ServerAuth::Peer(Expected::node(cluster, region, id)),
             (Some(cluster), None) => ServerAuth::Peer(Expected::node_of(cluster, region)),
-            // Ignored in plaintext.
+            // Plaintext has no certificate to check, so this value is unused.
             (None, _) => ServerAuth::Name,
         })?)
     }
 
-    /// What the gateway has loaded of its certificates and its configuration.
+    /// The gateway's CAs and the result of its last reload, which it reports to the nodes.
     pub(crate) fn loaded(&self) -> Loaded {
         let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.nodes.cas());
         let failure = unapplied.failure.or_else(|| self.nodes.failure());

@@ -69,8 +69,8 @@ async fn without_member(region: &Region) -> Vec<String> {
     let before = answers.len();
     answers.retain(|(_, answer)| !answer.as_ref().is_some_and(|answer| is_member(answer.members.node_id)));
 
-    // A cluster file names a new node before it joins. Such a seed is not outdated, unless the
-    // gateway would find no member at all after a restart.
+    // A generated configuration lists a new node before it joins. Such a seed is not outdated,
+    // unless the gateway would find no member at all after a restart.
     if names_a_member || answers.len() < before {
         let waits_to_join = |answer: &Answer| is_pristine(&answer.members);
         answers.retain(|(_, answer)| !answer.as_ref().is_some_and(waits_to_join));

@@ -9,11 +9,11 @@ pub(crate) struct Seeds {
     pub(crate) configured: Vec<String>,
     /// The configured seeds at which no member answers.
     pub(crate) outdated: Vec<String>,
-    /// A reload that `view.rs` has not seen yet.
+    /// A configuration reload that the polling task (`view.rs`) has not acted on yet.
     pub(crate) reload: Option<Reload>,
 }
 
-/// What a reload of the configuration did to a region's seeds. Of several, the greatest counts.
+/// What a reload of the configuration did to a region's seeds. Of several, `OtherSeeds` wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reload {
     SameSeeds,

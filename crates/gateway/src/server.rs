@@ -71,7 +71,7 @@ pub(crate) async fn serve(listener: Listener, users: Acceptor, gateway: Arc<Gate
                     let (setting, limit) = (why.setting, why.limit);
                     tracing::warn!(%remote, setting, limit, others, "refused a connection: limit reached");
                 }
-                // Without a permit the socket is closed, so that the client does not wait.
+                // A limited number of refused clients get an error. The others are just closed.
                 if let Some(held) = gateway.sources.explanation() {
                     let status = refusal::too_many_connections(source, why);
                     connections.spawn(refuse(socket, users.clone(), Arc::clone(&gateway), status, held));
@@ -152,7 +152,7 @@ async fn refuse(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, status: 
 }
 
 async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _held: ConnectionPermits) {
-    // After an unanswered ping, hyper waits without a limit until it has written its GOAWAY.
+    // Needed because after an unanswered ping, hyper would wait forever to write its GOAWAY.
     if let Err(error) = socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
         tracing::debug!(%error, "cannot set a timeout on a client connection");
     }

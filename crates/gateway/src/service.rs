@@ -2,7 +2,7 @@
 //!
 //! Health, reflection and ListRegions are answered here. `forward/` passes on everything else.
 //!
-//! **Invariant:** only field 1 of a forwarded request is decoded, so a new RPC needs no change.
+//! **Invariant:** only protobuf field 1 (the region) is decoded, so a new RPC needs no change here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ type Answer = Result<Response<Body>, Status>;
 pub(crate) struct Gateway {
     pub(crate) config: Arc<Config>,
     pub(crate) regions: Arc<Regions>,
-    /// Empty in plaintext.
+    /// The cluster's name from the gateway's certificate. Empty in plaintext.
     pub(crate) cluster: String,
     pub(crate) requests: Semaphore,
     pub(crate) large_requests: Semaphore,
@@ -89,7 +89,7 @@ impl Gateway {
             self.limit_public(source)?;
         }
         let answer = self.forward(request, client, progress).await;
-        // No node has checked the credential of a request that the gateway refuses as invalid.
+        // No node saw this invalid request's credential, so it counts as unauthenticated.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
             && has_credential
@@ -183,7 +183,7 @@ impl Gateway {
         let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         let token = (token, call.only_reads());
         let Some(token_permit) = region.token_limits.acquire(token, spare(), call.deadline).await else {
-            // Without a leader, a queue is a symptom and not the cause.
+            // Without a leader the token's requests pile up, so report the missing leader instead.
             if region.is_leaderless() {
                 return status_response(&refusal::no_leader(region.name()));
             }

@@ -82,6 +82,7 @@ pub(crate) struct Sources {
     pub(crate) local_streams: Permits<SourceAddress>,
     /// Requests whose message has not arrived whole.
     pub(crate) incomplete: FairShares<(SourceAddress, Size)>,
+    /// The refused connections that are being sent an error. `explanations` limits their rate.
     explaining: Permits<()>,
     explanations: RateLimit<()>,
     pub(crate) refusals: Refusals,
@@ -100,7 +101,7 @@ impl Sources {
         let rate = |per_s, burst| RateLimit::new(per_s, burst, KEPT_MAX);
         let refusals = Refusals::default();
         for setting in [IN_TOTAL, CONCURRENT, PER_SECOND, PUBLIC] {
-            // A counter that starts at 0 lets `rate` see the first refusal.
+            // A counter that starts at 0 lets Prometheus see the first refusal.
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
@@ -110,7 +111,8 @@ impl Sources {
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
             local_streams: Permits::new(LOCAL_STREAMS_MAX),
-            // Behind a proxy, one address stands for all clients and needs the whole of each limit.
+            // Behind a proxy, one address stands for all clients, so the setting 0 turns this off
+            // too.
             incomplete: FairShares::unless_zero(limits.connections_per_address_max),
             explaining: Permits::new(EXPLAINED_MAX as usize),
             explanations: RateLimit::new(EXPLAINED_MAX, EXPLAINED_MAX, 1),

@@ -1,5 +1,5 @@
-//! Limits the concurrent requests of each token. That keeps a flood at the gateway, where a refusal
-//! costs much less than at a node (`docs/adr/0021`).
+//! Limits the concurrent requests of each auth token. That keeps a flood at the gateway, where a
+//! refusal costs much less than at a node (`docs/adr/0021`).
 //!
 //! A request needs one of its token's permits while it is at a node. The token's other requests
 //! queue, and are refused if the queue is too long or too slow. The limit is adaptive: it grows
@@ -103,7 +103,7 @@ impl TokenLimits {
         // Created before the wait, so that a cancelled request is no longer counted.
         let mut permit = TokenPermit { limits: self, key, sent_at: None };
         if let Grant::Queued(queue) = grant {
-            // Half of the time is kept, so that a node gets no request that is about to expire.
+            // Wait only half of the time, so that a node gets no request that is about to expire.
             let give_up_at = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             // Boxed, because it is rare and would enlarge every request's future.
             Box::pin(timeout_at(give_up_at, queue.acquire())).await.ok()?.ok()?.forget();
@@ -167,6 +167,7 @@ impl TokenPermit<'_> {
 
         // A limit grows only while it is the bottleneck, so an idle token saves up no burst.
         if wanted < token.limit {
+            // Shrink the limit by not returning this request's permit.
             self.sent_at = None;
             token.limit -= 1;
         } else if wanted > token.limit && token.has_queue() {

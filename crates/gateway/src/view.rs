@@ -1,5 +1,6 @@
 //! Concludes from the nodes' answers to polls which nodes are members, which one leads, and whether
-//! the region is down. `groups.rs` decides whose answers count.
+//! the region is down. Only the answers of the *followed* Raft group count, which `groups.rs`
+//! chooses: after a restore, nodes of the old group may still answer.
 //!
 //! Seeds are the node addresses in the gateway's configuration. They are polled until the members
 //! are known, when no member answers, and after a reload until they lead to a working region.
@@ -23,7 +24,7 @@ use crate::seeds::Reload;
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node counts as silent if a poll takes this long, and [`ROUND_TRIPS`] times as long as usual.
 const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// A poll that has to connect first takes three round trips.
+/// Leaves a margin over the three round trips of a poll that has to connect first.
 const ROUND_TRIPS: u32 = 4;
 /// How long a node may be silent, or claim an old term's leadership, before its watches are ended.
 const DEPOSED_AFTER: Duration = Duration::from_secs(1);
@@ -104,7 +105,7 @@ impl View {
     pub(crate) fn start_polls(&mut self, region: &Region) -> Vec<Arc<Node>> {
         let is_lost = self.is_lost(region);
         if is_lost {
-            // The polls may all be pending, so that no result would report the silence.
+            // Update the region here, because all polls may be pending and then no result would.
             self.conclude(region);
         }
 
@@ -153,7 +154,6 @@ impl View {
         self.conclude(region);
     }
 
-    /// Records the result of a poll.
     pub(crate) fn record(&mut self, region: &Region, node: Arc<Node>, answer: Option<Answer>) {
         let Some(report) = self.reports.get_mut(&key_of(&node)) else { return };
         if let Some(answer) = &answer {
@@ -260,8 +260,8 @@ impl View {
             return region.route().leader.is_available().then_some(AtSeeds::Followed);
         }
 
-        // Another group may have old data. Neither a routine reload nor one failed poll of a member
-        // may lead to it.
+        // Another group may have old data, so switch to it only if the seeds have changed, and not
+        // just because one poll of a member has failed.
         let awaits_member = seeds.any(|report| report.node.id != 0) && !self.is_lost(region);
         if reload == Reload::SameSeeds || awaits_member {
             return None;

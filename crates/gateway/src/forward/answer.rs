@@ -59,11 +59,12 @@ fn rest(call: &Call<'_>, node: &Node, frames: NodeFrames) -> tonic::body::Body {
 /// Resolves with the cause when the gateway must stop waiting for the rest of an answer.
 fn until_ended(call: &Call<'_>, node: &Node) -> impl Future<Output = &'static str> + use<> {
     let is_stream = call.answer_kind() == AnswerKind::Stream;
-    // A unary answer may finish while the gateway drains.
+    // Shutdown ends only streams. A unary answer may still finish.
     let shutdown = is_stream.then(|| call.shutdown.clone());
-    // A watch resumes at the new leader. A backup cannot, and stays valid when its node is deposed.
+    // End a read when its node is deposed, so that a watch resumes at the new leader. A backup
+    // cannot resume, and stays valid.
     let deposed = (call.only_reads() && call.path != BACKUP).then(|| Arc::clone(&node.deposed));
-    // The answer to a change is short, so a slow client cannot have delayed it.
+    // Only a change keeps its deadline: its answer is short, so no slow client can delay it.
     let deadline = (!is_stream && !call.only_reads()).then_some(call.deadline);
 
     async move {

@@ -18,10 +18,10 @@ use crate::node::Node;
 
 /// After this time without an answer, a request also watches for a change of the leader.
 const SLOW_AFTER: Duration = Duration::from_millis(50);
-/// How long a node may still answer after another one leads. After a hand-over it usually does.
+/// How long a node may still answer after another one leads. After a transfer it usually does.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
-/// These requests change the leader themselves, and must not follow it. The new leader would refuse
-/// to form the region, or hand over again.
+/// These requests change the leader themselves, so they are not retried at the new one. It would
+/// refuse to form the region, or hand over again.
 const CHANGING_THE_LEADER: [&str; 2] =
     ["/pi.admin.v1.Admin/Bootstrap", "/pi.admin.v1.Members/TransferLeader"];
 

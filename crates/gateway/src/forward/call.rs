@@ -21,7 +21,7 @@ pub(crate) struct Call<'a> {
     pub(crate) progress: &'a Progress,
     pub(crate) region: &'a Region,
     pub(crate) path: PathAndQuery,
-    /// For the node.
+    /// The headers to send to the node.
     pub(crate) headers: HeaderMap,
     /// A complete gRPC body.
     pub(crate) body: Bytes,
@@ -29,12 +29,12 @@ pub(crate) struct Call<'a> {
     pub(crate) deadline: Instant,
     /// The deadline that the node gets, if the client set one. It may be later than `deadline`.
     pub(crate) client_deadline: Option<Instant>,
-    /// Ends the answer if it is a stream.
+    /// The gateway's shutdown, which ends the answer if it is a stream.
     pub(crate) shutdown: &'a Shutdown,
 }
 
 impl Call<'_> {
-    /// Whether `/proto` marks the method as changing nothing.
+    /// Whether its `.proto` file marks the method as changing nothing.
     pub(crate) fn only_reads(&self) -> bool {
         pi_proto::methods::only_reads(self.path.path())
     }
@@ -61,7 +61,7 @@ impl Call<'_> {
             (true, Code::DeadlineExceeded) => {
                 self.timed_out("the gateway sent the request to a node and got no response")
             }
-            // A node that answers its polls is not down.
+            // The nodes answer the gateway's polls, so do not report the region as unavailable.
             (true, _) if region.route().state == State::Open => refusal::broken_off(cause, true),
             (true, _) => self.unavailable(cause),
         })
