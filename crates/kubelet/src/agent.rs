@@ -1,4 +1,4 @@
-//! The main loop: feeds the planner, and starts a task for each action that it returns.
+//! The main loop: passes events to the planner (`plan.rs`), and starts a task for each action.
 //!
 //! The result of a task is the planner's next input. The work itself is in `worker.rs`.
 
@@ -28,6 +28,7 @@ pub(crate) struct Agent {
     planner: Planner,
     worker: Arc<Worker>,
     metrics: Arc<Metrics>,
+    /// Until when the kubelet may pull and report. Each answered heartbeat extends it.
     lease: watch::Receiver<Option<Instant>>,
     /// A fetch returns its payload beside the input, because the planner holds no payloads.
     tasks: JoinSet<(Input, Option<Secret>)>,
@@ -113,7 +114,7 @@ impl Agent {
         }
         self.count_at.get_or_insert(Instant::now() + COUNT_AFTER);
 
-        // The lease is checked before every input, so that none acts on an expired one.
+        // The planner gets the lease's state before every input, so it never uses an expired one.
         let may_act = self.lease_end().is_some();
         let was_acting = self.metrics.acting.set(may_act.into()) == 1;
         if may_act && !was_acting {
@@ -179,7 +180,7 @@ impl Agent {
 }
 
 /// Removes a finished task from `running`. Returns false if the task was abandoned: aborting does
-/// not discard a result that is ready, and the planner would attribute it to the task's successor.
+/// not discard a ready result, and the planner would take it for that of a later pull or report.
 fn finish(running: &mut Running, task: Id, result: &Input) -> bool {
     let key = match result {
         Input::Pulled(pod, container, _) => (pod.clone(), Some(*container)),

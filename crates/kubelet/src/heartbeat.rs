@@ -1,8 +1,8 @@
 //! Registers the machine, sends heartbeats, and renews the kubelet's lease.
 //!
-//! The lease lasts three quarters of the region's grace period, counted from the sending of the
-//! last answered heartbeat. So the kubelet stops before the region considers the machine lost, or
-//! lets another kubelet act for it.
+//! The lease is the time in which the kubelet may pull and report: three quarters of the region's
+//! heartbeat timeout (`grace`), counted from the sending of the last answered heartbeat. So the
+//! kubelet stops before the region considers the machine lost, or accepts another kubelet for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::context::{Context, is_new_error};
 /// Bounds of a heartbeat's deadline.
 const CALL_MIN: Duration = Duration::from_secs(1);
 const CALL_MAX: Duration = Duration::from_secs(10);
-/// Delays between attempts to register. They stay short, because another kubelet may stop any time.
+/// Delays between attempts to register. Short, so that a successor soon replaces a stopped kubelet.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Registers and sends heartbeats, and starts over if the region rejects this run. Never returns.
 pub(crate) async fn run(context: Arc<Context>) -> anyhow::Result<()> {
     let Context { config, client, instance, .. } = &*context;
     let mut delays = Backoff::new(RETRY_MIN, RETRY_MAX, 2.0, 0.5)?.iter(SmallRng::from_os_rng());

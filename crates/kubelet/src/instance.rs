@@ -30,7 +30,7 @@ const ENDED: &str = "ended";
 /// This run of the kubelet. Holds the data directory's lock until it is dropped.
 pub(crate) struct Instance {
     pub id: Uid,
-    /// For operators: `HOST:DIRECTORY`.
+    /// Where this run is, as `pi machine list` shows it to operators: `HOST:DIRECTORY`.
     pub place: String,
     file: File,
     lock_id: String,
@@ -88,8 +88,9 @@ impl Instance {
         self.file.sync_all()
     }
 
-    /// Uses a single write, so that a killed process leaves the old or the new content. If the
-    /// truncation is missed, the leftover lines only name runs that have ended.
+    /// Writes `place` (the lock's identity, or [`ENDED`]) and `runs` in one write, so that a killed
+    /// process leaves the old or the new content. If it misses the truncation, the leftover lines
+    /// only name runs that have ended.
     fn write(&self, place: &str, runs: &[Uid]) -> io::Result<()> {
         let mut text = format!("{place}\n");
         text.extend(runs.iter().map(|run| format!("{run}\n")));

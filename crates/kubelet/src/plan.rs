@@ -84,7 +84,7 @@ pub enum Input {
     Pulled(PodKey, usize, Result<Pulled, PullFailure>),
     /// The result of [`Action::Report`].
     Reported(PodKey, Result<(), Unreported>),
-    /// Whether the kubelet's lease is valid, so that it may pull and report.
+    /// Whether the kubelet may pull and report: its *lease*, which heartbeats renew, is valid.
     Acting(bool),
     /// Only advances the time.
     Tick,
@@ -101,7 +101,7 @@ pub struct Pulled {
     pub took_ms: Option<u64>,
 }
 
-/// The reason of a container whose image is being pulled.
+/// The `reason` in the status of a container whose image is being pulled.
 const PULLING: &str = "Pulling";
 
 /// The reason of a failure that is retried.
@@ -238,9 +238,11 @@ pub struct Planner {
     timers: Timers,
     /// Between [`Input::Begin`] and [`Input::Synced`]: the pods that the stream has listed.
     listed: Option<BTreeSet<PodKey>>,
-    /// The number of the latest fetch.
+    /// The number of the latest fetch. Fetches are numbered from 1.
     fetches: u64,
+    /// Whether the stream is down, so that changes of secrets are found only by polling.
     broken: bool,
+    /// Whether the lease is valid: the region answers heartbeats, so pulls and reports may start.
     acting: bool,
     actions: Vec<Action>,
 }

@@ -139,7 +139,7 @@ impl Puller {
                 PullFailure::new("one of the pod's pull secrets is not a valid .dockerconfigjson")
             })?;
 
-        // Keys match the full name, in which short names belong to Docker Hub.
+        // A payload's entries are matched against the full name: `nginx` is on Docker Hub.
         let repository = format!("{}/{}", reference.registry(), reference.repository());
         let credentials = keyring.lookup(&repository);
         if credentials.is_empty() {
@@ -152,7 +152,7 @@ impl Puller {
             });
         }
 
-        // Try each matching credential. Another one cannot fix a failure such as a broken network.
+        // Try each matching login. Stop at a failure that no login can fix, such as a timeout.
         let mut failures = Vec::new();
         for entry in credentials {
             let refused = match self.attempt(image, Some(entry)).await {

@@ -17,7 +17,7 @@ use crate::context::{Context, is_new_error};
 use crate::plan::Input;
 use crate::wire;
 
-/// Never returns. Sending to `inputs` fails only while the kubelet stops, so that is ignored.
+/// Passes the watch's events to the planner forever. A failed send means that the kubelet stops.
 pub(crate) async fn run(context: Arc<Context>, inputs: Sender<Input>) -> anyhow::Result<()> {
     let mut lease = context.lease.subscribe();
     let mut delays = Backoff::default().iter(SmallRng::from_os_rng());
@@ -27,8 +27,8 @@ pub(crate) async fn run(context: Arc<Context>, inputs: Sender<Input>) -> anyhow:
         let is_resync = tokio::select! {
             is_resync = watch(&context, &inputs, &mut last_error) => is_resync,
             () = async { drop(lease.wait_for(Option::is_none).await) } => {
-                // Another kubelet has taken over the machine. Give the planner an empty listing, so
-                // that it drops all pods and secrets.
+                // The lease is `None`: another kubelet has taken over the machine. Give the planner
+                // an empty listing, so that it drops all pods and secrets.
                 for input in [Input::Begin, Input::Synced, Input::Broken] {
                     let _ = inputs.send(input).await;
                 }

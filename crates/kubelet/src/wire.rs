@@ -38,7 +38,7 @@ fn bound(message: nodes::BoundPod) -> Option<Bound> {
     let tenant = message.tenant;
     let pod = message.pod?;
     let manifest = Manifest::parse(pod.manifest.as_bytes()).ok()?;
-    // The region authorizes access by this list, not by the manifest.
+    // Use the region's list and not the manifest's, because the region authorizes fetches by it.
     let secrets = pod.pull_secrets.iter().map(|name| secret_key(&tenant, &pod.namespace, name));
     Some(Bound {
         key: pod_key(&tenant, &pod.uid)?,

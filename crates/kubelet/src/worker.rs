@@ -98,7 +98,7 @@ impl Worker {
 
         let limit = Duration::from_millis(self.context.config.pull_timeout_ms());
         let pull = async {
-            // Read only now, because the secrets may have changed during the wait.
+            // Read the secrets only now: they may have changed while the pull waited for a permit.
             let secrets: Vec<_> = keys.iter().filter_map(|key| self.secrets().get(key).cloned()).collect();
             let missing_secrets = keys.len() - secrets.len();
 
@@ -148,6 +148,7 @@ type Owner = (TenantId, Option<Namespace>);
 
 /// Divides the concurrent pulls. A tenant gets half of them, and one namespace may use that half.
 struct Pulls {
+    /// Permits for all pulls of the machine. Each tenant and each namespace may use `share`.
     machine: Semaphore,
     share: usize,
     shares: Mutex<BTreeMap<Owner, Arc<Semaphore>>>,
@@ -162,7 +163,7 @@ impl Pulls {
 
     /// Waits for the permits of the namespace, the tenant and the machine, and runs `pull`.
     async fn run<T>(&self, tenant: &TenantId, namespace: Namespace, pull: impl Future<Output = T>) -> T {
-        // In this order, the waiting pulls of a namespace or tenant do not delay the others.
+        // The narrowest permit first, so that one owner's waiting pulls do not delay other owners.
         let _of_namespace = self.share_of((tenant.clone(), Some(namespace))).acquire_owned().await;
         let of_tenant = self.share_of((tenant.clone(), None)).acquire_owned().await;
         let of_machine = self.machine.acquire().await;
@@ -175,7 +176,7 @@ impl Pulls {
         pull.await
     }
 
-    /// Also drops the shares that no pull uses.
+    /// The semaphore of `owner`. Also drops those that no pull uses.
     fn share_of(&self, owner: Owner) -> Arc<Semaphore> {
         let mut shares = self.shares.lock();
         if !shares.contains_key(&owner) {

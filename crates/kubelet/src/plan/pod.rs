@@ -50,7 +50,7 @@ pub(super) struct Image {
     retries: Retries,
     /// Whether a secret has changed since the running pull began.
     is_outdated: bool,
-    /// Whether the running pull has found that it needs the registry.
+    /// Whether the running pull has found no usable local image, and so needs the registry.
     has_begun: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) enum Step {
     #[default]
     Waiting,
     Pulling,
-    /// With the time of the retry, or `None` if a retry cannot help.
+    /// The pull failed. Has the time of the retry, or `None` if a retry cannot help.
     Failed(PullFailure, Option<u64>),
     Done(String),
 }
@@ -124,7 +124,7 @@ impl Pod {
         self.bound.pull_secrets.iter().filter_map(|key| Some((key.clone(), cause(key)?))).collect()
     }
 
-    /// Ends the back-off and forgets failures, because they happened with other credentials.
+    /// Ends the back-off and forgets failures, because they happened with the secret's old payload.
     pub(crate) fn secret_changed(&mut self) {
         for image in &mut self.images {
             image.is_outdated = image.step == Step::Pulling;
@@ -216,9 +216,9 @@ impl Planner {
         let is_listing = self.listed.as_mut().is_some_and(|listed| listed.insert(key.clone()));
         if let Some(pod) = self.pods.get_mut(&key) {
             pod.outbox.is_paused &= !is_listing;
-            // Most updates of a pod only repeat this kubelet's last report. Take the region's
-            // status only from a full listing, or if it is `Unknown`, which the region sets when
-            // heartbeats are missing.
+            // Most updates of a pod only echo this kubelet's last report. Take the region's status
+            // only from a full listing, or if it is `Unknown`, which the region sets for missing
+            // heartbeats.
             if (is_listing || bound.status.phase == Phase::Unknown) && pod.outbox.sent_status.is_none() {
                 pod.bound.status = bound.status;
             }
@@ -286,7 +286,7 @@ impl Planner {
                 outbox.add_event(self.timers.now_ms, EventKind::Normal, "Pulled", &message);
                 Step::Done(image_id)
             }
-            // The pull used outdated credentials, so it is repeated immediately.
+            // A secret changed during the failed pull, so the pull is repeated immediately.
             Err(_) if image.is_outdated => Step::Waiting,
             Err(failure) => {
                 if image.last_failure.replace(failure.clone()).as_ref() != Some(&failure) {
@@ -311,7 +311,7 @@ impl Planner {
         let Some(Pod { bound, outbox, .. }) = self.pods.get_mut(key) else { return };
         let Some(status) = outbox.sent_status.take() else { return };
         match result {
-            // An invalid report would be refused again.
+            // A retry of an invalid report would be refused too, so it counts as delivered.
             Ok(()) | Err(Unreported::Refused) => {
                 bound.status = status;
                 outbox.retries = None;
@@ -331,7 +331,8 @@ impl Planner {
         self.reconcile(key);
     }
 
-    /// Starts a pod's pending checks and pulls, and reports its status if that has changed.
+    /// Starts a pod's pending checks and pulls, and reports its status if that has changed. Does
+    /// nothing unless `acting`, which means that the region answers this kubelet's heartbeats.
     pub(super) fn reconcile(&mut self, key: &PodKey) {
         if !self.acting {
             return;
@@ -341,7 +342,9 @@ impl Planner {
         let missing = pod.missing(&self.secrets);
         let is_fetching = missing.iter().any(|(_, cause)| *cause == Cause::Pending);
         pod.start(missing.is_empty() || pod.bound.without_secrets && !is_fetching, &mut self.actions);
-        // An image that turns out to be present must not be reported as being pulled.
+        // The report waits while the status is unclear: while the kubelet looks for an image
+        // locally, or while a fetch that the status depends on is unanswered. Otherwise a local
+        // image would be reported as being pulled, and an existing secret as missing.
         let is_looked_for = |image: &Image| {
             matches!(image.step, Step::Checking(_)) || image.step == Step::Pulling && !image.has_begun
         };

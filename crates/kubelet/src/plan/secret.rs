@@ -71,7 +71,7 @@ pub(super) struct Secret {
     seen: Observed,
     /// Counts the changes of `seen`, to detect outdated fetches.
     changes: u64,
-    /// The version in memory, and the value of `changes` for which it is current.
+    /// The version in memory. It is current only while the `u64` equals `changes`.
     held: Option<(Version, u64)>,
     /// Whether `held` has changed and the pods' back-offs have not been reset yet.
     is_new: bool,
@@ -138,9 +138,8 @@ impl Planner {
     pub(super) fn present(&mut self, key: &SecretKey, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.seen == Observed::Present(version) {
-            // A restarted watch lists the version that is already known. That shows that the region
-            // is reachable, so end a back-off caused by its outage, and retry a failure that has no
-            // timer.
+            // A restarted watch lists the known version again, so the region is reachable. If the
+            // payload is missing, fetch it now, unless a retry for another cause is scheduled.
             let was_unreachable = matches!(secret.failure, Some(Cause::Unreachable));
             if secret.missing().is_some() && (was_unreachable || secret.due_ms.is_none()) {
                 secret.retries = None;

@@ -11,7 +11,7 @@ use super::pod::{Missing, Pod, Step};
 use super::secret::Cause;
 use super::{ERR_IMAGE_PULL, PULLING, SecretKey, clip};
 
-/// The shares of the status size limit for the condition's message, and for all containers.
+/// The parts of the status size limit for the condition's message, and for all container statuses.
 const CONDITION_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 4;
 const CONTAINERS_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 2;
 
@@ -40,7 +40,7 @@ impl Machine {
     }
 
     fn secrets_ready(&self, pod: &Pod, missing: &Missing, is_done: bool) -> Condition {
-        // A pod that was pulled with all its secrets stays ready when one is deleted later.
+        // A pod that has all its images, and was pulled with its secrets, ignores a later deletion.
         let (status, reason, message) = match missing.first() {
             Some((_, cause)) if !is_done || pod.bound.without_secrets => {
                 (ConditionStatus::False, cause.as_str(), self.list(missing))

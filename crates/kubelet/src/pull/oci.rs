@@ -35,7 +35,7 @@ pub(super) use layout::sweep;
 use layout::{Layout, User};
 use progress::Progress;
 
-/// More layers than any image has (Docker's bound is 127).
+/// Maximum number of layers. Docker builds at most 127.
 const LAYERS_MAX: usize = 512;
 /// Concurrent blob downloads per image, as in containerd.
 const DOWNLOADS: usize = 3;
@@ -53,7 +53,7 @@ pub struct Oci {
     dir: PathBuf,
     connections: Connections,
     settings: Pull,
-    /// Serializes updates of the `index.json` files.
+    /// Serializes updates of the tenants' `index.json` files.
     index: Mutex<()>,
 }
 

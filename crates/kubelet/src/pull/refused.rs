@@ -10,7 +10,7 @@ use pi_registry::{Refused, status};
 
 use super::{LISTED_MAX, Secret};
 
-/// The login of an attempt, as a phrase for the message.
+/// For the message: which login an attempt used (`Of`), or why it had none (`Anonymous`).
 pub(crate) enum Login {
     Of(String),
     Anonymous(String),

@@ -40,7 +40,7 @@ const CAUSES: [(Cause, &[&str]); 9] = [
 /// Classifies a failed pull without quoting the runtime.
 pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
     let registry = reference.registry();
-    // An image may be named `denied`.
+    // Remove the image's name before the search, because it may contain a phrase such as `denied`.
     let image = format!("{registry}/{}", reference.repository());
     let text = status.message().to_lowercase().replace(&image, "");
     let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));

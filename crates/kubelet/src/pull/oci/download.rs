@@ -31,8 +31,8 @@ struct Received {
 }
 
 impl Download<'_> {
-    /// The digest of a manifest, by tag or digest, if the registry provides it. Unlike getting the
-    /// manifest, this does not count against Docker Hub's rate limit.
+    /// Asks with HEAD for the digest of the manifest with the tag or digest `version`. `None` if
+    /// the registry omits it. Unlike GET, HEAD does not count against Docker Hub's rate limit.
     pub(crate) async fn digest_of(&self, version: &str) -> Result<Option<String>, Refused> {
         let url = self.session.url(&format!("manifests/{version}"))?;
         let response = match self.retry(|| self.session.request(Method::HEAD, &url, MANIFESTS, 0)).await {
@@ -109,7 +109,7 @@ impl Download<'_> {
             return Err(Refused::Status(416).into());
         }
 
-        // Without a length, an interrupted response looks like a complete one.
+        // Without `Content-Length`, a body that ends early may have been interrupted, so retry it.
         let retry = if response.content_length().is_some() { Retry::Never } else { Retry::Soon };
         let peer = self.session.peer(response.url());
         while let Some(chunk) = response.chunk().await.map_err(|error| self.session.failure(&error, peer))? {

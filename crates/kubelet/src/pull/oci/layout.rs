@@ -147,7 +147,7 @@ impl Layout {
         None
     }
 
-    /// A damaged index counts as empty, so its images are pulled again.
+    /// Reads `index.json`. A damaged one counts as empty, so its images are pulled again.
     async fn index(&self) -> io::Result<Index> {
         match fs::read(self.dir.join("index.json")).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Index::default()),
@@ -230,6 +230,7 @@ impl PartFile {
     }
 }
 
+/// The path of a file that is removed when this is dropped.
 struct Temporary(PathBuf);
 
 impl Drop for Temporary {

@@ -63,7 +63,7 @@ pub(crate) async fn choose(
         })?;
         match document {
             Document::Image(manifest) => {
-                // An image outside any index is accepted as it is, and `ranked` checks platforms.
+                // If an index lists the image without a platform, its configuration must name ours.
                 if depth == 0 || platform.is_some() || runs_here(download, &manifest.config).await? {
                     return Ok((manifest, Blob { digest, size: bytes.len() as u64, urls: None }));
                 }

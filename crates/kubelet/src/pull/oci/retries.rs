@@ -29,6 +29,7 @@ impl Retries {
     }
 
     /// Waits until the request may be repeated, or returns the failure if it must not be.
+    /// `is_reached`: the registry has responded before in this pull, so it may only be restarting.
     pub(crate) async fn pause(&mut self, failure: RequestError, is_reached: bool) -> Result<(), Refused> {
         self.failed += 1;
         let pause = match failure.retry {
