@@ -1,7 +1,7 @@
-//! Connects the changes on both sides to the queue of objects, and the queue to `reconcile`.
+//! Queues each Kubernetes object that a change in Pi or in Kubernetes affects, for `reconcile`.
 //!
-//! `observe` keeps `cache` equal to Kubernetes. `kube`'s `Controller` is not used, because it needs
-//! an object in Kubernetes for each unit of work, and a copy may not exist yet.
+//! `observe` keeps `cache` equal to Kubernetes. `kube`'s `Controller` is not used: it needs an
+//! object for each unit of work, and a *copy* (the Secret for a secret in Pi) may not exist yet.
 
 mod cache;
 mod events;
@@ -33,7 +33,7 @@ pub(crate) struct Controller<'a> {
 }
 
 impl<'a> Controller<'a> {
-    /// Never returns.
+    /// Runs the watches of both sides and the queue. Never returns.
     pub(crate) async fn run(
         options: &'a Options,
         region: &'a Region<'a>,
@@ -88,7 +88,7 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// The selected namespaces, and those that may have copies from an earlier selection.
+    /// The namespaces that get secrets, and those that may have copies from an earlier label match.
     fn known_namespaces(&self) -> BTreeSet<String> {
         let cache = self.cache.borrow();
         let mut known: BTreeSet<String> = cache.selected.iter().cloned().collect();
@@ -110,7 +110,7 @@ impl<'a> Controller<'a> {
         self.announce_if_in_sync(namespace);
     }
 
-    /// Queues Secrets, and the accounts that may refer to them.
+    /// Queues Secrets, and the service accounts that may refer to them.
     fn enqueue_secrets<'n>(&self, namespace: &str, names: impl IntoIterator<Item = &'n String>) {
         if self.source_of(namespace).is_none() {
             return;

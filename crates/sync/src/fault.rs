@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 const DELAY_MIN: Duration = Duration::from_millis(50);
 const DELAY_MAX: Duration = Duration::from_secs(10);
-/// The interval between retries of refused requests, over all objects.
+/// Minimum interval between retries of requests that Kubernetes refused, across all objects.
 const REFUSALS_EVERY: Duration = Duration::from_millis(100);
-/// How many such retries may come without that interval after a quiet time.
+/// How many retries of refused requests may come without [`REFUSALS_EVERY`] after a quiet time.
 const REFUSALS_BURST: u32 = 20;
 /// A conflict is reported after this many failures in a row. Fewer are ordinary races.
 const LASTING_CONFLICT: u32 = 4;
@@ -57,7 +57,7 @@ impl Fault {
         matches!(self.code(), Some(400 | 403 | 404 | 422 | 429))
     }
 
-    /// What all objects with this failure have in common. Omits causes that vary between attempts.
+    /// The text by which equal failures of several objects are logged once. Omits varying causes.
     pub(crate) fn topic(&self) -> String {
         match self {
             Fault::Unreachable { server, .. } => format!("cannot reach Kubernetes at {server}"),
@@ -76,7 +76,7 @@ pub(crate) fn delays() -> Delays {
     backoff.iter(pi_runtime::random::generator())
 }
 
-/// Limits the rate of all retries after refusals, so that it does not grow with their number.
+/// Limits the total rate of retries of refused requests, however many objects are refused.
 pub(crate) struct Throttle {
     next_retry: Cell<Instant>,
 }

@@ -25,11 +25,11 @@ use crate::fault::{Fault, Throttle};
 use crate::plan::{MANAGER, Observed};
 use crate::report::Report;
 
-/// Above the 10 s that an admission webhook gets by default, so that its error is the one shown.
+/// Longer than an admission webhook's default 10 s, so that a hung webhook's own error is shown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum interval between two readings of the credential.
 const RELOAD_EVERY: Duration = Duration::from_secs(5);
-/// How long a credential plugin may take after the start.
+/// How long a kubeconfig's credential plugin may take when the credential is read again.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent listings.
 const LISTINGS_MAX: usize = 16;
@@ -39,15 +39,15 @@ const WATCHES_MAX: usize = 512;
 /// A Kubernetes cluster.
 pub struct Cluster {
     connection: RefCell<Connection>,
-    /// `None` if the client cannot be built again.
+    /// Where address and credential are read again. `None` for [`Cluster::with_client`].
     origin: Option<Origin>,
     /// Asks for the credential to be read again.
     reload: Notify,
     listings: Semaphore,
     watches: Semaphore,
     pub(crate) throttle: Throttle,
-    /// The pause that Kubernetes has asked for. Work waits for its end before it reads the cache,
-    /// so that it does not act on data from before the pause.
+    /// The pause that Kubernetes has asked for with `Retry-After`. Work waits for its end before it
+    /// reads the cache, so that it does not act on data from before the pause.
     pub(crate) pause: Pause,
 }
 
@@ -128,7 +128,7 @@ impl Cluster {
         let api = self.api::<Secret>(namespace);
         self.send(async {
             match api.create(&params, &secret).await {
-                // Kubernetes checks the name last: after the role, the webhooks and the quota.
+                // Kubernetes checks the name last, so the role, the webhooks and the quota agreed.
                 Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => Ok(()),
                 answer => answer.map(drop),
             }

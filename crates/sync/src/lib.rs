@@ -97,7 +97,7 @@ pub async fn run(
 
     let sync = async {
         let region = Region::connect(region, options.rules.sources(), &report).await?;
-        // Without health checks, only the exit tells a supervisor that the credential is refused.
+        // Without health checks, a supervisor learns of a refused credential only by an exit.
         let may_give_up = options.monitor.is_none();
         tokio::select! {
             biased;

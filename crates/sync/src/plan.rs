@@ -40,7 +40,7 @@ const TENANT: &str = "secrets.pi/tenant";
 /// The label that names a copy's namespace in Pi.
 pub const NAMESPACE: &str = "secrets.pi/namespace";
 
-// Annotations. Releases up to 0.3.0 set neither the group nor the place.
+// Annotations. Releases up to 0.3.0 set neither `GROUP` nor `PLACE`.
 const UID: &str = "secrets.pi/uid";
 const GENERATION: &str = "secrets.pi/generation";
 const REVISION: &str = "secrets.pi/revision";
@@ -118,11 +118,11 @@ pub(crate) struct Listing {
     pub uids: Map,
 }
 
-/// What the sync has learned about one Kubernetes namespace, and its objects do not show.
+/// What the sync remembers about one Kubernetes namespace, because its objects do not show it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Facts {
-    /// The Raft groups that wrote the copies without a group annotation, for each kind of such
-    /// copies. See [`Plan::infer_group`].
+    /// Pairs of an ownership and a Raft group: the copies with that ownership and no [`GROUP`]
+    /// annotation were written from that group. See [`Plan::infer_group`].
     inferred_groups: BTreeSet<(Ownership, String)>,
     /// The copies that this sync deleted, while an account may still name them.
     pub deleted: BTreeSet<String>,
@@ -153,9 +153,9 @@ pub(crate) struct Plan<'a> {
     pub selector: Option<&'a str>,
     /// False in a namespace that the label selector does not match.
     pub is_selected: bool,
-    /// `--keep`.
+    /// `--keep`: never delete a copy.
     pub keep: bool,
-    /// `--adopt`.
+    /// `--adopt`: take over a pull secret that no sync created.
     pub adopt: bool,
 }
 
@@ -199,7 +199,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Whether Pi has this copy's very secret, and not only one with the same name.
+    /// Whether Pi has the secret that this copy came from: the same uid, not only the same name.
     fn is_listed(&self, observed: &Observed) -> bool {
         self.listing.uids.get(&observed.name).is_some_and(|uid| observed.mark(UID) == Some(uid))
     }
@@ -213,8 +213,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Whether the sync looks after a copy here. Outside its selection, a copy may belong to a sync
-    /// of the same tenant with another selector.
+    /// Whether this sync manages the copy. In a namespace that its selector does not match, only if
+    /// the copy lists that selector: otherwise another sync of the same tenant may manage it.
     fn is_responsible_for(&self, observed: &Observed) -> bool {
         self.is_selected || observed.selectors().any(|selector| Some(selector) == self.selector)
     }
@@ -253,7 +253,7 @@ impl Plan<'_> {
         let is_adopted = self.ownership(observed) == Ownership::User;
         let claims = observed.annotations.keys().filter(|key| is_adopted && is_claim(key));
 
-        // The apply would add the annotations of the secret in Pi again.
+        // Keep annotations that come from the secret in Pi: the apply would add them again.
         let is_from_pi = |key: &str| !is_claim(key) && original.metadata.annotations.contains_key(key);
         let keys = observed.revealing.iter().filter(|key| !is_from_pi(key)).chain(claims);
         let annotations: BTreeMap<&String, Value> = keys.map(|key| (key, Value::Null)).collect();

@@ -50,7 +50,7 @@ pub(crate) struct Region<'a> {
     reload: Notify,
     /// What is failing: the watch (`None`), or the reader of this namespace.
     broken: RefCell<BTreeSet<Option<String>>>,
-    /// Held while a watch for the group id of an older region is open.
+    /// Lets only one watch of `group.rs`, which finds an older region's Raft group id, be open.
     extra_watch: Mutex<()>,
     report: &'a Report<'a>,
 }
@@ -97,13 +97,13 @@ impl<'a> Region<'a> {
         Some(PiNamespace { namespace, reader })
     }
 
-    /// Keeps the sources current, and calls `changed` when they change. Never returns.
+    /// Keeps the listings of the secrets current, and passes changes to `changed`. Never returns.
     pub(crate) async fn follow(&self, changed: &dyn Fn(&Changes<'_>)) {
         let readers = join_all(self.readers.values().map(|reader| reader.follow(self, changed)));
         tokio::join!(readers, self.follow_watch());
     }
 
-    /// Has a namespace read again before the next write.
+    /// Marks a namespace's listing as outdated, so that it is read again before the next write.
     fn invalidate(&self, namespace: &str) {
         if let Some(source) = self.source(namespace) {
             source.reader.invalidate();
@@ -121,14 +121,14 @@ impl<'a> Region<'a> {
             let mut has_worked = false;
             let cause = self.watch(|| has_worked = true).await;
             if has_worked {
-                // A watch also ends with its token, or when it falls behind. That is no outage.
+                // A working watch ends when its token expires or it lags. That is no outage.
                 self.reload.notify_one();
                 delays.reset();
             } else {
                 self.failed(None, &cause);
             }
 
-            // Until the watch is back, each attempt also polls for changes.
+            // Without a watch no change is reported, so list the secrets again at each attempt.
             self.readers.values().for_each(Reader::invalidate);
             let _ = timeout(delays.next_delay(), client.changed()).await;
         }
@@ -136,7 +136,7 @@ impl<'a> Region<'a> {
 
     /// Watches until that fails, and returns the cause.
     async fn watch(&self, mut on_success: impl FnMut()) -> String {
-        // Several namespaces share one watch, because a tenant has only 64 on a node.
+        // Namespaces share one watch, because a node allows a tenant only 64 watches.
         let only = if self.readers.len() == 1 { self.readers.keys().next() } else { None };
         let request = WatchRequest {
             region: self.owner.region.clone(),
@@ -265,7 +265,7 @@ async fn sign_in(
             None => (*namespace).to_owned(),
         };
 
-        // Listing needs only the role `read`. A region checks the role before the name.
+        // Check the role for payloads with a made-up name: a region checks roles before names.
         let request = AccessRequest {
             region: region.to_owned(),
             namespace,
@@ -281,7 +281,7 @@ async fn sign_in(
     Ok((client, Owner { cluster: answer.cluster, region: region.to_owned(), tenant: answer.tenant }))
 }
 
-/// Fails if the credential may not list the namespace.
+/// The first secret of a namespace, if any. Fails if the credential may not list the namespace.
 async fn first_secret(
     client: &Client,
     region: &str,

@@ -1,6 +1,6 @@
 //! The sync's output, and its list of current problems.
 //!
-//! A cause is logged when the first object has it, and again when the last one recovers.
+//! A problem that many objects share is logged once, and as resolved when the last one recovers.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -109,6 +109,7 @@ impl<'a> Report<'a> {
 }
 
 impl Subject {
+    /// The namespace, as log lines name it.
     pub(crate) fn place(&self) -> &str {
         if self.namespace.is_empty() { "all namespaces" } else { &self.namespace }
     }

@@ -11,7 +11,7 @@ use crate::region::ALL_NAMESPACES;
 /// `NAME` or `FROM:TO`. In `NAME` and `TO`, a `*` stands for any characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// `None` if each namespace that the pattern matches gets the one of its own name.
+    /// The namespace in Pi. If `None`, each matching Kubernetes namespace uses its own name in Pi.
     from: Option<Namespace>,
     to: String,
 }
@@ -54,7 +54,7 @@ impl FromStr for Rule {
 }
 
 impl Rule {
-    /// The namespace in Pi, or the pattern of those.
+    /// The name or pattern of the namespaces in Pi that this rule reads.
     fn source(&self) -> &str {
         self.from.as_ref().map_or(&self.to, Namespace::as_str)
     }

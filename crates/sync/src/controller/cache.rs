@@ -12,17 +12,17 @@ use crate::plan::{Account, Facts, Observed};
 pub(super) struct Cache {
     /// The namespaces that exist and get secrets.
     pub selected: BTreeSet<String>,
-    /// Whether the watch of namespaces works, so that a namespace outside `selected` is unwanted.
+    /// Whether the watch of namespaces works. Otherwise `selected` may lack a matching namespace.
     pub is_selection_current: bool,
-    /// The pull secrets of all owners, and other Secrets whose names a copy needed.
+    /// All pull secrets, and Secrets of other types that have the name of a secret to be copied.
     pub secrets: Table<Observed>,
-    /// The objects of each account in `--service-accounts`.
+    /// The ServiceAccounts for each name in `--service-accounts`.
     pub accounts: BTreeMap<String, Table<Account>>,
     /// The scopes whose watch of Secrets works.
     pub connected: BTreeSet<String>,
-    /// The namespaces that were reported as equal to the region.
+    /// The namespaces for which the line "in sync" has been printed.
     pub announced: BTreeSet<String>,
-    /// By namespace. Most namespaces have no entry.
+    /// What the sync has inferred or done in each namespace. Most namespaces have no entry.
     facts: BTreeMap<String, Facts>,
 }
 
@@ -46,7 +46,6 @@ impl Cache {
         self.facts.remove(namespace);
     }
 
-    /// The Secrets of a namespace.
     pub(super) fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Observed> {
         self.secrets.within(namespace).map(|(_, observed)| &**observed)
     }
@@ -55,7 +54,7 @@ impl Cache {
 /// The objects of one kind, by namespace and name. A scope is a namespace, or empty for all.
 pub(super) struct Table<T> {
     objects: BTreeMap<String, BTreeMap<String, Rc<T>>>,
-    /// The scopes that have been listed, so that a missing object does not exist.
+    /// The scopes that have been listed. In these, an object that the table lacks does not exist.
     listed: BTreeSet<String>,
 }
 
@@ -109,7 +108,7 @@ impl<T> Table<T> {
 }
 
 impl Table<Observed> {
-    /// Stores a Secret, which inherits the owner of its earlier version.
+    /// Stores a Secret. Keeps the ownership labels and annotations that its previous version had.
     pub(super) fn update(&mut self, namespace: &str, name: &str, mut observed: Option<Observed>) {
         if let (Some(observed), Some(before)) = (&mut observed, self.get(namespace, name)) {
             observed.inherit_marks(&before);

@@ -1,6 +1,6 @@
 //! Reports lasting problems as Kubernetes Events, because a namespace's users cannot read the log.
 //!
-//! Events are sent apart from the queue, so a refusal or a delay affects no copy.
+//! Events are sent outside the work queue, so a refused or slow Event delays no write of a Secret.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,10 +19,11 @@ use crate::plan::MANAGER;
 const LASTING: Duration = Duration::from_secs(5);
 /// Kubernetes deletes an Event after an hour by default.
 const REPEAT_EVERY: Duration = Duration::from_secs(30 * 60);
-/// The delay after a new text, or after an Event was not stored.
+/// Delay of the next Event after a problem's text has changed, or after an Event was not stored.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Minimum interval between two Events.
 const SEND_EVERY: Duration = Duration::from_millis(100);
+/// The interval between checks for a due Event.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The objects that have a problem.
@@ -35,7 +36,6 @@ struct Problem {
 }
 
 impl Events {
-    /// Sets an object's problem.
     pub(super) fn set(&self, key: &Key, text: String) {
         let mut problems = self.0.borrow_mut();
         let due = match problems.get(key) {
@@ -70,7 +70,7 @@ impl Events {
 }
 
 impl Controller<'_> {
-    /// Never returns.
+    /// Sends each problem's Event when it is due. Never returns.
     pub(super) async fn send_events(&self) {
         let mut has_noted_refusal = false;
         loop {

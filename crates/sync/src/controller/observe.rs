@@ -25,11 +25,12 @@ struct Observer<'a> {
     controller: &'a Controller<'a>,
     /// Whether each namespace with watches of its own exists.
     exists: BTreeMap<&'a str, watch::Sender<bool>>,
+    /// Whether the note that the sync polls instead of watching has been printed.
     has_noted_polling: Cell<bool>,
 }
 
 impl<'a> Controller<'a> {
-    /// Never returns.
+    /// Runs the watches of namespaces, Secrets and service accounts. Never returns.
     pub(super) async fn observe(&'a self) {
         let named = self.options.rules.names().map(|name| (name, watch::Sender::new(false)));
         let exists = if self.is_cluster_wide() { BTreeMap::new() } else { named.collect() };
@@ -55,7 +56,7 @@ impl Observer<'_> {
             reduce: |namespace| namespace.metadata.deletion_timestamp.is_none(),
         };
 
-        // Named namespaces need no permission to watch namespaces. They are then assumed to exist.
+        // If all namespaces are given by name, a forbidden watch is no error: assume they exist.
         let is_optional = !self.controller.is_cluster_wide();
         let forbidden = Notify::new();
         let handle = |update| match update {
@@ -130,7 +131,7 @@ impl Observer<'_> {
         self.controller.enqueue_namespace(name);
     }
 
-    /// Watches a namespace while it exists. A new namespace starts with new, short retry delays.
+    /// Watches a namespace's objects while it exists. If it is recreated, the back-off starts over.
     async fn follow_named(&self, namespace: &str, exists: &watch::Sender<bool>) {
         let mut exists = exists.subscribe();
         while exists.wait_for(|exists| *exists).await.is_ok() {
@@ -310,6 +311,7 @@ impl Observer<'_> {
     }
 }
 
+/// Names the watch of `objects` in `scope`, for the report of its failures.
 fn subject(scope: &str, objects: &str) -> Subject {
     Subject { namespace: scope.to_owned(), what: format!("cannot watch {objects}") }
 }

@@ -57,7 +57,7 @@ impl Key {
     }
 }
 
-/// The latest reason to look at an object. Every change of its cached state is one.
+/// The latest reason to reconcile an object. Each change of its cached state makes a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Trigger {
     pub at: Instant,
@@ -79,13 +79,14 @@ struct Retries {
 }
 
 pub(super) struct Queue {
-    /// Emptied into the scheduler, which keeps one request for each object, whenever the task runs.
+    /// Unbounded: each poll of `run` drains it into the scheduler, which keeps one request per key.
     requests: UnboundedSender<ScheduleRequest<Key>>,
     pending: RefCell<BTreeMap<Key, Pending>>,
     triggers: Cell<u64>,
     /// The lanes in use, by the objects' name. `None` is the lane of retries.
     lanes: RefCell<BTreeMap<Option<String>, Weak<Semaphore>>>,
     running: Semaphore,
+    /// The number of writes to each object since `writes_since`.
     writes: RefCell<BTreeMap<Key, u32>>,
     writes_since: Cell<Instant>,
 }
@@ -167,12 +168,12 @@ impl Queue {
         pending.insert(key.clone(), Pending { trigger, retries, is_poll: false });
     }
 
-    /// `None` if the object needs no work.
+    /// The object's latest trigger. `None` if the object needs no work.
     pub(super) fn trigger(&self, key: &Key) -> Option<Trigger> {
         self.pending.borrow().get(key).map(|work| work.trigger)
     }
 
-    /// Ends the work on an object, unless it was triggered again meanwhile.
+    /// Ends the work on an object, unless a newer trigger than `trigger` has arrived meanwhile.
     pub(super) fn done(&self, key: &Key, trigger: Trigger) {
         let mut pending = self.pending.borrow_mut();
         match pending.get_mut(key) {

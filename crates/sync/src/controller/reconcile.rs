@@ -1,7 +1,8 @@
 //! Carries out what `plan` decides for one Secret or service account.
 //!
-//! Each is planned twice. The latest view of Pi shows whether a write is needed at all. If so, the
-//! write is planned again from a view that is confirmed to be newer than the object.
+//! A *view* is one listing of the secrets in Pi, a *copy* the Kubernetes Secret for one of them.
+//! The latest view shows whether a write is needed at all. If so, the write is planned again from a
+//! view that was read after the object last changed, so that older data never replaces newer.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ enum Outcome {
     Done,
     /// Pi or Kubernetes has not been read yet. The object is queued again when it has.
     Waiting,
-    /// A Secret that the sync may not change has the name. The text has the reason and the remedy.
+    /// The copy's name is taken by a Secret that the sync may not change. Has reason and remedy.
     InTheWay(String),
 }
 
@@ -52,7 +53,7 @@ impl<'a> Controller<'a> {
             Some(job) => job.run().await,
             None => Ok(Outcome::Done),
         };
-        // The namespace was deleted meanwhile.
+        // The work was dropped meanwhile, because its namespace was deleted or deselected.
         if self.queue.trigger(key).is_none() {
             return;
         }
@@ -94,7 +95,7 @@ impl<'a> Controller<'a> {
         Some(Job { controller: self, key, trigger, source, is_selected })
     }
 
-    /// No watch reports the deletion of a Secret that is not a pull secret.
+    /// Polls a Secret that is not a pull secret, because no watch would report its deletion.
     fn poll_if_unwatched(&self, key: &Key) {
         if self
             .cache
@@ -116,7 +117,7 @@ impl<'a> Controller<'a> {
         }
         let Some(source) = self.source_of(namespace) else { return };
         let Some(view) = source.latest() else { return };
-        // Most namespaces of a cluster have no counterpart in Pi, and that is no mistake.
+        // With a wildcard rule, most namespaces have no secrets in Pi. Do not warn about those.
         if source.is_one_of_all() && view.secrets.is_empty() {
             return;
         }
@@ -237,7 +238,7 @@ impl Job<'_> {
         self.source.check_visible(region).await?;
         queue.count_write(self.key)?;
 
-        // Before the request, because the watch may report the deletion before the answer arrives.
+        // Record the deletion first, because the watch may report it before the answer arrives.
         if !options.service_accounts.is_empty() {
             cache.borrow_mut().with_facts(namespace, |_, facts| facts.deleted.insert(name.clone()));
         }
@@ -269,7 +270,7 @@ impl Job<'_> {
             (Write::AdoptLegacy, Some(observed)) => Some(self.take_over_fields(observed).await?),
             (_, observed) => observed,
         };
-        // Clean up first, because after the apply nothing shows that the Secret had another owner.
+        // Remove a former owner's labels first: after the apply, the Secret looks like our own.
         if let Some(patch) = observed.as_ref().and_then(|observed| plan.cleanup_patch(original, observed)) {
             observed =
                 Some(Rc::new(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?.into()));
@@ -316,7 +317,7 @@ impl Job<'_> {
         }
     }
 
-    /// Caches the answer about a Secret, unless the watch has reported something meanwhile.
+    /// Caches a Secret from a response, unless the watch has reported a change since the job began.
     fn remember(&self, observed: Option<Observed>) {
         let Key { namespace, name, .. } = self.key;
         if self.is_latest() {
@@ -337,8 +338,8 @@ impl Job<'_> {
         self.controller.queue.trigger(self.key) == Some(self.trigger)
     }
 
-    /// Reads the object after a conflict. A watch may not deliver it: the role may forbid watches,
-    /// and they cover only pull secrets.
+    /// Reads the object after a conflict. A watch may never deliver the change: the role may forbid
+    /// watches, and those of Secrets cover only pull secrets.
     async fn read_again(&self) -> Result<(), Fault> {
         let cluster = self.controller.cluster;
         let Key { namespace, kind, name } = self.key;
@@ -348,7 +349,7 @@ impl Job<'_> {
                 self.remember_account(cluster.account(namespace, name).await?.map(Account::from))
             }
         }
-        // The next write needs a read of Pi that begins after this one.
+        // A new trigger makes the next write wait for a view that is newer than this read.
         self.controller.queue.touch(self.key);
         Ok(())
     }
@@ -402,7 +403,7 @@ impl Job<'_> {
     }
 }
 
-/// An admission webhook may quote the object that it refuses, and many users can read Events.
+/// Hides an error that has the password: a webhook may quote the Secret, and users read Events.
 fn without_password(fault: Fault, original: &Original) -> Fault {
     match fault {
         Fault::Answered { code, message } if original.is_revealed_by(&message) => {

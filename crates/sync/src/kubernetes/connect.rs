@@ -34,7 +34,7 @@ pub(super) struct Origin {
     /// `None` for the pod's service account.
     pub kubeconfig: Option<PathBuf>,
     pub proxies: proxy::Rules,
-    /// Gets the `Retry-After` of each client that is built.
+    /// Each client that is built records here the `Retry-After` headers that it receives.
     pub pause: Pause,
 }
 
@@ -60,7 +60,7 @@ impl Origin {
         }
         config.connect_timeout = Some(REQUEST_TIMEOUT);
         config.headers.push((USER_AGENT, AGENT));
-        // The controller retries instead, with the current state.
+        // No retries in the client: the controller retries, and plans from the current state.
         config.default_retry = false;
 
         let plugin = config.auth_info.exec.clone();
@@ -195,7 +195,7 @@ fn proxy_url(proxy: &Proxy) -> Result<Uri, String> {
     proxy.expose_url().parse().map_err(|_| format!("invalid proxy address {proxy}"))
 }
 
-/// Rejects plaintext and unverified TLS, unless the whole way is on loopback.
+/// Rejects plaintext and unverified TLS, unless the server and any proxy are on loopback.
 fn check_security(config: &Config, proxy: Option<&Proxy>) -> Result<(), String> {
     let is_loopback = |url: &Uri| url.host().is_some_and(host::is_loopback);
     let url = &config.cluster_url;

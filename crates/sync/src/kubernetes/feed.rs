@@ -1,6 +1,6 @@
 //! Lists and watches one kind of object with `kube`'s watcher.
 //!
-//! If the role allows no watch, as that of release 0.2.0, the feed polls instead.
+//! If the RBAC role forbids watches, as the role of release 0.2.0 does, the feed polls instead.
 
 use std::fmt::Debug;
 use std::pin::pin;
@@ -21,7 +21,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE_SIZE: u32 = 250;
 /// How long the server keeps a watch open. A dead connection is noticed after this time.
 const WATCH_SECONDS: u32 = 120;
-/// A watch that lasted this long was healthy, so the next retry comes quickly.
+/// After a watch that lasted this long, the retry delays start again from the shortest.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 /// A watch that breaks more often than this is reported, and begins again with a listing.
 const RESUME_EVERY: Duration = Duration::from_secs(1);
@@ -139,7 +139,7 @@ where
         }
     }
 
-    /// Reads the only object if the listing was forbidden.
+    /// If `end` is a forbidden listing, gets the object named in `only` instead.
     async fn get_instead(&self, cluster: &Cluster, end: End, handle: &impl Fn(Update<T>)) -> End {
         let is_forbidden = matches!(&end, End::Failed(fault) if fault.code() == Some(403));
         if !is_forbidden {

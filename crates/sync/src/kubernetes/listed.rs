@@ -1,7 +1,7 @@
 //! A client for an API server whose own certificate is in the kubeconfig.
 //!
-//! kubectl accepts such a certificate even if it has the CA flag. `kube`'s connections refuse it
-//! and take no other verifier, so this client brings its own, with that of [`pi_net::https`].
+//! kubectl accepts such a certificate even if it has the CA flag. `kube` refuses it and takes no
+//! other verifier, so this client connects with `reqwest` and the verifier of [`pi_net::https`].
 
 use http::{Request, Response};
 use kube::client::{Body, ConfigExt as _};
@@ -32,7 +32,7 @@ pub(super) fn has_own_certificate(config: &Config) -> bool {
         && certificates(config).iter().any(is_for_server)
 }
 
-/// Has the credential and the headers of `kube`'s own client, and follows no redirect either.
+/// Builds the client. Like `kube`'s own, it sends credential and headers, and follows no redirect.
 pub(super) fn client(config: &Config, proxy: Option<&Proxy>, pause: Pause) -> kube::Result<Client> {
     // This fails harmlessly if the process already has a crypto provider.
     _ = rustls::crypto::aws_lc_rs::default_provider().install_default();

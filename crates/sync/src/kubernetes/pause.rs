@@ -40,7 +40,7 @@ impl Pause {
     }
 }
 
-/// The header has a number of seconds or a date.
+/// The delay that a failed response's `Retry-After` asks for, as a number of seconds or a date.
 fn requested<B>(response: &Response<B>, now: Timestamp) -> Option<Duration> {
     if response.status().is_success() {
         return None;

@@ -30,6 +30,7 @@ impl From<ServiceAccount> for Account {
 }
 
 impl Account {
+    /// The names in the annotation `key`, in which a sync lists those that it added.
     fn record(&self, key: &str) -> BTreeSet<&str> {
         let names = self.annotations.get(key).into_iter().flat_map(|names| names.split(','));
         names.filter(|name| !name.is_empty()).collect()
@@ -47,10 +48,10 @@ enum Disposition {
 }
 
 impl Plan<'_> {
-    /// A merge patch that adds a name once its copy exists, and removes it once the copy is gone
-    /// for good. `secrets` are those of the account's namespace.
+    /// A merge patch that adds a secret's name once its copy in Kubernetes exists, and removes it
+    /// once the copy is gone for good. `secrets` are those of the account's namespace.
     ///
-    /// A server-side apply would take the whole list from other controllers, because it is atomic.
+    /// `imagePullSecrets` is an atomic list, so a server-side apply would take over every entry.
     pub(crate) fn account_patch<'f>(
         &self,
         account: &Account,

@@ -3,8 +3,8 @@
 
 use super::LAST_APPLIED;
 
-/// The marks by which a tool claims a Secret, to overwrite or delete it later. A secret in Pi may
-/// have them, but no copy gets them.
+/// Labels and annotations (*marks*) by which a tool claims a Secret, to overwrite or delete it
+/// later. A secret in Pi may have them, but its copy in Kubernetes does not get them.
 const CLAIMS: &[&str] = &[
     // kubectl, Helm, Argo CD and Flux. Their other keys can protect a Secret from pruning.
     LAST_APPLIED,
@@ -33,8 +33,8 @@ const CLAIMS: &[&str] = &[
     "kyverno.io/generated-by-*",
 ];
 
-/// The exceptions to [`CLAIMS`]: marks that offer an original for replication. The sync leaves
-/// them, because without them a controller may delete replicas that Pi does not have.
+/// The exceptions to [`CLAIMS`]: marks that ask another controller to replicate a Secret. The sync
+/// leaves them, because that controller may otherwise delete its replicas, which Pi does not have.
 const OFFERS: &[&str] = &[
     "reflector.v1.k8s.emberstack.com/reflection-*",
     "replicator.v1.mittwald.de/replicate-to*",

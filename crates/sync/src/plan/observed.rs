@@ -31,12 +31,12 @@ pub(crate) struct Observed {
     /// marks, but not this entry.
     pub(super) is_written_by_sync: bool,
     pub(super) labels: Map,
-    /// Without those in `revealing`.
+    /// The annotations, except those that `revealing` names.
     pub(super) annotations: Map,
     /// The keys of the annotations that contain a password.
     pub(super) revealing: Vec<String>,
     digest: Option<blake3::Hash>,
-    /// Marks that were removed while the sync watched.
+    /// Marks that an earlier version of this Secret had. See [`Observed::inherit_marks`].
     removed_marks: Map,
 }
 
@@ -73,7 +73,7 @@ impl From<Secret> for Observed {
 
 /// Removes the annotations that contain a password, and returns their keys.
 fn take_revealing(annotations: &mut Map, payload: &[u8]) -> Vec<String> {
-    // The sync's own annotations can contain a password such as "default" only by chance.
+    // Skip the sync's own annotations: they contain a password such as "default" only by chance.
     let mut harmless: Map = annotations.extract_if(.., |key, _| !key.starts_with("secrets.pi/")).collect();
     let mut keys: Vec<String> = harmless.keys().cloned().collect();
     harmless.retain(|key, value| key != LAST_APPLIED || !value.contains(PAYLOAD_KEY));

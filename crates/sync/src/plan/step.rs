@@ -1,5 +1,6 @@
-//! Decides whether a Kubernetes Secret is written, deleted or left alone, and gives the reason.
-//! `plan.rs` explains the terms.
+//! Decides whether a Kubernetes Secret is written, deleted or left alone, and gives the reason. A
+//! *copy* is a Secret that a sync wrote, and its *original* is the secret in Pi. An *installation*
+//! is one Raft group of a region: forming, restoring or recovering the region begins another.
 //!
 //! **Invariant:** without `--adopt`, a payload is deleted or overwritten only if the region that
 //! answers has or had its secret. Any other copy may be the last place that has the password.
@@ -16,7 +17,7 @@ pub(crate) enum Step {
     Nothing,
     /// The Secret differs from Pi, and stays until a person acts. The text has reason and remedy.
     Leave(String),
-    /// The region that answers is outdated, which can end at any time. The text has the remedy.
+    /// Nodes from before a restore are answering, so the sync retries. The text has the remedy.
     Refuse(String),
     Write(Write),
     Delete,
@@ -98,9 +99,9 @@ impl Plan<'_> {
         };
 
         let has_payload = observed.has_payload_of(original);
-        // A copy from a later restore usually means that nodes from before the restore answer. They
-        // have its secret under the same uid. If the uid differs and the payload is equal, a user
-        // has instead stored the copy in a new region.
+        // A copy from a later restore usually means that nodes from before the restore answer, and
+        // have its secret under the same uid. An equal payload under another uid means instead that
+        // a user has stored the copy's payload in a new installation.
         let is_stored_again = has_payload && !self.is_listed(observed);
         if self.is_from_later_restore(observed) && !is_stored_again {
             Step::Refuse(self.outdated_nodes(observed))
@@ -123,7 +124,7 @@ impl Plan<'_> {
         }
 
         let is_known = self.knows(observed, facts);
-        // `--keep` expects copies of deleted secrets, also from before a restore or an upgrade.
+        // With `--keep`, only a copy that is clearly from another installation gets a warning.
         let is_of_other_installation =
             !is_known && observed.mark(GROUP).is_some() && self.listing.restores == 0;
         if self.keep && !is_of_other_installation {
@@ -155,7 +156,7 @@ impl Plan<'_> {
         let (what, alternative) = match self.ownership(observed) {
             _ if !observed.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
             Ownership::Own if self.knows(observed, facts) => return Ok(Write::Update),
-            // A user hands a copy over to this region by changing its label.
+            // With `former_region`: a user has relabelled another region's copy for this region.
             Ownership::Own
                 if self.adopt
                     || observed.has_payload_of(original)

@@ -1,4 +1,4 @@
-//! Finds the group id of a region of releases 0.1.0 to 0.3.0, whose listings do not have it.
+//! Finds the Raft group id of a region of releases 0.1.0 to 0.3.0, whose list responses lack it.
 //!
 //! The resume tokens of these releases end with the id. Later tokens are opaque, and are not read.
 
@@ -21,7 +21,7 @@ impl Region<'_> {
         namespace: &str,
         uids: &BTreeSet<String>,
     ) -> Result<String, String> {
-        // Open one such watch at a time, because a tenant has only 64 on a node.
+        // Open one such watch at a time, because a node allows a tenant only 64 watches.
         let _only_watch = self.extra_watch.lock().await;
         let request = WatchRequest {
             region: self.owner.region.clone(),
@@ -30,8 +30,8 @@ impl Region<'_> {
         };
         let mut watch = client.watch(request, CallOptions::default()).map_err(|it| super::describe(&it))?;
 
-        // The watch may reach another Raft group than the listing did. Its secrets then share no
-        // uid with the listing.
+        // After a restore, the watch may reach another Raft group than the listing did. Accept its
+        // id only if both share a secret's uid, or both are empty.
         let (mut is_empty, mut shares_uid) = (true, false);
         let token = loop {
             let event = next_event(&mut watch).await?;

@@ -1,4 +1,4 @@
-//! Gives the controller the views of one namespace in Pi, which `reader` keeps current.
+//! Gives the controller *views*: the secrets of one namespace in Pi, as one listing showed them.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ pub(crate) struct PiNamespace<'a> {
 }
 
 impl PiNamespace<'_> {
-    /// The latest view. It may show that nothing needs to change, but justifies no write.
+    /// The latest view. It may be stale, so use it only to find out that no write is needed.
     pub(crate) fn latest(&self) -> Option<Rc<View>> {
         Some(self.reader.latest()?.view(self.namespace))
     }
@@ -26,7 +26,7 @@ impl PiNamespace<'_> {
         Some(self.reader.confirmed(since).await?.view(self.namespace))
     }
 
-    /// Whether the views come from a listing of all namespaces.
+    /// Whether the views come from one listing of all namespaces, and not of this one alone.
     pub(crate) fn is_one_of_all(&self) -> bool {
         self.reader.scope == ALL_NAMESPACES
     }

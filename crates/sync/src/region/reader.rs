@@ -1,7 +1,7 @@
 //! Lists the secrets of one namespace in Pi, or of all, whenever they may have changed.
 //!
-//! All objects that wait for a newer read share the next one. `namespace.rs` gives them the part
-//! for one namespace.
+//! A write to Kubernetes needs a fresh listing, and all waiting writes share the next one. A *view*
+//! is the part of a listing for one namespace.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +17,11 @@ use super::{ALL_NAMESPACES, Region, View, describe};
 use crate::fault::delays;
 use crate::plan::Listing;
 
-/// Interval of the reads that no event asks for.
+/// Interval between listings while the watch reports no change.
 const READ_EVERY: Duration = Duration::from_secs(60);
 /// Maximum age of a read that a write relies on.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// A restore or a recovery raises a region's revision by 2^32.
+/// A restore or a recovery raises a region's revision by 2^32, so the high bits count them.
 const REVISION_BITS_PER_GROUP: u32 = 32;
 
 pub(super) struct Reader {
@@ -87,7 +87,7 @@ impl Reader {
         self.read_wanted.notify_one();
     }
 
-    /// Never returns.
+    /// Lists the secrets on request or periodically, and reports differences. Never returns.
     pub(super) async fn follow(&self, region: &Region<'_>, changed: &dyn Fn(&Changes<'_>)) {
         let mut delays = delays();
         let mut last_good = None;
@@ -182,7 +182,7 @@ impl Reading {
         &self.empty.listing.group
     }
 
-    /// The secrets that differ, by namespace. `None` in another group, which affects all copies.
+    /// The secrets that differ, by namespace. `None` if the Raft group differs, as after a restore.
     fn changes_since(&self, before: &Reading) -> Option<BTreeMap<String, BTreeSet<String>>> {
         let namespaces: BTreeSet<&String> = self.views.keys().chain(before.views.keys()).collect();
         let changes = namespaces.into_iter().filter_map(|namespace| {

@@ -16,7 +16,7 @@ use super::{Region, describe};
 use crate::fault::Fault;
 use crate::plan::{Listing, Original};
 
-/// How long all copies of a secret share one failure to read its payload.
+/// After a payload read fails, other readers of that secret get the same error for this long.
 const FAILURE_SHARED_FOR: Duration = Duration::from_secs(2);
 
 /// The secrets of a namespace in one read.
@@ -94,7 +94,7 @@ impl Listed {
         // A payload that is newer than the listing is written with its own metadata, and not kept.
         let metadata = answer.secret.unwrap_or_else(|| self.metadata.clone());
         let original = Rc::new(Original::new(metadata, Zeroizing::new(answer.payload)));
-        // The secret was created again, or another installation has answered.
+        // Another uid: the secret was recreated, or a Raft group from another restore answered.
         if original.metadata.uid != self.metadata.uid {
             region.invalidate(&self.metadata.namespace);
             return Ok(None);
