@@ -22,28 +22,29 @@ pub(crate) use crate::operation::Operation;
 use crate::{Client, Credential, Unavailable};
 
 /// How often one attempt sends its request again without a pause: over a new connection after an
-/// idle one was closed, or with a token that makes up for a wrong clock.
+/// idle one was closed, or with a token whose time is corrected for this machine's wrong clock.
 const RESENDS_MAX: u32 = 3;
-/// How long a caller with another region to ask waits for a connection to the next gateway.
+/// How long a caller with a fallback region waits for a connection to the next gateway.
 const NEXT_GATEWAY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An attempt that was neither answered nor refused, and may be retried.
 #[derive(Default)]
 pub(crate) struct Undecided {
     pub cause: String,
-    /// Replaces `cause` in an unknown outcome; see [`neutral_cause`].
+    /// Replaces `cause`, which may claim that nothing changed, if the call's outcome is unknown.
     pub neutral_cause: Option<&'static str>,
-    /// False only if the attempt certainly did not reach the log.
+    /// False only if the request certainly did not reach the region's Raft log.
     pub may_have_happened: bool,
     pub retry_after: Duration,
     pub reason: Option<String>,
     pub no_connection: bool,
     /// The gateway reaches no node of the region.
     pub is_region_down: bool,
-    /// The deadline ended the attempt, which therefore says little about the cause.
+    /// The call's deadline ended the attempt, so an earlier failure may explain more.
     pub is_cut_short: bool,
     /// The gateway that the request was sent to.
     pub target: Option<GatewayAddress>,
+    /// Set if the client and the server disagree on TLS.
     pub mismatch: Option<Mismatch>,
 }
 
@@ -66,11 +67,11 @@ pub(crate) struct Attempts {
     pub region: String,
     pub started: Instant,
     pub count: u32,
-    /// Indexes of the endpoints that disagree on TLS.
+    /// Indexes of the endpoints whose handshake cannot succeed, as with a wrong CA.
     pub tls_refused: BTreeSet<usize>,
     /// The failure that errors report.
     pub reported: Undecided,
-    /// The gateways that have failed since the last full pause.
+    /// The gateways that have failed since the last back-off. Another one is tried without a delay.
     tried: Vec<GatewayAddress>,
     /// Whether the last gateway that answered reaches no node of the region.
     is_reported_down: bool,
@@ -116,8 +117,8 @@ impl Attempts {
     /// Waits for `delay`, or until a gateway that has not failed yet is connected. Returns `false`
     /// as soon as it is clear that no further attempt can begin before the deadline.
     ///
-    /// A client that does not wait for a region that is down waits only for another gateway,
-    /// because one gateway alone may be cut off from the region.
+    /// If a gateway reports the region as down and `waits_for_regions` is false, the call only
+    /// tries the other gateways, because that one gateway may be cut off from the region.
     pub(crate) async fn pause(&mut self, client: &Client, delay: Duration, deadline: Instant) -> bool {
         let gives_up = self.is_reported_down && !client.waits_for_regions;
         let retry_at = Instant::now() + if gives_up { NEXT_GATEWAY_TIMEOUT } else { delay };
@@ -136,6 +137,7 @@ impl Attempts {
         true
     }
 
+    /// Whether no retry can help, because the handshake is refused with every endpoint.
     pub(crate) fn is_permanent(&self, client: &Client) -> bool {
         self.tls_refused.len() == client.inner.endpoints.len()
     }
@@ -188,7 +190,7 @@ impl Client {
                 biased;
                 answer = send(connection.channel.clone()) => match answer {
                     Ok(answer) => return Ok((answer.into_inner(), connection)),
-                    // tonic has a timer of its own for the deadline.
+                    // tonic's own timer for the deadline can fire first, and reports `Cancelled`.
                     Err(status) if status.code() == Code::Cancelled && Instant::now() >= deadline => {
                         return Err(lost(attempts.cut_short()));
                     }
@@ -236,7 +238,7 @@ impl Client {
             }
         };
 
-        // One cause for each server. That of an address that answered explains most.
+        // Keep one failure for each server, preferably a refused handshake, which explains most.
         unreached.sort_by_key(|failure| (failure.server, !Refused::is_cause(&*failure.error)));
         unreached.dedup_by_key(|failure| failure.server);
         let refused = unreached.iter().filter(|failure| Refused::is_cause(&*failure.error));
@@ -257,7 +259,7 @@ impl Client {
         each.collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether `status` refuses a token's time, and the next token makes up for that.
+    /// Whether `status` refuses a token for its time, and the next token will have a corrected one.
     fn corrects_token(&self, audience: Option<&Audience>, status: &Status) -> bool {
         match (self.credential.as_deref(), audience) {
             (Some(Credential::Signer { signer, .. }), Some(audience)) => {
@@ -295,13 +297,13 @@ impl Client {
             }
         };
         let cause = match (kind(&details), &details.problem) {
-            // The full text of these two repeats the advice of the error that quotes the cause.
+            // The full text of these two has advice that the client's own error would repeat.
             (Some(Kind::ChangeUnanswered(cause) | Kind::ChangeBrokenOff(cause)), _) => cause.clone(),
             (_, Some(problem)) => problem.cause(),
             (_, None) if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
             (_, None) => with_root_cause(status),
         };
-        // A server of 0.1.0 sends only the reason.
+        // A server of 0.1.0 sends the reason without a typed problem, so `kind` is `None`.
         let is_region_down = details.reason.as_deref() == Some(reason::REGION_UNAVAILABLE)
             && matches!(kind(&details), None | Some(Kind::RegionUnreachable(_)));
         Ok(Undecided {
@@ -324,8 +326,8 @@ fn was_not_sent(status: &Status) -> bool {
     causes::chain(status).any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-/// Words the cause from the reason if the server's text may claim that nothing changed. That claim
-/// covers one attempt, so it must not appear in an outcome that an earlier attempt left unknown.
+/// A cause that does not claim that nothing changed, as the server's text may. That claim covers
+/// one attempt only, so it is false if an earlier attempt may have made the change.
 pub(crate) fn neutral_cause(details: &Details) -> Option<&'static str> {
     Some(match (details.reason.as_deref()?, kind(details)) {
         // For these, `Problem::cause` has more detail and makes no such claim.

@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 use crate::attempt::{Attempts, Failed, Operation};
 use crate::{ANSWER_BYTES_MAX, CallOptions, Client, Error};
 
-/// The longest wait between two pieces.
+/// The longest wait between two messages of the backup stream.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const OPERATION: Operation = Operation::Read("back up region");
 

@@ -11,7 +11,7 @@ use pi_runtime::time::now_ms;
 use crate::attempt::{Attempts, Operation, Undecided};
 use crate::{CallOptions, Client, Credential, Error, Unavailable, origin};
 
-/// Lets a source report its own cause at the deadline, before the client stops waiting for it.
+/// Extra time after the deadline, in which a token source can return its own, more precise error.
 const SOURCE_GRACE: Duration = Duration::from_millis(50);
 
 impl Client {
@@ -37,8 +37,8 @@ impl Client {
         self.credential.as_deref()?.source()
     }
 
-    /// Returns a copy of this client for one attempt, with a current token if it uses an issuer's.
-    /// The token source retries its own failures.
+    /// Returns a copy of this client for one attempt. If the credential gets its tokens from an
+    /// issuer, the copy holds a current one. The token source retries its own failures.
     pub(crate) async fn with_issued_token(
         &self,
         audience: Option<&Audience>,
@@ -54,7 +54,7 @@ impl Client {
         Ok(self.with_credential(Credential::Token(token)))
     }
 
-    /// The error for a refusal of an attempt that this client has prepared.
+    /// The error for a refusal. If the sent token selects no credential, it names its audience.
     pub(crate) fn refused(&self, mut refusal: Box<Details>) -> Error {
         if let Some(Credential::Token(sent)) = self.credential.as_deref() {
             origin::add_audience(&mut refusal, sent);

@@ -40,9 +40,8 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// `host:port` or `https://host:port` of gateways, or of a node. The client uses the first one
-    /// that answers: each has a head start of 250 ms over the next, and so have the addresses of a
-    /// name.
+    /// `host:port` or `https://host:port` of gateways, or of a node. The client starts connecting
+    /// to them, and to the addresses of each name, 250 ms apart. It uses the first that answers.
     pub fn endpoints(self, endpoints: Vec<String>) -> Self {
         Self { endpoints, ..self }
     }

@@ -22,7 +22,7 @@ use crate::error::message;
 use crate::{CallOptions, Client, Error};
 
 impl Client {
-    /// A fresh id for one mutation. It has the region's time if a refusal has reported that time.
+    /// A new id for one mutation. Ids contain a time, corrected by any known skew to the region.
     pub fn new_request_id(&self, region: &str) -> RequestId {
         self.inner.clocks.new_request_id(region)
     }
@@ -70,12 +70,14 @@ impl Client {
                     let clocks = &self.inner.clocks;
                     let is_corrected = request_id
                         .is_some_and(|id| clocks.learn_from_request(&attempts.region, id, &refusal));
+                    // This refusal does not show that an earlier attempt changed nothing.
                     if may_have_happened && !settles_earlier_attempts(refusal.reason.as_deref()) {
                         let neutral_cause = neutral_cause(&refusal);
                         attempts.reported =
                             Undecided { neutral_cause, ..Undecided::because(message(&refusal)) };
                         break;
                     }
+                    // If only the id's time was refused, retry once with a corrected id.
                     if !(is_corrected && std::mem::take(&mut may_replace_id)) {
                         return Err(holder.refused(refusal));
                     }
@@ -115,7 +117,7 @@ impl Client {
         options.deadline.unwrap_or(self.inner.deadline)
     }
 
-    /// The audience to sign a call's tokens for; see [`crate::Credential`].
+    /// The cluster and region that a call's tokens must name. `None` if the call needs no audience.
     pub(crate) fn audience(&self, region: &str) -> Result<Option<Audience>, Error> {
         self.credential.as_ref().map_or(Ok(None), |credential| credential.audience(region))
     }

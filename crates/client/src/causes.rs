@@ -7,7 +7,7 @@ use pi_proto::status::Details;
 use crate::Unavailable;
 use crate::clock::kind;
 
-/// All refused logins have one reason, and differ only in such a cause.
+/// The text for an unknown credential. All refused logins share one reason code.
 const UNKNOWN_KEY: &str = "invalid credential: check the access key and the secret key";
 
 /// Whether the region has no credential with the caller's keys.
@@ -15,12 +15,12 @@ pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
     matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if cause == UNKNOWN_KEY)
 }
 
-/// Whether the gateway's seeds lead to servers that are no nodes of the region, which may be up.
+/// Whether the gateway's `seeds` setting names servers outside the region, which may itself be up.
 pub fn has_wrong_seeds(unavailable: &Unavailable) -> bool {
     unavailable.cause.contains("`seeds`")
 }
 
-/// Whether the gateway cannot look up the nodes of the region, which may be up.
+/// Whether the gateway cannot resolve the names of the region's nodes, which may themselves be up.
 pub(crate) fn gateway_lacks_dns(unavailable: &Unavailable) -> bool {
     unavailable.cause.contains("the gateway's name servers")
 }
@@ -35,7 +35,7 @@ pub fn left_out_registry(warning: &str) -> Option<(String, String)> {
     warning.split_once(" is left out: ").map(|(registry, cause)| (registry.to_owned(), cause.to_owned()))
 }
 
-/// Fills in the placeholder of the audience that a region expects in an issuer's token.
+/// Replaces `ACCESS_KEY` with `name` in a region's message about the audience that it expects.
 pub(crate) fn with_credential_name(text: &str, name: &str) -> String {
     text.replace("/ACCESS_KEY", &format!("/{name}"))
 }

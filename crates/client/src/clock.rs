@@ -1,8 +1,8 @@
 //! Corrects for a wrong clock on this machine. A region that refuses the time of a token or a
 //! request id reports its own time.
 //!
-//! A refusal comes through a gateway, which may lie. It can therefore change the time in request
-//! ids, which grant nothing, but never date a token later: see [`Correction`].
+//! A gateway could forge that time. So it may shift request ids, which grant nothing, but it never
+//! dates a token later, which would yield a token for future use: see [`Correction`].
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use pi_runtime::time::now_ms;
 use pi_types::RequestId;
 use tonic::Code;
 
-/// How the refusal of a token from the future begins in 0.1.0 and 0.2.0, which report no time.
+/// Releases 0.1.0 and 0.2.0 report no time. Their refusal of a future token starts with this text.
 const RELEASED_TEXT: &str = "the token begins in ";
 
-/// A fresh id for one mutation, for callers that want to know it before the call. It has this
-/// machine's time; [`crate::Client::new_request_id`] makes up for a wrong clock.
+/// A new id for one mutation, for callers that want to know it before the call. It contains this
+/// machine's time; [`crate::Client::new_request_id`] corrects a wrong clock.
 pub fn new_request_id() -> RequestId {
     RequestId::at(now_ms(), random::bytes())
 }
@@ -50,7 +50,7 @@ impl Clocks {
             _ => match released_ahead_s(&refusal.message) {
                 Some(ahead_s) => (i64::from(ahead_s) * 1_000, None),
                 None => {
-                    // The clock may have been set right since the last correction.
+                    // Drop an earlier correction: this machine's clock may have been fixed since.
                     signer.correct(audience, None);
                     return self.0.lock().remove(region).is_some();
                 }
@@ -65,7 +65,7 @@ impl Clocks {
         true
     }
 
-    /// Returns `false` for a difference that is too large to make up for.
+    /// Stores a region's clock difference. Returns `false` if it is too large to correct.
     fn record(&self, region: &str, ahead_ms: i64) -> bool {
         if is_correctable(ahead_ms) {
             self.0.lock().insert(region.to_owned(), ahead_ms);
@@ -74,8 +74,8 @@ impl Clocks {
     }
 }
 
-/// How far a refused request id was ahead of the region's clock, if the client can make up for it.
-/// Both refusals mean that the region has never run a request with that id.
+/// How far a refused request id was ahead of the region's clock, if the client can correct that. A
+/// region refuses an id as early or late only if it has never run a request with that id.
 pub(crate) fn request_ahead_ms(refusal: &Details) -> Option<i64> {
     let ahead_ms = match kind(refusal)? {
         Kind::RequestFromFuture(skew) => skew.skew_ms,

@@ -1,5 +1,5 @@
-//! The public handle of a whole configuration. It keeps the model, and offers the fields that
-//! [`Config`] lacks through methods.
+//! A whole configuration for other programs. [`Config`] has only the fields of version 0.2.0, so
+//! this type keeps the complete private `Model`, and offers the other fields through methods.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub struct ConfigFile {
     /// Those fields belong to an entry's name, and are written only if that entry exists. After
     /// renaming an entry, call [`ConfigFile::copy_unknown_fields`].
     pub config: Config,
-    /// Lacks the edits of `config`. [`ConfigFile::model`] applies them.
+    /// The configuration without the edits made to `config`. [`ConfigFile::model`] applies them.
     base: Model,
 }
 

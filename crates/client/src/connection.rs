@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// The client connects to several gateways concurrently and uses the first that answers. Another of
-/// these connections is closed if no request uses it within this time.
+/// The client connects to several gateways concurrently and uses the first that answers. The other
+/// connections are closed if no request uses them within this time.
 const UNUSED_MAX: Duration = Duration::from_secs(3);
 
 /// One gateway: an entry of the configured list, and one address of its name.
@@ -67,8 +67,7 @@ impl Connection {
             }
         });
 
-        // The channel asks for a stream at its first request, and again after that stream has
-        // ended.
+        // tonic calls this again to reconnect. That fails, and marks the connection as closed.
         let ended = Arc::clone(&is_closed);
         let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let stream = unused.lock().take().map(TokioIo::new);
@@ -90,8 +89,8 @@ impl Connection {
         !self.is_closed.load(Ordering::Relaxed) && !self.abandoned.is_requested()
     }
 
-    /// Asks for the list of regions, which a gateway answers from memory. A refusal is an answer
-    /// too. Returns `false` if the connection fails, and never returns if the gateway hangs.
+    /// The probe: asks for the list of regions, which a gateway answers from memory. A refusal
+    /// counts too. Returns `false` if the connection fails. Never returns if the gateway hangs.
     pub(crate) async fn answers(&self) -> bool {
         let answer = RegionsClient::new(self.channel.clone()).list_regions(ListRegionsRequest {}).await;
         // Only the errors that tonic creates on this side have a source.

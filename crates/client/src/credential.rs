@@ -4,7 +4,7 @@
 //! - A secret key. Its [`Signer`] signs a token for each region, and caches it.
 //! - A [`TokenSource`], which gets each region's token from an issuer and may have to wait.
 //!
-//! [`Credential`] is released and cannot gain a variant, so a source is wrapped in a [`Token`].
+//! A new variant of [`Credential`] would break other programs, so a [`Token`] wraps the source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const HEADER_WAIT: Duration = Duration::from_secs(10);
 pub enum Credential {
     /// A fixed token for every region, such as an unsigned development token.
     ///
-    /// If [`Token::source`] is set, the token only stands for that source of an issuer's tokens.
+    /// If [`Token::source`] is set, the token is a placeholder, and that source supplies real ones.
     Token(Token),
     /// An API credential. It signs a token for each region and renews it after three minutes.
     Signer {
@@ -100,7 +100,7 @@ impl Credential {
     }
 }
 
-/// Uses a thread of its own, because the caller's may have no runtime, or be a runtime's only one.
+/// Waits for a token on a new thread and runtime: the caller may have no runtime, or block its own.
 fn wait_for_token(source: &dyn TokenSource, audience: &Audience) -> Option<Token> {
     let fetch = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;

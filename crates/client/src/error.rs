@@ -60,6 +60,7 @@ pub struct Unavailable {
     pub(crate) operation: Operation,
     pub(crate) region: String,
     pub(crate) reason: Option<String>,
+    /// Set if the client and the server disagree on TLS.
     pub(crate) mismatch: Option<Mismatch>,
     /// The gateway reaches no node of the region.
     pub(crate) is_region_down: bool,
@@ -148,7 +149,7 @@ fn refused(details: &Details) -> String {
         (_, text) if text.is_empty() => format!("refused with {:?}", details.code),
         (None, text) => format!("{:?}: {text}", details.code),
         (Some(reason::WRONG_REGION), text) => text,
-        // The texts of our other reasons already include their violations and quotas.
+        // The texts of all other reasons already name their invalid fields and quotas.
         (Some(_), text) => return text,
     };
     for violation in &details.violations {

@@ -1,8 +1,8 @@
 //! Chooses the gateway: races the configured servers and the addresses of their names, and stays
 //! with the winner until it fails or stops answering.
 //!
-//! **Invariant:** only connections and probes race. A request goes to one gateway at a time, so a
-//! slow region gets no additional load, and an abandoned attempt is an ordinary lost one.
+//! **Invariant:** only connecting and *probes*, cheap calls that show whether a gateway answers,
+//! run concurrently. A request goes to one gateway at a time, so a slow region gets no extra load.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,8 +21,8 @@ use crate::connection::{Connection, GatewayAddress};
 
 /// How long a race waits for one candidate.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Includes the TLS handshake. The next race takes over a connection that is still being opened, so
-/// that a busy gateway does not have to begin its handshakes again.
+/// Includes the TLS handshake. Longer than [`CANDIDATE_TIMEOUT`]: the next race reuses a connection
+/// that is still being opened, so that a busy gateway need not repeat the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause between two probes during one request.
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -40,6 +40,7 @@ pub(crate) struct ConnectFailure {
 #[derive(Clone, Copy)]
 struct Search<'a> {
     except: &'a [GatewayAddress],
+    /// How long each candidate runs before the next one starts.
     head_start: Duration,
     /// Whether the winner must also answer a probe. An open connection proves nothing by itself.
     probes: bool,
@@ -49,6 +50,7 @@ pub(crate) struct Gateways {
     servers: Vec<Endpoint>,
     pub connector: Connector,
     current: Mutex<Option<Arc<Connection>>>,
+    /// The latest connection to each gateway, open or still being opened. Races reuse them.
     dials: Mutex<BTreeMap<GatewayAddress, Dial>>,
 }
 
@@ -114,8 +116,8 @@ impl Gateways {
         }
     }
 
-    /// Probes `connection`, and after its head start the other gateways. Returns whether one of
-    /// those answered first.
+    /// Probes `connection`, and if it is silent for [`HEAD_START`], the other gateways too. Returns
+    /// whether one of those answered first.
     async fn replace_if_silent(&self, connection: &Connection) -> bool {
         let mut probed = connection.probed.lock().await;
         if probed.is_some_and(|at| at.elapsed() < HEAD_START) {
@@ -129,7 +131,7 @@ impl Gateways {
         };
         tokio::select! {
             biased;
-            // If the connection has failed, so has the request.
+            // A failed probe needs no handling: the request fails with its connection.
             _ = connection.answers() => {
                 *probed = Some(Instant::now());
                 false
@@ -145,7 +147,7 @@ impl Gateways {
             candidates.push(self.search_server(server, search));
         }
 
-        // Boxed, because it is rare and would enlarge every call's future.
+        // Boxed, because a race is rare and its large future would enlarge that of every call.
         match Box::pin(race(candidates, search.head_start)).await {
             Ok(winner) => Ok(Arc::clone(self.current.lock().insert(winner))),
             Err(unreached) => Err(unreached.into_iter().flatten().collect()),

@@ -20,7 +20,7 @@ pub(crate) enum Identity {
     Missing,
     /// A bearer token, sent unchanged.
     Token(Hidden),
-    /// An API credential without a secret key, which an issuer's tokens prove.
+    /// An API credential without a secret key. The caller sends tokens from an OIDC issuer instead.
     Issued(Issued),
     /// An API credential. One of its keys may be missing.
     Keys {
@@ -34,7 +34,7 @@ pub(crate) const HOW_TO_SET: &str = "Set PI_ACCESS_KEY and PI_SECRET_KEY. Or, to
                               set-credentials NAME --access-key KEY`, then `pi config set-context NAME \
                               --user NAME`";
 
-/// The configuration's part in the choice.
+/// What the configuration file contributes to the choice of the credential.
 pub(crate) struct Configured<'a> {
     pub user: &'a User,
     /// Whether an option selects the user, so that credentials in the environment are ignored.
@@ -101,7 +101,7 @@ impl Identity {
         let by_option = option_access.is_some() || option_secret.is_some();
         let by_env = env_access.is_some() || env_secret.is_some();
 
-        // A token in the environment counts unless an option names keys.
+        // `PI_TOKEN` applies unless an option names keys, a user or a context.
         if let (false, Some(token)) = (by_option || is_explicit, variable(var)) {
             if by_env {
                 return Err(Unusable::configured(

@@ -1,8 +1,8 @@
 //! The YAML credential file that `pi credential create` writes for users and kubelets.
 //!
-//! It holds both keys and also the grant, so that `--resume` can register the credential in regions
-//! that were down. It has mode 0600 and is refused if other users can access it. The file of a
-//! credential with an issuer holds no secret, so it may have any mode.
+//! It holds both keys and the grant (the permissions), so that `--resume` can register the
+//! credential in regions that were down. It has mode 0600 and is refused if other users can access
+//! it. The file of a credential with an issuer holds no secret, so it may have any mode.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -76,7 +76,7 @@ impl KeyFileError {
 
 /// An API credential with its secret key. No `Debug`.
 ///
-/// If the grant names an issuer, the secret key is a random one that no file or region has.
+/// If the credential logs in through an OIDC issuer, the secret key is random and never stored.
 pub struct KeyFile {
     /// The credential's public id.
     pub access_key: AccessKeyId,
@@ -125,7 +125,7 @@ struct Fields {
     tenant: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     roles: Option<String>,
-    /// Only written. [`UnknownFields`] reads it.
+    /// The fields that older programs must not ignore. [`UnknownFields`] reads the list back.
     #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
     requires: Vec<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -275,7 +275,7 @@ impl KeyFile {
         }
     }
 
-    /// What an audience calls the credential: the name from its manifest, or else its access key.
+    /// The credential's name in a token's audience: that from its manifest, or else its access key.
     pub(crate) fn audience_name(&self) -> String {
         let declared = DeclaredName::of(&self.access_key, self.principal.as_str(), &self.grant);
         declared.map_or_else(|| self.access_key.to_string(), |name| name.to_string())
@@ -367,7 +367,7 @@ impl KeyFile {
         Ok(parsed)
     }
 
-    /// The file of a credential with an issuer has no secret, and is checked out with any mode.
+    /// False for a credential with an OIDC issuer. Its file holds no key, so any mode is accepted.
     pub(crate) fn has_secret(&self) -> bool {
         self.grant.binding().is_none()
     }
@@ -397,7 +397,7 @@ impl KeyFile {
             (Some(tenant), Some(roles), None, None, false) => {
                 let tenant = tenant.parse().map_err(|_| "tenant: must be a lower-case RFC 1123 label")?;
                 let roles = roles.parse().map_err(|error| format!("roles: {error}"))?;
-                // The reason could quote a value.
+                // The error's reason is left out, because it could quote a value.
                 Grant::for_tenant(tenant, roles, restrictions)
                     .map_err(|invalid| format!("{}: not valid for this credential", invalid.field))?
             }

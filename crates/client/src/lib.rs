@@ -226,8 +226,8 @@ impl Client {
 
         let certified = async { self.inner.gateways.connect().await.ok()?.cluster.clone() };
 
-        // Both branches wait for the same connection, and the first one sees it first. The second
-        // one also retries, and explains why no gateway could be reached.
+        // Both branches wait for the same connection, and `certified` sees it first. `discover`
+        // also retries, and explains why no gateway could be reached.
         tokio::select! {
             biased;
             Some(name) = certified => Ok(name),

@@ -1,5 +1,5 @@
-//! Builds the model from a configuration or from a credential file, and decides whether the file's
-//! login commands may run.
+//! Loads a configuration or a credential file into a [`Model`], and decides whether its login
+//! commands (programs that print a token) may run.
 //!
 //! **Invariant:** a command runs only from a configuration that the user owns and that no other
 //! user can access. A credential file comes from someone else, so its command never runs.

@@ -163,7 +163,7 @@ impl Fields {
     }
 }
 
-/// The message for a text that the YAML parser has refused. The parser's own could quote a key.
+/// The message for a YAML syntax error. The parser's own message could quote a secret key.
 pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) -> String {
     let place = error.location().map(|at| format!("line {}, column {}: ", at.line(), at.column()));
     let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
@@ -177,7 +177,7 @@ pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) 
     format!("{}{what}{hint}", place.unwrap_or_default())
 }
 
-/// kubectl writes `users: null` for an empty list.
+/// Reads `null` as an empty list, because kubectl writes `users: null`.
 pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     list: D,
 ) -> Result<Vec<T>, D::Error> {

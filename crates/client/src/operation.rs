@@ -3,7 +3,7 @@
 /// The kind of a call, with its title for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
-    /// A get or a list, for which a stale read is an alternative.
+    /// A read that the user could repeat with `--stale` if the region has no leader.
     Lookup(&'static str),
     Read(&'static str),
     Mutation(&'static str),

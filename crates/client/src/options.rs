@@ -1,5 +1,5 @@
-//! The inputs of a merge other than the configuration, and the error for an unusable setting.
-//! [`crate::settings`] exports them.
+//! The command-line options and environment that override the configuration file, and the error for
+//! an unusable setting. [`crate::settings`] merges and exports them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -58,7 +58,7 @@ impl Origin {
         })
     }
 
-    /// The usual advice on keys does not apply to an issuer's token.
+    /// The explanation for a refused OIDC token. The usual advice is about keys, and would mislead.
     fn refused_token(&self, refusal: &Details) -> Option<String> {
         if !self.uses_issuer {
             return None;
@@ -87,7 +87,7 @@ impl Origin {
     }
 }
 
-/// Adds the audience of an issuer's token to the explanation that it selects no credential.
+/// If a region knows no credential for an OIDC token, adds the token's audience to the explanation.
 pub(crate) fn add_audience(refusal: &mut Details, sent: &Token) {
     if is_unknown_credential(refusal)
         && let Some(audience) = Unverified::describe_audience(sent.expose())

@@ -9,7 +9,7 @@ use pi_runtime::files;
 use pi_types::terminal::{set_off, shell_word};
 use zeroize::Zeroizing;
 
-/// The field of a secret key, and the start of its value.
+/// Texts that show a secret key in an unparsable file: the field's name, and its value's prefix.
 const SIGNS_OF_A_KEY: [&str; 2] = ["secret-key", "pisk_"];
 
 /// A file whose mode has not been checked yet.

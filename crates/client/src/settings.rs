@@ -43,7 +43,7 @@ pub enum Regions {
     All,
 }
 
-/// The audience of a command, which selects the default context.
+/// Whether a command is for tenants or for operators, which selects the default context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// Uses the current context.
@@ -287,11 +287,11 @@ impl Settings {
             Identity::Keys { .. } | Identity::Missing => false,
         };
 
-        // A token in PI_TOKEN replaces the configured user, but is meant for its credential.
+        // A token in PI_TOKEN overrides the configured user, but is for that user's credential.
         let configured = self.user.keyless_name();
         let name = self.workload_name().or(configured).map(str::to_owned);
 
-        // The configured regions are unrelated to keys from an option or the environment.
+        // The configured regions belong to the configured credential, not to overriding keys.
         let has_configured_keys =
             self.user.access_key.as_ref().is_some_and(|key| self.acts_with(key.expose()));
         let is_configured = has_configured_keys || (uses_issuer && configured.is_some());

@@ -35,21 +35,22 @@ use crate::private_file::plain;
 const DEFAULT_FILE: &str = "/var/run/secrets/pi/token";
 /// The encoding of `{"`, with which every JWT starts.
 const JWT_START: &str = "eyJ";
-/// The longest token in UTF-16, with as much white space around it.
+/// Maximum size of a token file: the longest token in UTF-16, and as much white space again.
 const FILE_BYTES_MAX: usize = 4 * TOKEN_BYTES_MAX;
-/// How long [`TokenSource::token`] tries, whose caller gives no deadline.
+/// The time limit of [`TokenSource::token`], whose caller gives no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// An identity that an issuer's tokens prove, and where they come from.
+/// A credential that logs in with an OIDC issuer's tokens, and where those come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Issued {
     /// A valid access key or `TENANT:NAME`. `None` if only a token's audience names the credential.
     name: Option<String>,
-    /// Replaces the audience that ends with `name`.
+    /// The audience to request. By default it is derived from the cluster, the region and `name`.
     audience: Option<String>,
     place: Place,
 }
 
+/// Where the tokens come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Place {
     Variable(Hidden),
@@ -91,7 +92,7 @@ impl Issued {
         Self { name, audience, place: Place::Command(Box::new(command), gateway) }
     }
 
-    /// Has no tokens, and explains how to accept `command`.
+    /// For a login command that the user has not accepted: each request for a token fails.
     pub(crate) fn by_refused_command(name: Option<String>, command: LoginCommand) -> Self {
         Self { name, audience: None, place: Place::RefusedCommand(command.command) }
     }
@@ -148,7 +149,7 @@ impl TokenSource for IssuerTokens {
                      To read the token from a file instead, set PI_TOKEN_FILE (default: {DEFAULT_FILE})",
                     regional()
                 ))),
-                // A person logs in once for all regions.
+                // The audience names no region, so that a person logs in once for all regions.
                 Place::Command(command, gateway) => {
                     self.runner.token(command, gateway, self.audience(None), deadline.into()).await
                 }
@@ -199,7 +200,7 @@ fn parse(text: &str, place: &str) -> Result<Token, NoToken> {
     checked(text).map_err(|why| NoToken::Invalid(format!("{place} does not contain a valid token: {why}")))
 }
 
-/// Refuses the usual slips, which a region could only call malformed. The error quotes nothing.
+/// Parses a token, and names common mistakes, such as quotes around it. The error quotes nothing.
 pub(crate) fn checked(text: &str) -> Result<Token, String> {
     let text = text.trim();
     let slip = match text.as_bytes() {

@@ -184,7 +184,7 @@ impl<R: Watched> Watch<R> {
                     // A node that is stopping ends its streams without an error.
                     Ok(None) => Ok(Undecided::because("the stream ended")),
                     Err(status) => match self.client.classify(&status, None) {
-                        // A stream ends with an issuer's token. The next one may be accepted.
+                        // A region ends a stream when its OIDC token expires. Retry with a new one.
                         Err(refusal) if refusal.code == Code::Unauthenticated && self.client.token_source().is_some() => {
                             Ok(Undecided::because(refusal.message))
                         }
@@ -231,7 +231,7 @@ impl<R: Watched> Watch<R> {
         self.attempts.record(failed);
 
         if self.attempts.is_permanent(&self.client) {
-            // The wait slows down callers that retry regardless.
+            // Wait anyway, so that a caller that calls `next` again does not spin.
             tokio::time::sleep(delay).await;
         } else if self.attempts.pause(&self.client, delay, self.attempts.started + self.deadline).await {
             return Ok(());

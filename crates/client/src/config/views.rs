@@ -1,4 +1,5 @@
-//! Derives the public structs from the model, and applies their edits to it.
+//! Converts between the private `Model`, which has every field of a configuration, and the public
+//! structs (*views*), which have only the fields of version 0.2.0.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -118,7 +119,7 @@ impl Config {
     }
 }
 
-/// Fails if a [`Config`] would lose a field that matters.
+/// Fails if the model has a field that [`Config`] lacks and that is unsafe to ignore.
 pub(super) fn check_complete(model: &Model) -> Result<(), String> {
     model.check_all_supported()?;
 
@@ -135,7 +136,7 @@ fn views<V: View>(entries: &[V::Entry]) -> impl Iterator<Item = (String, V)> {
     entries.iter().map(|entry| (entry.name().to_owned(), V::of(&entry.fields().known)))
 }
 
-/// If a name is repeated, its views and its entries in `base` are paired in order.
+/// Applies each view to the entry of its name in `base`. Repeated names are paired in order.
 fn applied<'a, V: View + 'a>(
     base: &[V::Entry],
     views: impl Iterator<Item = (&'a String, &'a V)>,

@@ -155,12 +155,12 @@ impl User {
         Keyless { audience: self.audience.clone(), command: self.exec.clone() }
     }
 
-    /// The valid name in `token: oidc:CREDENTIAL`.
+    /// The credential's name, if `token` is `oidc:NAME` with a valid name.
     pub(crate) fn keyless_name(&self) -> Option<&str> {
         credential_in(self.token.as_ref()?).filter(|name| pi_auth::declared::access_key(name).is_some())
     }
 
-    /// A valid access key is public. An invalid one may be a misplaced secret key.
+    /// Hides keys and tokens. A valid access key is public; an invalid one may be a secret key.
     pub(super) fn redact(&mut self) {
         hide(&mut self.secret_key);
         if self.keyless_name().is_none() {
@@ -174,7 +174,7 @@ impl User {
 }
 
 impl WithUnknown<User> {
-    /// Replaces the audience and the command, and lists them in `requires`.
+    /// Sets audience and login command. Lists them in `requires`, so no reader ignores them.
     pub(crate) fn set_keyless(&mut self, keyless: Keyless) {
         self.unknown.set_required(&Keyless::FIELDS, &keyless.present_fields());
         self.known.audience = keyless.audience;
@@ -239,7 +239,6 @@ entry!(ClusterEntry { cluster: Cluster }, CLUSTER);
 entry!(ContextEntry { context: Context }, CONTEXT);
 entry!(UserEntry { user: User }, USER);
 
-/// The fields of the entry `name`.
 pub(crate) fn find<'a, E: Entry>(entries: &'a [E], name: &str) -> Option<&'a WithUnknown<E::Known>> {
     entries.iter().find(|entry| entry.name() == name).map(Entry::fields)
 }

@@ -10,7 +10,7 @@ use crate::hidden::Hidden;
 /// Marks a user's `token` as the name of a credential without a key: `oidc:TENANT:NAME`, or
 /// `oidc:ACCESS_KEY`.
 const TOKEN_PREFIX: &str = "oidc:";
-/// Longer than an application ID URI of Entra, and than any audience that Pi derives.
+/// Maximum length of an audience. Fits Microsoft Entra's application ID URIs, and Pi's own.
 const AUDIENCE_BYTES_MAX: usize = 512;
 /// The versions of the protocol that kubectl supports. Pi uses nothing in which they differ.
 const API_VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];

@@ -55,10 +55,10 @@ const RESERVED_WORDS: &[&str] = &[
     "whitelist",
 ];
 
-/// A shorter name is probably an abbreviation of a field that matters, such as `ns` or `ca`.
+/// A shorter unknown name is refused: it probably abbreviates a known field, as `ns` or `ca` do.
 const NAME_BYTES_MIN: usize = 4;
 
-/// A longer name could be a misplaced key or token.
+/// A longer unknown name is refused and not quoted: it could be a misplaced key or token.
 const NAME_BYTES_MAX: usize = 32;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,7 +1,7 @@
 //! Runs a login command, and keeps its token in memory until it expires or a region refuses it.
 //!
 //! A command may wait for a person. So concurrent calls share one run, a run outlives the call that
-//! started it, and a failed one is not repeated immediately. It ends with the last client.
+//! started it, and a failed one is not repeated immediately. Dropping all clients kills it.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::pin::pin;
@@ -47,7 +47,7 @@ pub(super) struct Runner(Mutex<Option<Shared<BoxFuture<'static, Outcome>>>>);
 #[derive(Clone)]
 struct Outcome {
     token: Result<Token, NoToken>,
-    /// By the wall clock, which continues while a laptop sleeps.
+    /// When to run the command again. Wall-clock time, which continues while a laptop sleeps.
     reuse_until_ms: i64,
 }
 
@@ -143,8 +143,8 @@ fn spawn(command: &LoginCommand, gateway: &Gateway, audience: Option<String>) ->
     process.env(DEPTH_VARIABLE, (depth + 1).to_string());
     process.env("KUBERNETES_EXEC_INFO", exec_credential::request(command, gateway, is_interactive));
 
-    // Standard input may hold a password for this program. A kubelet waits until standard error is
-    // closed, so the command's children must not inherit it.
+    // The command must not inherit a non-terminal stdin, which may hold a password for this
+    // program, or stderr: a kubelet waits for its end, and the command's children may keep it open.
     process.stdin(if is_interactive { Stdio::inherit() } else { Stdio::piped() });
     process.stderr(if io::stderr().is_terminal() { Stdio::inherit() } else { Stdio::piped() });
     let mut child = process.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(|cause| {

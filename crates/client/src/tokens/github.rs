@@ -35,6 +35,7 @@ const RENEW_AFTER_PERCENT: u64 = 60;
 /// The token of one audience. It is locked during a request, so that concurrent calls share one.
 type Slot = Arc<tokio::sync::Mutex<Option<Cached>>>;
 
+/// The cached tokens, by audience.
 #[derive(Default)]
 pub(super) struct Github(Mutex<HashMap<String, Slot>>);
 
@@ -68,7 +69,7 @@ impl Github {
 
         let token = retry(|| request(url.clone(), request_token.clone()), deadline, timed_out).await?;
 
-        // The lifetime does not depend on this machine's clock, as `exp` would.
+        // Use the token's lifetime: comparing `exp` would depend on this machine's clock.
         let lifetime_s =
             Unverified::read(token.expose()).and_then(|claims| u32::try_from(claims.lifetime_s?).ok());
         let kept = Duration::from_secs(u64::from(lifetime_s.unwrap_or(0)) * RENEW_AFTER_PERCENT / 100);
