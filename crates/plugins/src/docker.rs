@@ -89,7 +89,7 @@ fn answer(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
     }
 }
 
-/// Lets the caller continue without Pi. A call without a registry remains the caller's error.
+/// Turns a failure into "not found", so that the pull continues. A missing registry stays an error.
 fn not_found(fault: Fault) -> Fault {
     if fault.text() == NO_SERVER { fault } else { Fault::NoCredential(fault.text().to_owned()) }
 }
@@ -141,13 +141,13 @@ async fn store(arguments: &Arguments) -> Result<(), Fault> {
     stored.await.map_err(|fault| Fault::Other(failed(fault)))
 }
 
-/// Podman erases in every helper, and fails the logout on any error, "not found" included. So only
-/// a login that is likely to remain in Pi is an error.
+/// Handles `docker logout`. Podman calls every helper, and fails the logout on any error, even "not
+/// found". So a failure is returned only if Pi had a login for the registry at the last lookup.
 async fn erase(arguments: &Arguments) -> Result<(), Fault> {
     let input = input("`docker logout registry.example.com`").await?;
     let (server, image) = server(&input)?;
 
-    // Without a login secret, Pi cannot have stored this login.
+    // `docker login` stores only in the configured login secret, so without one Pi has no login.
     let configured = arguments.settings().and_then(|settings| {
         let secret = login_secret(&settings)?;
         Ok((settings, secret))

@@ -19,12 +19,12 @@ use pi_runtime::platform::CACHE_IN_HOME;
 use crate::Fault;
 use crate::regions::Wait;
 
-/// After this time, a registry gets one full wait again.
+/// How long an unanswered lookup shortens the later ones. Then the next waits the full time.
 const LIFETIME: Duration = Duration::from_secs(10 * 60);
 const FOUND: &str = "found";
 const UNANSWERED: &str = "unanswered";
 
-/// What is known about one question to Pi.
+/// What is remembered about the last lookup of one registry, or about the last `list`.
 pub(crate) struct Hint {
     /// `None` if the user has no directory for it.
     file: Option<PathBuf>,
@@ -59,7 +59,7 @@ impl Hint {
         let Some(file) = &self.file else { return };
         let word = match outcome {
             Ok(_) if !self.was_found => FOUND,
-            // A brief wait must not renew the hint: a slow link would never get a full wait again.
+            // Only a full wait renews the hint. Otherwise a slow link would never get one again.
             Err(Fault::Unavailable(_)) if self.wait == Wait::Full && !self.is_found_now() => UNANSWERED,
             Err(Fault::NoCredential(_)) => {
                 _ = std::fs::remove_file(file);
@@ -74,7 +74,7 @@ impl Hint {
         _ = std::fs::write(file, word);
     }
 
-    /// A concurrent lookup may have found a credential while this one waited.
+    /// Reads the file again: a concurrent lookup may have found a credential while this one waited.
     fn is_found_now(&self) -> bool {
         Self::at(self.file.clone()).was_found
     }

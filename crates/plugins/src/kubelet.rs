@@ -102,7 +102,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     let regions = Regions::of(&settings, Wait::Full).await?;
     let found = match regions.find(&image).await.and_then(usable) {
         Ok(found) => Some(found).inspect(explain::login),
-        // The image may be public.
+        // An empty response is no error, because the image may be public.
         Err(Fault::NoCredential(why)) => {
             explain::missing(&why, &regions).await;
             None
@@ -114,7 +114,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     json(&response(request.api_version, &image, found, cache_max, now))
 }
 
-/// A response has no field for an identity token.
+/// Rejects an identity token (Docker's OAuth token), for which the kubelet's protocol has no field.
 fn usable(found: ImageLogin) -> Result<ImageLogin, Fault> {
     if found.username != IDENTITY_TOKEN_USER {
         return Ok(found);
@@ -156,7 +156,7 @@ fn response(
     let left = end.map(|end| Duration::from_millis(end.try_into().unwrap_or(0)).saturating_sub(now));
     let cache = left.map_or(cache_max, |left| left.min(cache_max));
 
-    // The key is the image's host, because the kubelet may not recognize the payload's spelling.
+    // Key the login by the image's host: the kubelet may not match the address in the secret.
     let credential = |found: ImageLogin| Credential { username: found.username, password: found.password };
     let auth = found.map(|found| (image.host().to_owned(), credential(found)));
     Response {

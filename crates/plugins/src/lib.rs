@@ -73,11 +73,11 @@ impl From<Error> for Fault {
     fn from(error: Error) -> Self {
         let text = pi_client::explain::text(&error, Some("Run the same command again"));
         match (&error, error.reason()) {
-            // No region is at fault, so another one would not help.
+            // The token issuer has failed, not the region, so another region would not help.
             _ if error.lacks_token() => Self::Other(text),
             (Error::Unavailable(_), _) | (_, Some(reason::NOT_BOOTSTRAPPED)) => Self::Unavailable(text),
             (_, Some(reason::NO_CREDENTIAL_FOR_IMAGE | reason::SECRET_NOT_FOUND)) => Self::NoCredential(text),
-            // Only regions of 0.2.0 answer this.
+            // Only regions of 0.2.0 return this. Later ones choose one of the matching secrets.
             (_, Some(reason::SEVERAL_CREDENTIALS_FOR_IMAGE)) => {
                 Self::Other(format!("{text}. Set PI_PULL_SECRETS=NAME to choose a secret"))
             }

@@ -69,7 +69,7 @@ pub(crate) async fn store(
     });
     let changed = changed.await?;
 
-    // The region would warn of an overlap that a personal login has on purpose.
+    // A personal login overlaps with another secret on purpose, so skip the region's warnings.
     if !is_personal {
         changed.into_iter().flat_map(|it| it.warnings).for_each(warn);
     }
@@ -84,7 +84,7 @@ async fn is_served_by_another(
 ) -> Result<bool, Fault> {
     match region.search(registry, &[]).await {
         Ok(found) if found.secret == own.as_str() => Ok(false),
-        // A region of 0.2.0 returns no credential at all once two secrets match.
+        // Only 0.2.0 gives no reason. Such a region returns no login once two secrets match.
         Ok(found) if found.reason.is_empty() => Err(Fault::other(format!(
             "secret {} already has a login for this registry. Region {} runs an old version, in which \
              pulls fail if two secrets match the same registry. Upgrade the region to 0.3.0, then log in \
@@ -150,7 +150,7 @@ async fn history(region: &Region, secret: &SecretName) -> Result<Option<ListVers
 }
 
 /// Reads, edits and writes back the login secret. `edit` also gets the secret's metadata, and
-/// decides about the earlier payloads. Both return `None` if there is nothing to change.
+/// decides about the earlier payloads. If it returns `None`, so does this, and nothing changes.
 async fn change(
     region: &Region,
     secret: &SecretName,

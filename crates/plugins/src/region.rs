@@ -57,15 +57,15 @@ impl Region {
         CallOptions { deadline: Some(left.max(Duration::from_millis(1))), ..CallOptions::default() }
     }
 
-    /// Returns when a gateway reports that it knows no leader of this region. A request would wait
-    /// for an election instead.
+    /// Returns once a gateway reports twice in a row that the region has no leader. That shows an
+    /// outage sooner than a request, which would wait for an election.
     pub(crate) async fn reported_unavailable(&self) -> Fault {
         let is_listed_unavailable = async || {
             let listed = self.client.list_regions(self.call_options()).await.unwrap_or_default();
             listed.iter().any(|region| region.name == self.name && !region.available)
         };
 
-        // A single report may be from a gateway that has just paused.
+        // One report is not enough: a gateway that was just paused may not know the leader yet.
         let mut was_unavailable = is_listed_unavailable().await;
         loop {
             tokio::time::sleep(POLL_EVERY).await;
@@ -115,7 +115,7 @@ impl Region {
         }
     }
 
-    /// Lets the region choose among `secrets`, or without any among all of the namespace.
+    /// Lets the region choose a login from `secrets`, or from the whole namespace if that is empty.
     pub(crate) async fn search(
         &self,
         image: &ImageName,

@@ -20,15 +20,15 @@ use tokio::time::{Instant, sleep_until};
 use crate::region::{ImageLogin, Region};
 use crate::{Fault, IO_TIMEOUT, warn};
 
-/// The time that a brief lookup gives each region. It suffices for a healthy one, even behind two
-/// silent gateways.
+/// The time for each region with [`Wait::Brief`]. It suffices for a healthy region, even if the
+/// first two gateways do not answer.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
-/// The least time for a region that is asked again, even if that passes the deadline. It fits
-/// between `IO_TIMEOUT` and `RUN_TIMEOUT`.
+/// The least time for a request of [`Round::Again`], even beyond the deadline. It is shorter than
+/// the gap between `IO_TIMEOUT` and `RUN_TIMEOUT`.
 const AGAIN_MIN: Duration = Duration::from_millis(400);
 
-/// A region that had less time than this is not known to be unavailable: it may only be far away.
+/// A second request that times out in less than this proves no outage: the region may be far away.
 const FAIR_TIME: Duration = Duration::from_millis(750);
 
 /// How long to wait for Pi.
@@ -59,7 +59,7 @@ impl Regions {
         let cluster = anonymous.discover_name(settings, time).await?;
         let client = anonymous.with_credential(settings.credential(&cluster)?);
 
-        // Only the last region is worth waiting for when the gateway reports it as down.
+        // Skip a region that the gateway reports as down. Wait only for the last, with no fallback.
         let mut regions = Vec::new();
         for (index, name) in names.iter().enumerate() {
             let is_last = index + 1 == names.len();
@@ -138,13 +138,13 @@ fn extended(deadline: Instant) -> Instant {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     First,
-    /// A later region has answered.
+    /// The second request, sent after a later region has answered, to confirm the outage.
     Again,
 }
 
 /// What is known about a region that was asked.
 enum State<T> {
-    /// The request of this round is open. One of the first round may be open beside it.
+    /// The request of this round is pending. With `Again`, the first one may be pending too.
     Waiting(Round),
     Unavailable(Fault),
     Answered(Result<T, Fault>),
@@ -213,7 +213,7 @@ async fn in_order<T>(
     }
 }
 
-/// The first answer. A fault also has the causes for which the regions before it are unavailable.
+/// The first answer. If it is an error, its text includes why the earlier regions are unavailable.
 fn conclude<T>(states: Vec<State<T>>) -> Result<T, Fault> {
     let outcomes = states.into_iter().filter_map(|state| match state {
         State::Waiting(_) => None,
