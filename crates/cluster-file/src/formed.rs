@@ -1,4 +1,4 @@
-//! The record `formed/REGION`: the region exists, and these nodes have its data.
+//! The file `formed/REGION`, which records that a region exists, and which nodes have its data.
 //!
 //! `pi cluster form` and `apply` write it. With it, `pi-region generate` can compare an edited
 //! cluster file with the region without asking the region.
@@ -43,7 +43,7 @@ impl Record {
     pub fn read(path: &Path) -> io::Result<Option<Self>> {
         match files::read_text(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            // A record of 0.4.0 is one sentence.
+            // Release 0.4.0 wrote a sentence instead of TOML, which counts as an empty record.
             read => Ok(Some(toml::from_str(&read?).unwrap_or_default())),
         }
     }
@@ -68,8 +68,8 @@ impl Record {
         nodes
     }
 
-    /// The unlisted nodes that gateways need as seeds. They need none if the file lists most
-    /// voters, because one of those runs whenever the region does.
+    /// The recorded nodes that the cluster file lacks, but whose addresses gateways need to find
+    /// the region. Empty if the file lists most voters: one of those runs whenever the region does.
     pub fn extra_seeds(&self, file: &Region) -> Vec<&Voter> {
         let listed = file.voters();
         let is_found = |set: &[Voter]| {

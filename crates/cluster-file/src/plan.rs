@@ -31,7 +31,7 @@ pub struct Observed {
     pub leader: u64,
     /// The id that the region would reserve next.
     pub next_id: u64,
-    /// Ids that can no longer join. Only those of the file's nodes are needed.
+    /// Ids of nodes that have left, which cannot join again. Only those in the file are needed.
     pub used: BTreeSet<u64>,
 }
 
@@ -110,7 +110,7 @@ pub fn next(file: &Region, seen: &Observed) -> Result<Option<Change>, Refusal> {
         return Ok(Some(Change::Remove(*id)));
     }
 
-    // A new node at a member's address can only replace that member, so such pairs come first.
+    // A new node that has a leaving member's address must replace that member. Add it first.
     let predecessor =
         |node: &Node| leaving.iter().find(|(_, old)| old.shares_an_address(node)).map(|it| it.0);
     let first_leaving = leaving.first().map(|(id, _)| *id);
@@ -123,9 +123,9 @@ pub fn next(file: &Region, seen: &Observed) -> Result<Option<Change>, Refusal> {
         return Ok(Some(Change::Reserve));
     }
 
-    // A region grows to the file's size before it exchanges voters. Otherwise runs with different
-    // files could take turns at reducing it. An only voter cannot be exchanged, because it must
-    // first hand leadership to another one.
+    // Grow to the file's size before exchanging voters. Otherwise concurrent runs with different
+    // files could shrink the region in turns. A sole voter is never exchanged in one step, because
+    // it must first hand leadership to another voter.
     let spare = if seen.voters().len() >= file.nodes.len().max(2) { first_leaving } else { None };
     Ok(Some(Change::Add { id, replaces: predecessor(node).or(spare) }))
 }

@@ -1,4 +1,4 @@
-//! How far each seal key or CA has come in its life, and the rule that none goes back (adr/0024).
+//! The stage of each seal key or CA in a rotation, and the rule that none goes back (adr/0024).
 //!
 //! `pi-region install` applies the rule to a machine, and `pi cluster rollout` to a Helm release.
 //! The chart's `_helpers.tpl` repeats it for the checks that Helm and the API server run.
@@ -32,11 +32,11 @@ pub enum Stage {
 pub struct Stages(pub BTreeMap<String, Stage>);
 
 impl Stages {
-    /// The stages of a server with the keys `held`, the active one first. `self` is what was known
-    /// before.
+    /// The stages for a server that has the keys `held`, the active one first. `self` has the
+    /// earlier stages. A key that was in use and is no longer held becomes retired.
     #[must_use]
     pub fn holding(&self, held: &[String]) -> Self {
-        // A server that has lost its file has not retired the keys in it.
+        // If `held` is empty, the server has lost its key file, which retires no key.
         let has_ended = |stage| stage == Retired || !held.is_empty() && !matches!(stage, Spare | New);
         let ended = self.0.iter().filter(|(_, stage)| has_ended(**stage));
         let mut stages: BTreeMap<_, _> = ended.map(|(id, _)| (id.clone(), Retired)).collect();
@@ -52,7 +52,7 @@ impl Stages {
         Self(stages)
     }
 
-    /// Adds what `later` knows.
+    /// Overwrites the stages with those of `later`, except `Spare`, which says nothing about order.
     #[must_use]
     pub fn updated(mut self, later: &Self) -> Self {
         self.0.extend(later.0.clone().into_iter().filter(|(_, stage)| *stage != Spare));
@@ -68,7 +68,7 @@ impl Stages {
     /// names the keys.
     pub fn undone_by(&self, next: &Self, kind: &str) -> Option<String> {
         let active = self.0.iter().find(|(_, stage)| **stage == Active).map(|(id, _)| id);
-        // `next` comes from a later rotation, however many steps are between them.
+        // If `next` has replaced our active key, it is from a later rotation and undoes nothing.
         if active.is_some_and(|id| matches!(next.get(id), Some(Replaced | Retired | Restored))) {
             return None;
         }

@@ -15,12 +15,11 @@ use toml::Table;
 use crate::ports::{CLIENT_PORT, GATEWAY_MONITOR_PORT, GATEWAY_PORT, NODE_MONITOR_PORT, RAFT_PORT};
 use crate::{Cluster, Gateway, Host, Kubernetes, Node, Region, kubernetes};
 
-/// Five years. Certificates cannot be revoked, so a leaked key needs a new CA whatever its
-/// lifetime.
+/// Five years. A short lifetime would gain little: without revocation, a leaked key needs a new CA.
 const CERTIFICATE_DAYS: u32 = 1_825;
-/// The lifetime of a new CA.
+/// The lifetime of a new CA, which no certificate can exceed.
 const CERTIFICATE_DAYS_MAX: u64 = 3_650;
-/// A region refuses more members.
+/// The maximum number of members that a region accepts.
 const NODES_MAX: usize = 9;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -215,7 +214,7 @@ fn node_id(text: &str) -> Option<u64> {
     id.try_into().ok()
 }
 
-/// Reports each server that listens on an address of an earlier one, or twice on its own.
+/// Reports each server with a listen address that an earlier server, or it itself, already uses.
 fn check_addresses(cluster: &Cluster, problems: &mut Problems) {
     let gateways = cluster.gateways.iter().enumerate();
     let gateways =
