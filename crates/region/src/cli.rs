@@ -121,7 +121,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         node::serve(config, shutdown).await
     })
     .inspect_err(|_| {
-        // The storage's errors name the single commands.
+        // Storage errors suggest commands for a manual setup, which do not fit a cluster file.
         if setup != Setup::SingleCommands {
             eprintln!(
                 "note: this node comes from a cluster file. If it needs other settings or a replacement, edit \

@@ -11,7 +11,7 @@
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
 //! - **Invariant:** `install` never removes the key that a node encrypts with.
-//! - **Invariant:** `install` takes no seal key or CA back to an earlier stage (`stages.rs`).
+//! - **Invariant:** `install` never undoes a step in the rotation of a key or CA (`stages.rs`).
 
 pub(crate) mod bundle;
 mod certificates;

@@ -1,7 +1,7 @@
 //! Reads what a backup holds, and lists for the operator what a restore brings back.
 //!
-//! A backup knows nothing of later changes. The list therefore has everything that a later
-//! revocation or purge may have removed, and the commands that review it.
+//! A restore undoes later revocations and purges, and the backup cannot show which. So the list has
+//! all valid credentials, each tenant's payload counts, and the commands to review them.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind};

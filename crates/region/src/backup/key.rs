@@ -1,4 +1,4 @@
-//! Checks whether a key file or a KMS opens the seeds of a backup, and so its payloads.
+//! Checks whether a key file or a KMS decrypts a backup's *seeds*, from which payload keys derive.
 
 use pi_node::parsers::wrapped;
 use pi_seal::SystemRandom;
@@ -9,7 +9,7 @@ use pi_state::query::{Seed, Seeds};
 /// Why a key was not shown to open a backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The provider works, but lacks the key.
+    /// The key file or the KMS works, but lacks the key.
     #[error("the key cannot open {unreadable} of the backup's {payloads} payload(s): {cause}")]
     Wrong { unreadable: u64, payloads: u64, cause: String },
     /// The key file cannot be read, or the KMS is down. The key may still be right.
@@ -17,7 +17,7 @@ pub(crate) enum Error {
     Unavailable(String),
 }
 
-/// Unwraps the active seed and every seed that has payloads. Blocks.
+/// Decrypts (unwraps) the active seed and every seed that has payloads. Blocks.
 pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
     let runtime = pi_runtime::build(Some(1)).map_err(|error| Error::Unavailable(error.to_string()))?;
     runtime.block_on(async {
@@ -38,7 +38,7 @@ pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> 
                     unreadable += seed.payloads;
                     wrong.get_or_insert(cause);
                 }
-                // An outage does not cancel an earlier refusal.
+                // The provider is down now, but an earlier seed has already shown a wrong key.
                 Err(_) if wrong.is_some() => break,
                 Err(error) => return Err(Error::Unavailable(error.to_string())),
             }
@@ -55,8 +55,8 @@ async fn refusal(kms: &dyn Kms, seed: &Seed) -> Result<Option<String>, kms::Erro
 
     match kms::unwrap_seed(kms, &wrapped).await {
         Ok(_) => Ok(None),
-        // A plugin reports a wrong key like an outage. If it can wrap and unwrap a new seed, and
-        // then still fails for this one, the key is the cause.
+        // A KMS plugin reports a wrong key like an outage. If it can wrap and unwrap a new seed,
+        // and then still fails for this one, the key is the cause.
         Err(kms::Error::Unavailable { .. }) => {
             kms::new_seed(kms, &SystemRandom, 0).await?;
             let refused = kms::unwrap_seed(kms, &wrapped).await.err();

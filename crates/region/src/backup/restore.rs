@@ -1,8 +1,8 @@
 //! `pi-region restore`: creates a data directory and a new Raft group from a backup.
 //!
-//! The region keeps its name and everything else that sealed payloads are bound to. The group gets
-//! a new id, so nodes of the old group are refused. Revisions continue above any that the old group
-//! can have issued.
+//! The cluster and the region keep their names, without which payloads do not decrypt. The group
+//! gets a new id, so nodes of the old group are refused. Revisions continue above any that the old
+//! group can have issued.
 //!
 //! **Invariant:** the data of a node that has joined a group is never replaced, so a repeated
 //! command cannot undo a running region.
@@ -52,7 +52,7 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
     let contents = Contents::read(path)?;
     let about = &contents.about;
 
-    // Sealed payloads are bound to both names, and would not decrypt under others.
+    // Payloads are encrypted with the cluster's and the region's name, and need both to decrypt.
     let manifest = &about.manifest;
     let Identity { cluster, region, .. } = &config.identity;
     ensure!(
@@ -77,7 +77,7 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
         return Ok(format!("would restore {about}\n{comes_back}nothing was changed (dry run)\n"));
     }
 
-    // A member is refused first, because the other refusals advise stopping nodes.
+    // Check this first: the later errors advise stopping nodes, which would harm a live region.
     check_not_joined(config)?;
     super::check_new_group(config, before)?;
     check_key(config, &contents, options)?;
@@ -86,11 +86,11 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
     if !dir.join(MARKER_FILE).exists() {
         config.format_data_dir(&config.new_marker())?;
     }
-    // The marker keeps nodes off the directory until the new group is complete.
+    // This marks the directory, so that no node starts on it until the new Raft group is complete.
     let store = RocksStore::begin_restore(dir, &expected, new_group())?;
     fill(&store, path)?;
 
-    // This node joins with its store and its configured addresses.
+    // This node's entry has the id of its new store, and its configured addresses.
     members.insert(config.identity.node_id, Member { store: store.id(), ..config.member.clone() });
     let store = Arc::new(store);
     rebootstrap::run(store.clone(), config.identity.node_id, members.clone())
@@ -138,7 +138,7 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
     Ok(())
 }
 
-/// A new group id. As a UUIDv7 it sorts after the earlier ones.
+/// A new Raft group id. As a UUIDv7 it sorts after the earlier ones.
 pub(super) fn new_group() -> GroupId {
     GroupId::from_bytes(Uuid::now_v7().into_bytes())
 }
@@ -151,7 +151,8 @@ fn former_voters(before: &Membership, me: NodeId) -> anyhow::Result<BTreeMap<Nod
          nodes {voters:?}. To make node {me} the region's only member instead, add --alone"
     );
     let nodes = before.nodes().filter(|(id, _)| voters.contains(id));
-    // The other nodes get new stores too. They get their votes back in `members::stores`.
+    // The other nodes get new stores with unknown ids. `members/stores.rs` in `pi-node` gives them
+    // their votes back.
     Ok(nodes.map(|(id, member)| (*id, Member { store: StoreId::UNKNOWN, ..member.clone() })).collect())
 }
 

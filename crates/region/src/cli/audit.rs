@@ -111,14 +111,14 @@ fn verify(config: Option<&Path>, dir: Option<PathBuf>, heads: Option<&Path>) -> 
         (None, None) => Vec::new(),
     };
     if let Some(config) = &config {
-        // `pi_audit::verify` cannot filter by node if the trail has no records.
+        // Keep only this node's hashes. In an empty trail, `verify` cannot find the node's id.
         anchors.retain(|anchor| anchor.node == config.identity.node_id);
     }
     let report = pi_audit::verify(&dir, &anchors).context("the audit trail failed verification")?;
     Ok(describe(&dir, &report, &anchors))
 }
 
-/// The audit heads of all nodes, as stored in this node's state.
+/// Each node's latest audit hash that was committed to the Raft log, read from this node's state.
 fn own_heads(config: &Checked) -> anyhow::Result<Vec<Anchor>> {
     let dir = &config.plain.data_dir;
     let state = RocksStore::read_only(dir, &config.expected_marker())

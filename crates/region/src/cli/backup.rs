@@ -1,5 +1,4 @@
-//! The arguments of `pi-region backup`, `restore` and `recover`. `operations::backup` does the
-//! work.
+//! The arguments of `pi-region backup`, `restore` and `recover`. `crate::backup` does the work.
 
 use std::path::{Path, PathBuf};
 
@@ -87,7 +86,7 @@ impl Restore {
             return restore::restore(&config, &self.backup, options);
         }
 
-        // A member's pod has no writable directory for the copy, whose error would hide this one.
+        // Check before copying: in a member's pod the copy fails, which would hide this error.
         if !self.dry_run {
             restore::check_not_joined(&config)?;
         }

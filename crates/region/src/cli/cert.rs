@@ -143,7 +143,7 @@ impl Issue {
         let uri = uri(ca.cluster());
         let identity: PeerIdentity =
             uri.parse().with_context(|| format!("{uri} is not a valid node or gateway identity"))?;
-        // With this name, the certificate also serves the monitoring listener.
+        // Prometheus verifies this name, so the certificate can also serve the monitoring listener.
         let names = [&self.names[..], &[pki::MONITOR_NAME.to_owned()]].concat();
         let issued = pki::issue(&ca, &identity, &names, self.validity())?;
         self.write(&issued, stem, &uri, ["tls.certificate", "tls.key"])

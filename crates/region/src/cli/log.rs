@@ -2,8 +2,8 @@
 
 use pi_runtime::telemetry::Log;
 
-/// The targets that released filters may name, and the node's targets for them. The first match
-/// counts.
+/// Log targets of earlier releases, which filters may still name, and the current target for each.
+/// The first match counts.
 const ALIASES: [(&str, &str); 4] = [
     ("pi_region::machines::pods", "pi_node::pods::service"),
     ("pi_region::machines", "pi_node::pods"),
@@ -11,7 +11,7 @@ const ALIASES: [(&str, &str); 4] = [
     ("pi_region", "pi_node"),
 ];
 
-/// The section, with the node's targets added to its filter, or to that of `PI_LOG`.
+/// `log` with the current targets added to its filter. Without a filter, that of `PI_LOG` is used.
 pub(super) fn with_node_targets(log: &Log) -> Log {
     let filter = log.level.clone().or_else(|| std::env::var("PI_LOG").ok()).unwrap_or_default();
     let added: Vec<_> = filter.split(',').filter_map(for_node).collect();

@@ -16,16 +16,16 @@ use super::disk::Stamp;
 
 /// The first line of a machine's file.
 pub(crate) const STAMP: Stamp = Stamp("Contains private keys. For `pi-region install`; do not edit.");
-/// Starts each generated path of a configuration, and stands for the root directory.
+/// A placeholder at the start of generated paths. `install` replaces it with the root directory.
 pub(crate) const ROOT: &str = "$ROOT";
-/// The CA certificates among a server's files.
+/// The name of a server's file with the CA certificates.
 pub(crate) const CA_FILE: &str = "ca.crt";
-/// The seal keys among a node's files.
+/// The file with a node's seal keys, which protect the region's encryption seeds.
 pub(crate) const SEAL_FILE: &str = "seal.keys";
-/// The key of the audit trail's names among a node's files.
+/// The file with the key that hashes secret names in a node's audit trail.
 pub(crate) const NAMES_KEY_FILE: &str = "audit-names.key";
-/// The number among a server's files that rises whenever its machine's file changes. It is for
-/// `install` of 0.5.0, which refuses a file without it.
+/// A file with a number that rises whenever the machine's file changes. It is for `install` of
+/// 0.5.0, which refuses a machine's file without it.
 pub(crate) const SERIAL_FILE: &str = "serial";
 
 /// The servers of one machine.
@@ -80,7 +80,7 @@ impl Program {
 
 impl Bundle {
     /// The text of the machine's file, which replaces the text `old`. A change raises the serial to
-    /// the current time, so the order also holds if the old file is lost.
+    /// at least the current time, so that it also rises if the old file is lost.
     pub(crate) fn into_text(mut self, old: &str) -> Result<String> {
         let last = Self::parse(old).ok().and_then(|old| old.servers.first().map(Server::serial)).unwrap_or(0);
         let text = self.text_with_serial(last)?;

@@ -28,7 +28,7 @@ pub(super) struct Certificates {
     /// The validity of a certificate that is issued now. It never extends beyond the CA's.
     validity: Validity,
     renews_all: bool,
-    /// When the first of the certificates expires that are due, but were kept for lack of the key.
+    /// The earliest expiry of the certificates that were not renewed because the CA key is missing.
     first_unrenewed: Option<SystemTime>,
 }
 
@@ -174,8 +174,8 @@ impl Certificates {
     }
 }
 
-/// Makes the CAs in `path` valid from now, if a clock that was ahead created them. They keep their
-/// keys and their expiry, so a wrong clock does no harm here. Returns one line for each.
+/// Reissues the CAs in `path` that are not valid yet, because a fast clock dated them. They keep
+/// their keys and expiry, so this is harmless if our clock is wrong. Returns one line for each.
 fn backdate_cas(cluster: &ClusterName, path: &Path, keys: [&Path; 2]) -> Result<Vec<String>> {
     let (text, now) = (disk::read(path)?, SystemTime::now());
     let mut lines = Vec::new();

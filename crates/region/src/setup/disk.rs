@@ -42,7 +42,7 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Gives a new file its owner.
+/// A callback that makes the server's user the owner of a new file.
 pub(super) type HandOver<'a> = dyn Fn(&Path) -> io::Result<()> + 'a;
 
 /// Whether a file holds a key.
@@ -70,7 +70,7 @@ pub(super) fn write_with(
     hand_over: &HandOver<'_>,
 ) -> Result<bool> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
-        // Git's rules may have changed.
+        // Even for an unchanged key, check that Git still ignores it: the rules may have changed.
         if content == Content::Key {
             git::keep_out(path);
         }

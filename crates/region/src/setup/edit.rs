@@ -1,7 +1,8 @@
 //! Compares an edited cluster file with the regions that exist, as their [`Record`]s and the
 //! machines' previous files describe them.
 //!
-//! **Invariant:** the gateways' seeds lead to a region before, during and after `pi cluster apply`.
+//! **Invariant:** the gateways' `seeds`, the node addresses at which they look for a region, reach
+//! that region before, during and after `pi cluster apply`.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +25,7 @@ pub(super) struct Edit<'a> {
     formed: Vec<Formed<'a>>,
 }
 
-/// A region that has a record.
+/// A region that was created (formed), as its [`Record`] in the directory `formed` shows.
 struct Formed<'a> {
     region: &'a Region,
     path: PathBuf,
@@ -57,12 +58,12 @@ impl<'a> Edit<'a> {
         Ok(Self { file, cluster, formed })
     }
 
-    /// The file's nodes, and the earlier ones without which a gateway could miss their region.
+    /// The addresses of the file's nodes, and of earlier nodes that may still be the only ones up.
     pub(super) fn seeds(&self) -> Seeds {
         let mut seeds: Seeds =
             self.cluster.regions.values().map(|it| (it.name.clone(), it.seeds())).collect();
 
-        // The chart's Jobs cannot update a record. They refuse to replace most nodes instead.
+        // Skip Kubernetes: Helm's Jobs cannot update a record, and refuse to replace most nodes.
         for Formed { region, record, .. } in self.formed.iter().filter(|it| it.region.kubernetes.is_none()) {
             for Voter { client_address, .. } in record.extra_seeds(region) {
                 if !seeds.values().any(|known| known.contains(client_address)) {
@@ -91,7 +92,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Saves the nodes that only the machines' previous files name, before those are replaced.
+    /// Writes the voters that were read from `hosts/` to the records, before `hosts/` is rewritten.
     pub(super) fn save_records(&self) -> Result<()> {
         for Formed { path, record, .. } in
             self.formed.iter().filter(|it| it.record.voters != it.region.voters())
@@ -101,6 +102,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
+    /// Refuses another `seal.provider`, which could not decrypt the region's secrets.
     fn check_provider(&self, Formed { region, previous, .. }: &Formed<'_>) -> Result<()> {
         let before: Vec<_> = previous.iter().filter_map(|config| text(config, "seal.provider")).collect();
         let Some(first) = before.first() else { return Ok(()) };
@@ -116,7 +118,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Nodes look for each other at their recorded addresses, which only a majority can change.
+    /// Refuses to move so many nodes that no majority is left to record their new addresses.
     fn check_addresses(&self, Formed { region, record, .. }: &Formed<'_>) -> Result<()> {
         let listed = region.voters();
         let moved =
@@ -137,7 +139,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// The `new` nodes can only get the data from a majority of the present ones.
+    /// Refuses `new` nodes that take over so many machines that no majority is left to copy from.
     fn check_machines(&self, Formed { region, record, path, .. }: &Formed<'_>, new: &[u64]) -> Result<()> {
         if region.kubernetes.is_some() || new.is_empty() {
             return Ok(());
@@ -169,7 +171,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Asks the region whether these nodes have left it. `pi-region recover` updates no record.
+    /// Asks the region whether these nodes have left. The record may be outdated by a recovery.
     fn runs_without(&self, region: &Region, nodes: &[u64]) -> bool {
         let stays = |id: &u64| region.nodes.contains_key(id) && !nodes.contains(id);
         running::members(self.file, self.cluster, &region.name)

@@ -1,8 +1,8 @@
 //! `pi-region generate`: checks the cluster file, completes the directory `keys`, and writes each
 //! machine's file.
 //!
-//! Except for the serial of a changed machine's file, the output depends only on the cluster file,
-//! `keys` and `formed`. A second run changes no byte.
+//! Except for a serial number in a changed machine's file, the output depends only on the cluster
+//! file and the directories `keys` and `formed` (the existing regions). A rerun changes no byte.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -37,6 +37,7 @@ pub(crate) struct Options<'a> {
     pub creates_keys: bool,
     pub import: Option<&'a Path>,
     pub ca_key: Option<&'a Path>,
+    /// Whether certificates are renewed even if they are not due.
     pub renews_all: bool,
     /// The nodes that may be formatted again.
     pub format: &'a [NodeChoice],
@@ -107,7 +108,7 @@ pub(super) struct Directory<'a> {
     pub file: &'a Path,
     pub cluster: Cluster,
     pub keys: Keys,
-    /// The regions whose provider is a key file.
+    /// The regions whose encryption seeds are protected by a key file (*seal keys*), not by a KMS.
     pub sealed_by_file: Vec<RegionName>,
 }
 
@@ -146,8 +147,7 @@ impl<'a> Directory<'a> {
         }
         let certificates = Certificates::open(cluster, keys, options.ca_key, options.renews_all)?;
 
-        // Seal keys come first. After an interruption, a region with a recorded node would get
-        // none.
+        // Create seal keys first. If a run stops after recording a node, no later run creates them.
         for region in sealed_by_file {
             keys.seal_keys(region)?;
         }
@@ -179,7 +179,7 @@ impl<'a> Directory<'a> {
         Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
     }
 
-    /// The commands that bring the files to the servers. `install` is that verb with its options.
+    /// The commands that copy the files to the servers. `install` is the subcommand with options.
     pub(super) fn next_steps(&self, install: &str) -> String {
         if let Some(release) = Release::of(&self.cluster) {
             return release.next_steps(self.dir());
@@ -190,7 +190,7 @@ impl<'a> Directory<'a> {
     }
 }
 
-/// A machine has one unit and one configuration for each program.
+/// Refuses two nodes or two gateways on a machine, which has one systemd unit for each program.
 fn check_hosts(file: &Path, cluster: &Cluster) -> Result<()> {
     let gateways = cluster.gateways.iter().map(|gateway| (&gateway.host, "gateway"));
     let nodes = cluster.regions.values().flat_map(|it| it.nodes.values()).map(|node| (&node.host, "node"));
@@ -203,7 +203,7 @@ fn check_hosts(file: &Path, cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Validates every server's settings. Returns the regions whose provider is a key file.
+/// Validates every server's settings. Returns the regions that use a key file and not a KMS.
 fn check_settings(file: &Path, cluster: &Cluster, seeds: &servers::Seeds) -> Result<Vec<RegionName>> {
     for gateway in &cluster.gateways {
         servers::gateway(file, cluster, seeds, gateway, "gateway")?;
@@ -235,7 +235,7 @@ fn check_keys(
     let create = format!("`pi-region generate {} --new`", file.display());
     let ca = keys.ca().certificate;
 
-    // A clone of the Git repository has the records, but no keys.
+    // A fresh Git clone has `formed/` but no keys. New keys would not fit the existing region.
     for region in cluster.regions.values() {
         let record = region.formed_record(file);
         ensure!(
@@ -286,7 +286,7 @@ struct Generator<'a> {
     keys: &'a Keys,
     seeds: servers::Seeds,
     certificates: Certificates,
-    /// The record of the CAs' stages.
+    /// The stage of each CA in its rotation, as the TOML file that every server gets.
     ca_stages: String,
 }
 
@@ -380,9 +380,9 @@ fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
     Ok(())
 }
 
-/// The cluster file belongs in Git, and the keys next to it do not.
+/// Adds the keys to `.gitignore`, because they lie next to the cluster file, which belongs in Git.
 fn ignore_in_git(file: &Path, cluster: &Cluster) -> Result<()> {
-    // These rules also hold in a repository that is created later.
+    // Add the rules even outside a repository, because one may be created later.
     let dir = files::parent_dir(file);
     for rule in IGNORED {
         git::add_rule(dir, rule)?;

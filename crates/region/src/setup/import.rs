@@ -1,5 +1,5 @@
-//! `generate --import`: copies the keys of a running cluster that was set up with the single
-//! commands, or whose directory `keys` is lost.
+//! `generate --import`: copies the keys of a running cluster that was set up without a cluster
+//! file, or whose directory `keys` is lost.
 //!
 //! The source may have `ca/`, `root.yaml` and `seal.keys`, and a directory for each machine with
 //! the files of its `/etc`, such as `node-1/pi-region/` and `gateway/pi-gateway/`. The certificates
@@ -27,7 +27,7 @@ type Copies = Vec<(PathBuf, PathBuf)>;
 
 /// What the cluster needs besides its CA's certificate.
 pub(super) struct Needs<'a> {
-    /// The regions whose provider is a key file.
+    /// The regions that encrypt with a key file (`seal.keys`), not with a KMS.
     pub sealed_by_file: &'a [RegionName],
     /// The CA's key, if it is offline.
     pub ca_key: Option<&'a Path>,
@@ -82,7 +82,7 @@ pub(super) fn run(from: &Path, cluster: &Cluster, keys: &Keys, needs: &Needs<'_>
         lacking.join(", ")
     );
 
-    // Every node of the file may have run. Recording that first makes an interruption safe.
+    // An imported node may have data, so first forbid formatting it. An interruption is then safe.
     disk::create_dir(&keys.dir)?;
     for region in cluster.regions.values() {
         for id in region.nodes.keys() {
@@ -154,13 +154,13 @@ fn region_copies(
     };
     copies.extend(seal.map(|source| (source, keys.seal(&region.name))));
 
-    // Nodes may have keys of their own for their audit trails, which `install` keeps.
+    // Take the first node's key for audit names. If another's differs, `install` keeps that one.
     let names = at_top(NAMES_KEY_FILE).or_else(|| Some(nodes.first()?.join(NAMES_KEY_FILE)));
     copies.extend(names.map(|source| (source, keys.names_key(&region.name))));
     Ok(copies)
 }
 
-/// Finds a file that all nodes should share. One that missed a rotation must not be the source.
+/// Finds a file that all nodes share. Fails if the copies differ: a node has missed a rotation.
 fn shared_file(nodes: &[PathBuf], name: &str) -> Result<Option<PathBuf>> {
     let mut paths = nodes.iter().map(|dir| dir.join(name)).filter(|path| path.exists());
     let Some(first) = paths.next() else { return Ok(None) };

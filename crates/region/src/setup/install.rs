@@ -1,4 +1,4 @@
-//! `pi-region install`: puts a machine's file in place. [`Machine`] handles owners and services.
+//! `pi-region install`: installs the keys and configurations in a machine's file from `generate`.
 //!
 //! All [`checks`] run before the first change. The configuration is written last, so that an
 //! interrupted run can be repeated. [`report`] names what changes.
@@ -22,14 +22,15 @@ use super::stages::is_record;
 
 /// The first line of an installed configuration.
 pub(super) const STAMP: Stamp = Stamp("Written by `pi-region install`. Change the cluster file instead.");
-/// The file in a node's key directory that names the last `format_until` that this machine used.
+/// A file in a node's key directory that records the last permission to format (`format_until`)
+/// that was used here. Each permission is used once, so a lost disk is not formatted silently.
 const FORMATTED_FILE: &str = "formatted";
 /// The file that a formatted data directory has.
 pub(crate) const MARKER_FILE: &str = "marker.json";
 /// The keys and sections that a gateway applies at SIGHUP.
 const GATEWAY_RELOADED: &[&str] = &["log.level", "regions"];
-/// The file in a server's key directory with a [`Machine::run_id`] in its first line, followed by
-/// the settings that changed during that run.
+/// A file in a server's key directory with the settings that wait for a restart. Its first line is
+/// the [`Machine::run_id`] of the process that lacks them.
 const RESTART_FILE: &str = "needs-restart";
 /// The directories that `pi-region.service` makes writable.
 const UNIT_DIRS: [&str; 2] = ["var/lib/pi-region", "var/backups/pi-region"];
@@ -58,7 +59,7 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
         .collect::<Result<_>>()
         .with_context(|| format!("cannot install the file of {host}, and nothing was changed"))?;
 
-    // A node without data must not keep the machine's gateway from being installed.
+    // Install every server even if one fails: a node without data must not block the gateway.
     let install = |plan: &Plan<'_>| {
         plan.report_trust(host);
         for warning in &plan.warnings {
@@ -149,8 +150,8 @@ impl<'a> Plan<'a> {
         keys
     }
 
-    /// Whether this run sets the server up. Any other server may be disabled on purpose, such as a
-    /// node with the data from before a restore.
+    /// Whether this run sets the server up, and so enables its unit. An existing server may be
+    /// disabled on purpose, such as a node with the data from before a restore.
     fn is_new(&self) -> bool {
         match self.node {
             Some((_, Data::ToFormat)) => true,
@@ -159,6 +160,7 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Whether the installed configuration is that of a node with another id.
     fn had_other_id(&self) -> bool {
         let old_id = self.old_config.as_ref().and_then(|old| old.get("node_id"));
         old_id.is_some() && old_id != self.config.get("node_id")
@@ -198,7 +200,7 @@ impl<'a> Plan<'a> {
 
     fn carry_out(&self, host: &str, machine: &dyn Machine) -> Result<()> {
         let program = self.server.program;
-        // Enabling comes first, because the server no longer looks new after an interruption.
+        // Enable first: once the files are written, a rerun would no longer see a new server.
         if self.is_new() {
             machine.enable(program)?;
         }
@@ -252,7 +254,7 @@ impl<'a> Plan<'a> {
     fn prepare_data(&self, config: &Checked, data: Data, hand_over: &HandOver<'_>) -> Result<Process> {
         let plain = &config.plain;
         for dir in directories(config) {
-            // Inside the data directory, a new directory would keep it from being formatted.
+            // Create nothing inside the data directory, which must be empty to be formatted.
             if dir == &plain.data_dir || !dir.starts_with(&plain.data_dir) {
                 create_owned_dir(dir, hand_over)?;
             }
@@ -261,7 +263,7 @@ impl<'a> Plan<'a> {
             config.format_data_dir(&config.new_marker())?;
         }
 
-        // An interrupted run may have formatted the directory without handing it over.
+        // Also for existing data: an interrupted run may have formatted it without setting owners.
         let record = self.key_dir.join(FORMATTED_FILE);
         if data != Data::Lost && disk::read_if_exists(&record)? != Some(self.format_record(config)) {
             hand_over_all(&plain.data_dir, hand_over)
@@ -320,7 +322,7 @@ fn record_pending(path: &Path, run_id: &str, changed: &[String]) -> Result<Vec<S
     Ok(pending)
 }
 
-/// Hands a directory over only if it is empty, because a setting may name a shared one.
+/// Creates a directory. Changes its owner only if it is empty: a setting may name a shared one.
 fn create_owned_dir(dir: &Path, hand_over: &HandOver<'_>) -> Result<()> {
     disk::create_dir(dir)?;
     let is_empty = dir.read_dir()?.flatten().all(|entry| entry.file_name() == "lost+found");
@@ -336,7 +338,7 @@ fn hand_over_all(dir: &Path, hand_over: &HandOver<'_>) -> io::Result<()> {
         let done = hand_over(&entry.path()).and_then(|()| {
             if entry.file_type()?.is_dir() { hand_over_all(&entry.path(), hand_over) } else { Ok(()) }
         });
-        // A running node deletes files.
+        // Ignore a missing file: a running node may have deleted it since the listing.
         if done.as_ref().is_err_and(|error| error.kind() != ErrorKind::NotFound) {
             return done;
         }

@@ -17,7 +17,7 @@ use super::disk;
 
 /// How long a new node's directory may be formatted. See adr/0022.
 const FORMAT_WINDOW: SignedDuration = SignedDuration::from_hours(24);
-/// Keeps a gateway's name within the limit of its identity.
+/// Maximum length of the name in a gateway's certificate identity.
 const GATEWAY_NAME_BYTES_MAX: usize = 128;
 /// The name of the first operator.
 pub(super) const OPERATOR: &str = "root";
@@ -84,18 +84,19 @@ impl Keys {
         Pair::new(&self.dir.join("gateways"), host.as_str())
     }
 
+    /// The client certificate of Prometheus.
     pub(super) fn scraper(&self) -> Pair {
         Pair::new(&self.dir, "scraper")
     }
 
-    /// Whether a node of the region was generated or imported. Its seal key may then protect data.
+    /// Whether a node of the region was generated or imported, so that the region may have data.
     pub(super) fn has_nodes(&self, region: &RegionName) -> bool {
         disk::entries(&self.region(region))
             .iter()
             .any(|path| path.extension().is_some_and(|it| it == "crt" || it == "format-until"))
     }
 
-    /// Whether the id has no trace here, so that its node cannot have run.
+    /// Whether `keys` has no file for this node id, so that the node cannot have run.
     pub(super) fn is_new_node(&self, region: &RegionName, id: u64) -> bool {
         let pair = self.node(region, id);
         !pair.key.exists() && !pair.certificate.exists() && !self.format_record(region, id).exists()
@@ -166,7 +167,7 @@ impl Keys {
         Ok(text)
     }
 
-    /// Returns the key of a region's audit names, and creates it if it is missing.
+    /// Returns the key that hashes secret names in a region's audit trail. Creates it if missing.
     pub(super) fn audit_names_key(&self, region: &RegionName) -> Result<String> {
         let path = self.names_key(region);
         if !path.exists() {
@@ -176,6 +177,7 @@ impl Keys {
         disk::read_key(&path)
     }
 
+    /// The file that says until when `install` may format the node's data directory.
     fn format_record(&self, region: &RegionName, id: u64) -> PathBuf {
         self.region(region).join(format!("{id}.format-until"))
     }
@@ -190,7 +192,7 @@ impl Keys {
     /// Records that a node may be formatted for [`FORMAT_WINDOW`].
     pub(super) fn allow_format(&self, region: &RegionName, id: u64) -> Result<()> {
         let until = Timestamp::from_second((Timestamp::now() + FORMAT_WINDOW).as_second())?;
-        // `install` uses each time once, so a new one must differ from the last.
+        // `install` formats only once for each value, so the new value must differ from the last.
         let after_last = self.format_until(region, id)?.map(|last| last + SignedDuration::from_secs(1));
         self.set_format_until(region, id, until.max(after_last.unwrap_or(until)))
     }

@@ -24,9 +24,9 @@ use super::pod::FORMAT_UNTIL_FILE;
 use super::stages::{Rotated, is_record};
 use super::{disk, servers};
 
-/// The holder of the Jobs' credential, and the name of its Secret.
+/// The name of the operator credential that the chart's rollout Jobs use, and of its Secret.
 const ROLLOUT: &str = "pi-rollout";
-/// Starts the annotations of a Secret that have the stages of its CAs, by id.
+/// Prefix of the annotations in which a Secret records each CA's stage in a rotation, by CA id.
 const CA_ANNOTATION: &str = "ca.secrets.pi/";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
 
@@ -39,8 +39,8 @@ pub(super) fn adapt(cluster: &mut Cluster) {
     let names = [kubernetes.gateway_host(), "127.0.0.1".parse().expect("it is an address")];
     cluster.gateway_names.extend(names);
 
-    // A load balancer keeps sending connections for some seconds after SIGTERM. A rollout of
-    // gateways that do not reach the region stalls, and the old ones keep serving.
+    // `stop_delay_ms`: a load balancer keeps sending connections for some seconds after SIGTERM.
+    // `ready_needs`: new gateways that cannot reach the region must not replace working ones.
     let gateway = toml! {
         listen = "[::]:7100"
         monitor_listen = "[::]:7104"
@@ -110,7 +110,7 @@ impl<'a> Release<'a> {
             )
         }));
 
-        // It has no Namespace: `kubectl delete -f` would delete the volumes with it.
+        // The file has no Namespace object: `kubectl delete -f` would delete the volumes with it.
         let cas = Rotated::Cas.in_files(&gateway.files, &output.dir)?;
         let annotations = cas.0.iter().map(|(id, stage)| (format!("{CA_ANNOTATION}{id}"), *stage));
         let annotations = serde_json::to_string(&Stages(annotations.collect()))?;
@@ -171,7 +171,7 @@ impl<'a> Release<'a> {
         Ok(text)
     }
 
-    /// The part of the cluster file that the Jobs need.
+    /// The part of the cluster file that the chart's Jobs need for `pi cluster rollout`.
     fn cluster_file(&self) -> Result<String> {
         let ids = |ids: Vec<&u64>| ids.into_iter().map(|id| id.cast_signed()).collect::<Vec<_>>();
         let region = toml! {
@@ -229,7 +229,7 @@ fn node_secret(id: u64, node: &Server) -> Secret {
     Secret { node: Some(id), ..Secret::new(&Kubernetes::node_name(id), files) }
 }
 
-/// Its content determines its name, so no other `secrets.yaml` can replace a seal key.
+/// The Secret with the seal keys. It is named by its hash, so other keys can never overwrite it.
 fn seal_secret(keys: &str) -> Secret {
     let name = format!("pi-seal-{}", &blake3::hash(keys.as_bytes()).to_hex()[..16]);
     Secret { is_immutable: true, ..Secret::new(&name, [(SEAL_FILE, keys)]) }
@@ -241,7 +241,7 @@ impl Secret {
         Self { name: name.to_owned(), node: None, is_immutable: false, files }
     }
 
-    /// `annotations` is in JSON. Only a Secret that can change gets them.
+    /// `annotations` is JSON. An immutable Secret does not get them.
     fn to_yaml(&self, namespace: &str, annotations: &str) -> String {
         let Self { name, node, is_immutable, files } = self;
         let annotations =

@@ -27,8 +27,8 @@ pub(crate) trait Machine {
         true
     }
 
-    /// Lets the node write to these further directories from its next start. Returns whether it
-    /// needs that start.
+    /// Lets the node write to these further directories from its next start. Returns whether that
+    /// changed its unit, so that it needs a restart.
     fn allow_writes(&self, dirs: &[PathBuf]) -> Result<bool> {
         for dir in dirs {
             eprintln!("note: under systemd, the node's unit needs `ReadWritePaths={}`", dir.display());
@@ -50,12 +50,12 @@ pub(crate) trait Machine {
     }
 }
 
-/// What a running process of the server is.
+/// Whether a process that already runs under the server's unit may keep running.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Process {
-    /// The installed server, which must keep running.
+    /// It is the server that is being installed, so it is only reloaded.
     Current,
-    /// A node whose data directory now belongs to a new node.
+    /// It is an earlier node, whose data directory now belongs to a new one. It is restarted.
     Obsolete,
 }
 
@@ -66,11 +66,11 @@ pub(crate) enum Activated {
     Reloaded,
     /// The server stays stopped.
     Disabled,
-    /// The caller starts or reloads the server.
+    /// Nothing was done: the user starts or reloads the server.
     No,
 }
 
-/// A directory of the current user. Something else runs the servers.
+/// For `install --root`: a directory of the current user, who also starts the servers.
 pub(crate) struct Directory;
 
 impl Machine for Directory {
@@ -138,7 +138,7 @@ impl Machine for Systemd {
         let make_public = |new: &Path| fs::set_permissions(new, Permissions::from_mode(0o644));
         let is_changed = disk::write_with(path, &drop_in(dirs), Content::Public, &make_public)?;
 
-        // An interrupted run may have written the file without this.
+        // Reload even if the file is unchanged: an interrupted run may have stopped before this.
         let reloaded = Command::new("systemctl").arg("daemon-reload").stdin(Stdio::null()).status();
         ensure!(reloaded.context("cannot run systemctl")?.success(), "`systemctl daemon-reload` failed");
         Ok(is_changed)

@@ -1,5 +1,5 @@
-//! What a node's pod does besides serving. It reads its keys and its configuration where Kubernetes
-//! mounts them, so only the volume needs work.
+//! `pi-region pod prepare`: formats the volume of a new node in Kubernetes. Keys and configuration
+//! need no installation, because the node reads them where Kubernetes mounts them.
 //!
 //! **Invariant:** a volume is formatted only if it is empty, and only until the time in the node's
 //! Secret.

@@ -20,7 +20,7 @@ use super::shipped;
 /// The client addresses with which gateways find each region.
 pub(super) type Seeds = BTreeMap<RegionName, Vec<String>>;
 
-/// The settings that follow from the cluster file and the keys.
+/// The settings that are derived from the cluster file and the keys. The operator cannot set them.
 const GENERATED: [&str; 14] = [
     "audit.names_key",
     "client_address",
@@ -69,7 +69,7 @@ pub(super) fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, nod
     };
     add_settings(&mut config, [&region.settings, &node.settings]).context(origin.clone())?;
 
-    // These depend on the operator's settings.
+    // Added after the operator's settings, which may change the listen addresses and the provider.
     for (key, listen, address) in [
         ("client_address", "client_listen", node.client_address()),
         ("raft_address", "raft_listen", node.raft_address()),
@@ -109,7 +109,7 @@ pub(super) fn gateway(
     stem: &str,
 ) -> Result<Server> {
     let origin = format!("{}, gateway {}", file.display(), gateway.host);
-    // Users often reach a gateway through an address that is not its machine's own.
+    // Listen on all addresses: users often come through NAT or a load balancer.
     let ip = match gateway.host.ip() {
         Some(ip) if ip.is_loopback() => ip,
         Some(IpAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),

@@ -1,5 +1,5 @@
-//! The operator's files that a cluster file names by relative paths, and that are installed with
-//! the servers. A server refuses a reload with an unusable file, so they are checked here.
+//! Reads the files that a cluster file names by relative paths, such as a certificate, to install
+//! (*ship*) them with the servers. They are checked here: a bad one would fail a server's reload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -103,7 +103,7 @@ fn check_listeners(shipped: &BTreeMap<String, String>) -> Result<()> {
         files::create_key(&dir.path().join(name), text.as_bytes())?;
     }
     let copy = |name: &str| shipped.contains_key(name).then(|| dir.path().join(name));
-    // Each copy has the name of its setting.
+    // Each copy is named after its setting, so without the directory an error names the setting.
     let by_setting = |text: String| anyhow!(text.replace(&format!("{}/", dir.path().display()), ""));
 
     if let Some((certificate, key)) = copy("tls.user_certificate").zip(copy("tls.user_key")) {

@@ -1,5 +1,5 @@
-//! The [`Stages`] of seal keys and CAs: as the directory `keys` shows them, and as a file beside a
-//! server's keys records them.
+//! Reads how far each seal key or CA has come in its rotation (its [`Stages`]): from the operator's
+//! directory `keys`, or from the *record*, a file beside a server's keys.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(super) fn ca_id(ca: &Description) -> String {
     format!("{:016x}", ca.ca_id())
 }
 
-/// Whether a file only records stages, so that no server reads it.
+/// Whether `name` is a record of stages. Only `install` reads those, no server does.
 pub(super) fn is_record(name: &str) -> bool {
     [Rotated::SealKeys, Rotated::Cas].iter().any(|it| it.record() == name)
 }

@@ -1,4 +1,5 @@
-//! What `install` refuses, and which installed keys it keeps. Nothing here writes a file.
+//! What `install` refuses, and which installed keys it keeps. Nothing here writes a file. "The
+//! file" is the machine's file from `generate`. A key's *stage* is its step in a rotation.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -27,7 +28,7 @@ impl Plan<'_> {
         Ok((of(&self.installed)?, of(&self.server.files)?))
     }
 
-    /// Records the stages after this installation, with all that the machine knew before.
+    /// Adds a file with the keys' stages after this installation, including those of earlier keys.
     fn record(&mut self, rotated: Rotated) -> Result<()> {
         let (old, new) = self.stages(rotated)?;
         let held = rotated.ids(&self.key_dir, &self.files[rotated.file()])?;
@@ -90,7 +91,7 @@ impl Plan<'_> {
         let own = self.files.get(name).and_then(|pem| Description::first(pem));
         let own = own.context("the file has no certificate")?;
 
-        // An expired CA stays in the file until the last step of its replacement.
+        // Skip expired CAs: one stays in the file until the last step of its replacement.
         let cas =
             Description::all(&self.files[CA_FILE]).filter(|ca| SystemTime::now() < ca.validity.not_after);
         for (holder, file, it) in cas.map(|ca| ("CA", CA_FILE, ca)).chain([("certificate", name, own)]) {
@@ -157,6 +158,7 @@ impl Plan<'_> {
         Ok(if is_in_time && used != Some(self.format_record(config)) { Data::ToFormat } else { Data::Lost })
     }
 
+    /// The content of `FORMATTED_FILE` once this permission to format has been used.
     pub(super) fn format_record(&self, config: &Checked) -> String {
         format!(
             "node {}, format_until {}\n",
@@ -205,7 +207,7 @@ impl Plan<'_> {
             }
         }
 
-        // The node has missed a rotation, and may have seeds that only its old key opens.
+        // The node has missed a rotation. Keep its old key, which encryption seeds may still need.
         if let Some(key) = held.first().filter(|key| new.get(&key.id) == Some(Stage::Retired)) {
             keys.push(key.clone());
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
@@ -218,7 +220,7 @@ impl Plan<'_> {
         self.record(Rotated::SealKeys)
     }
 
-    /// Whether 0.5.0 wrote both files, and would refuse this one. Nothing else orders their keys.
+    /// Whether both files lack stages, as those of 0.5.0 do, and the new one has a lower serial.
     fn is_earlier_file_without_stages(&self) -> bool {
         let has_stages =
             [&self.installed, &self.files].iter().any(|it| it.contains_key(Rotated::SealKeys.record()));
@@ -226,7 +228,7 @@ impl Plan<'_> {
         !has_stages && installed.is_some_and(|installed: i64| self.server.serial() < installed)
     }
 
-    /// Another key could not find the names in the node's audit trail.
+    /// Keeps the installed key that hashes secret names, which older audit records depend on.
     pub(super) fn keep_names_key(&mut self) {
         if self.installed.get(NAMES_KEY_FILE).is_some_and(|old| Some(old) != self.files.get(NAMES_KEY_FILE)) {
             self.files.remove(NAMES_KEY_FILE);

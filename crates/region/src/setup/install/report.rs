@@ -1,5 +1,5 @@
-//! What `install` reports about a [`Plan`]: the trust that it changes, and for `--dry-run` every
-//! other change.
+//! What `install` reports about a [`Plan`]: changes to the CAs, issuers, keys and tokens that a
+//! server trusts, and for `--dry-run` every other change.
 //!
 //! **Invariant:** of a file's content, only names and ids are printed.
 
@@ -13,11 +13,11 @@ use crate::setup::bundle::{CA_FILE, setting};
 use crate::setup::certificates::{PEM_END, date};
 use crate::setup::stages::{ca_id, is_record};
 
-/// Something that a server trusts: its description, and what tells it from others with the same.
+/// Something that a server trusts: a printable description, and an identity that may be secret.
 type Trust = (String, String);
 
 impl Plan<'_> {
-    /// Names each trust that the file adds, and what an outdated cluster file removes.
+    /// Warns of trust that the file adds, and of issuers and regions that it changes or removes.
     pub(super) fn report_trust(&self, host: &str) {
         let trusted = trusted(&self.config, &self.files);
         let Some(old) = &self.old_config else {
@@ -140,7 +140,7 @@ fn seeds(region: &Table) -> BTreeSet<&str> {
     region.get("seeds").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
-/// A setting with both of its values.
+/// Formats the change of a setting: "`key` from OLD to NEW".
 fn change(key: &str, before: &Table, after: &Table) -> String {
     // A key of `audiences` may contain dots.
     let value = |table: &Table| {

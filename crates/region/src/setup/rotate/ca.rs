@@ -1,5 +1,5 @@
-//! The steps for the CA. From `add` until `retire`, `ca/next` has the new CA's certificate, and
-//! until `activate` also its key. `retire` keeps the old certificates as `retired-ID.crt`.
+//! Replaces the CA in three steps. From `add` until `retire`, `ca/next` has the new CA certificate,
+//! and until `activate` also its key. `retire` keeps the old certificates as `retired-ID.crt`.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -107,7 +107,7 @@ impl<'a> Cas<'a> {
             self.write()?;
         }
 
-        // No server accepts a new connection, so there is nothing to wait for.
+        // With an expired CA no server accepts connections, so activate the new one immediately.
         if self.has_expired() { self.activate() } else { Ok(()) }
     }
 
@@ -133,7 +133,7 @@ impl<'a> Cas<'a> {
         self.trusted[..=at].rotate_right(1);
         self.write()?;
 
-        // A leaked key must not get a certificate of the new CA. `generate` creates new keys.
+        // Delete the servers' old keys, which may have leaked. `generate` then creates new ones.
         outdated.iter().try_for_each(|pair| disk::remove(&pair.key))
     }
 
@@ -151,7 +151,7 @@ impl<'a> Cas<'a> {
         Ok(())
     }
 
-    /// Saves the old CA's key, and puts the new one in its place. Either may be offline.
+    /// Saves the old CA's key, and puts the new one in its place. Skips a key that is kept offline.
     fn switch_keys(&self, new: &Description) -> Result<()> {
         let key = &self.current.key;
         let old = key.exists().then(|| disk::read_key(key)).transpose()?;

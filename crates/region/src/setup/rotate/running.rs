@@ -1,4 +1,4 @@
-//! Asks a region which keys its servers have loaded, as the operator of the generated `config`.
+//! Asks a region which keys its servers have loaded, with the operator credential from `generate`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,7 @@ const IF_OUTDATED: &str = "If `keys` is an outdated copy, install nothing, and g
      (/usr/share/doc/pi-secrets/operating/emergencies.md)";
 const FORCE: &str = "To continue although servers that lack the previous step will fail, add `--force`";
 
-/// A cause of waiting that installing the files of this `keys` could make worse.
+/// The servers use a key that the directory `keys` does not expect, so `keys` may be an old copy.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Outdated(pub String);

@@ -1,5 +1,5 @@
-//! The steps for seal keys. From `add` until `retire`, `seal.next` has a copy of the new key,
-//! because the order in `seal.keys` does not show which one is newer.
+//! Replaces a region's seal key, which encrypts its seeds, in three steps. From `add` to `retire`,
+//! `seal.next` has a copy of the new key: the order in `seal.keys` does not show which is newer.
 
 use std::path::{Path, PathBuf};
 use std::slice;
@@ -83,7 +83,7 @@ impl<'a> SealFile<'a> {
                     self.path.display(),
                     rotation.command(Step::Retire)
                 );
-                // After `activate`, nodes use the old key until they get their files.
+                // After `activate`, a node may still use the old key until its file is installed.
                 let expected = if self.position() == Some(0) { &self.keys[..] } else { &self.keys[..1] };
                 running::wait_until(rotation, region, |running| self.check_current(running, expected))?;
             }
@@ -115,7 +115,7 @@ impl<'a> SealFile<'a> {
         running::wait_until(rotation, self.region, check)
     }
 
-    /// An outdated copy of `keys` would activate a retired key, or drop the one in use.
+    /// Fails if a node's active key is not in `expected`: the directory `keys` may be outdated.
     fn check_current(&self, running: &Running, expected: &[Arc<Key>]) -> Result<()> {
         for (node, keys) in &running.seal_keys {
             ensure!(
@@ -181,7 +181,7 @@ fn has_key(running: &Running, id: &String) -> Result<()> {
     Ok(())
 }
 
-/// Checks that no other key than `id` is in use, and that no future leader would use one.
+/// Checks that every seed is encrypted with the key `id`, and that every node encrypts with it.
 fn needs_only(running: &Running, id: &String) -> Result<()> {
     for (node, keys) in &running.seal_keys {
         ensure!(keys.first() == Some(id), "node {node} does not encrypt with the seal key {id}");
