@@ -31,7 +31,7 @@ pub struct Cluster {
     state: State,
     /// `None` for a cluster that an older version created, until `up` adds the keys.
     operator: Option<Keys>,
-    /// The ports that `up` chose for a new cluster.
+    /// Keeps the ports that `up` chose for a new cluster reserved until this value is dropped.
     _ports: Option<ReservedPorts>,
 }
 
@@ -72,7 +72,7 @@ impl Cluster {
         let operator = credentials::operator(&state.spec.dir)?;
         let mut cluster = Self { state, operator, _ports: ports };
 
-        // Each of the following steps is recorded, so that an interrupted `up` can continue.
+        // `cluster.json` records each finished step, so that an interrupted `up` can continue.
         cluster.start_stopped(&[Role::Region, Role::Gateway], progress)?;
         if !cluster.state.bootstrapped {
             for region in cluster.state.spec.regions.clone() {

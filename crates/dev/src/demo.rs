@@ -29,7 +29,7 @@ impl Demo<'_> {
     /// Runs `pi`, checks its exit code, and returns its output.
     fn run(&self, args: &[&str], code: i32) -> Result<String> {
         let mut pi = Command::new(binary("pi")?);
-        // The user's PI_SERVER or PI_TOKEN would send these commands, deletions too, elsewhere.
+        // Clear the environment: PI_SERVER or PI_TOKEN would send our deletions to another cluster.
         pi.env_clear().env("PI_CONFIG", self.dir.join("config"));
         pi.env("PI_ACCESS_KEY", self.keys.access_key_id.as_str());
         pi.env("PI_SECRET_KEY", self.keys.secret_key.to_text().as_str());
@@ -103,7 +103,7 @@ impl Demo<'_> {
     }
 }
 
-/// Shows a create, a read, a pull and both limits, and deletes what it has created.
+/// Shows a create, a read, a pull, the quota and the size limit. Deletes what it has created.
 pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.spec().dir;
     if !cluster.processes().iter().any(Process::alive) {

@@ -126,7 +126,7 @@ impl State {
         if is_first { self.write_configs() } else { Ok(()) }
     }
 
-    /// The keys that a region's nodes share: for wrapping seeds, and for names in the audit trail.
+    /// The key files that a region's nodes share: the seal key, and the key for audit trail names.
     fn key_files(&self, region: &str) -> [PathBuf; 2] {
         let keys = self.spec.dir.join("keys");
         [keys.join(format!("seal-{region}")), keys.join(format!("audit-names-{region}.key"))]
@@ -243,7 +243,6 @@ impl State {
         ))
     }
 
-    /// The addresses of all gateways.
     pub(crate) fn gateways(&self) -> Vec<String> {
         self.with_role(Role::Gateway).map(|p| p.address.clone()).collect()
     }

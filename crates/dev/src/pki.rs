@@ -15,14 +15,12 @@ use pi_auth::tls::{Material, Pair, Paths};
 use crate::process::{Process, Role};
 use crate::spec::CLUSTER;
 
-/// How long certificates are valid.
 const DAYS: u32 = 365;
 /// `up` renews a certificate that expires within this time.
 const RENEW_BEFORE_MS: i64 = 30 * 86_400_000;
-/// The holder of `pi-dev`'s own certificate.
+/// The name under which `pi-dev`'s own certificate is stored.
 pub(crate) const RUNNER: &str = "pi-dev";
 
-/// The authority's certificate.
 pub(crate) fn ca(dir: &Path) -> PathBuf {
     dir.join("pki").join(CA_CERTIFICATE_FILE)
 }

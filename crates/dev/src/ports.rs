@@ -25,7 +25,7 @@ const BLOCK_PORTS: u16 = 300;
 #[must_use = "dropping a reservation releases its ports"]
 pub struct ReservedPorts {
     first: u16,
-    /// One for the first port of each block.
+    /// The UDP sockets that hold the reservation, one on the first port of each block.
     _locks: Vec<UdpSocket>,
 }
 
@@ -55,7 +55,7 @@ impl ReservedPorts {
         let locks = ports.clone().step_by(block.into()).map(lock).collect::<Option<_>>()?;
         let reserved = Self { first: ports.start, _locks: locks };
 
-        // A detached cluster outlives its reservation.
+        // Test the ports too: a detached cluster keeps listening after its `pi-dev` has exited.
         ports.all(is_free).then_some(reserved)
     }
 }
@@ -68,8 +68,8 @@ pub fn reserve_address() -> Result<String> {
 
 /// Whether a server could listen on the port.
 pub(crate) fn is_free(port: u16) -> bool {
-    // A child that another thread is starting has a copy of this socket for a moment. That does not
-    // block the port, because the socket never listens.
+    // A child process that another thread is forking has a copy of this socket for a moment. That
+    // does not block the port, because the socket never listens.
     let bind = |socket: TcpSocket| {
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv4Addr::LOCALHOST, port).into())

@@ -137,7 +137,7 @@ impl Process {
         let mut command = Command::new(&program);
         command.args(subcommand).arg("--config").arg(self.config());
 
-        // A free port lets several clusters run here. It is a flag, because older files lack it.
+        // Port 0 lets several clusters run here. Passed as a flag, because older configs lack it.
         command.args(["--set", "monitor_listen=127.0.0.1:0"]);
         for (key, value) in settings {
             command.arg("--set").arg(format!("{key}={value}"));

@@ -47,7 +47,7 @@ wait $!
 
 /// The user and user agent of pushes. [`Registry::requests`] omits its requests.
 const PUSHER: &str = "pi-dev-pusher";
-/// The minimum. Every request pays this cost, and test passwords need no protection.
+/// bcrypt's minimum cost. Every request pays it, and test passwords need no protection.
 const BCRYPT_COST: u32 = 4;
 /// The architectures of a multi-platform image. Must include every machine that runs the tests.
 const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
@@ -61,7 +61,7 @@ pub struct Registry {
     client: Outbound,
     /// Users and the hashes of their passwords.
     users: Mutex<BTreeMap<String, String>>,
-    /// The pusher's password.
+    /// The password of [`PUSHER`].
     password: String,
     /// `None` while stopped.
     process: Option<Process>,
@@ -320,7 +320,7 @@ impl Registry {
     pub async fn hang(&self) -> Result<()> {
         kill_process(self.pid()?, Signal::STOP)?;
         let tasks = format!("/proc/{}/task", self.pid()?.as_raw_nonzero());
-        // The signal stops one thread after the other.
+        // SIGSTOP reaches the threads one after the other, so wait until all have stopped.
         let hangs = || async {
             let mut tasks = fs::read_dir(&tasks).ok()?.flatten();
             tasks.all(|task| state_of(&task.path()) == Some('T')).then_some(())

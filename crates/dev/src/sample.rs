@@ -41,7 +41,7 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
          `sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry`"
     );
 
-    // With its own process group and pipes, the owner outlives Ctrl-C and does not block `$(…)`.
+    // With its own process group and pipes, the child survives Ctrl-C and does not block `$(…)`.
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["registry", "--foreground", "--dir"]).arg(dir).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -97,7 +97,7 @@ pub(crate) fn new_password(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Reads the directory each time, because `pi-dev up` replaces processes.
+/// Whether the cluster runs. Reads `cluster.json` each time, as `pi-dev up` replaces processes.
 fn is_running(dir: &Path) -> bool {
     Cluster::open(dir).is_ok_and(|cluster| cluster.processes().iter().any(Process::alive))
 }

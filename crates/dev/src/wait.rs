@@ -37,7 +37,7 @@ const REMIND_EVERY: Duration = Duration::from_secs(3);
 pub(crate) struct Progress(watch::Sender<(String, Instant)>);
 
 impl Progress {
-    /// The first step is printed only if it takes long.
+    /// Starts with `step`, which is printed only if it takes long.
     pub(crate) fn new(step: &str) -> Self {
         Self(watch::Sender::new((step.to_owned(), Instant::now())))
     }

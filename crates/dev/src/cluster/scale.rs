@@ -60,7 +60,7 @@ impl Cluster {
         let _lock = Lock::take(&self.state.spec.dir)?;
         let dir = self.state.processes.remove(self.find(Role::Region, region, node)).dir;
         self.state.save()?;
-        // The node may have been a seed.
+        // Remove the node from the gateways' `seeds`, and make them reload their configuration.
         for gateway in self.state.with_role(Role::Gateway) {
             self.state.write_config(gateway)?;
             gateway.signal(rustix::process::Signal::HUP)?;
