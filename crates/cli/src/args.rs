@@ -78,7 +78,7 @@ pub(crate) struct GlobalArgs {
 }
 
 impl GlobalArgs {
-    /// The options that select a default because their value is empty.
+    /// The options that were given with an empty value, which selects their default.
     pub(crate) fn empty_options(&self) -> impl Iterator<Item = &'static str> {
         let options = [
             ("--namespace", &self.namespace),

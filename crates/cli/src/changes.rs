@@ -24,6 +24,7 @@ pub(crate) struct Changes {
 #[derive(Default)]
 struct State {
     has_changed: bool,
+    /// Whether the outcome of a change is unknown.
     may_have_changed: bool,
     /// The number of running calls of [`Changes::protect`].
     protected: usize,
@@ -52,8 +53,8 @@ impl Changes {
         }
     }
 
-    /// Runs `work`, which has outcomes to report. The first Ctrl-C meanwhile ends its requests, and
-    /// not the process.
+    /// Runs `work`, which sends changes. The first Ctrl-C meanwhile cancels only its requests, so
+    /// that `pi` can still report their outcomes. A second one ends the process.
     pub(crate) async fn protect<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
         let had_handler = std::mem::replace(&mut self.state.lock().has_handler, true);
         if !had_handler && let Ok(signals) = signal(SignalKind::interrupt()) {
@@ -66,7 +67,7 @@ impl Changes {
         outcome
     }
 
-    /// Tokio's handler permanently replaces the default action, so this task must exit itself.
+    /// Handles Ctrl-C. Tokio's handler replaces the default action for good, so this exits itself.
     async fn handle(self: Arc<Self>, mut signals: Signal) {
         while signals.recv().await.is_some() {
             let mut state = self.state.lock();

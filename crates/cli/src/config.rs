@@ -50,7 +50,7 @@ pub(crate) fn settings(side: Side, cx: &Context) -> Result<Settings> {
 
     let settings = file.settings(&options, &|name| cx.var(name).map(str::to_owned), side)?;
     if !settings.is_editable() && settings.has_login_command() {
-        // The command is refused, with the advice to import this file into another.
+        // The error will advise importing this credential file, so omit `--config` from it.
         cx.typed.forget_config();
     }
     if let Ok(servers) = settings.endpoints() {
@@ -180,7 +180,7 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
     Ok(())
 }
 
-/// Refuses to replace another user's file that has a login command, which would then run.
+/// Refuses to rewrite another user's file with a login command: as our own file, it would run.
 fn check_not_adopted(path: &Path, before: &ConfigFile) -> Result {
     let has_command = before.config.users.iter().any(|user| before.keyless(&user.name).command.is_some());
     if has_command && path.metadata().is_ok_and(|metadata| !files::is_own(&metadata)) {

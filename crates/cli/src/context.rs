@@ -29,6 +29,7 @@ pub(crate) struct Context {
     /// The `--dry-run` of the command line, in any position.
     pub dry_run: DryRun,
     pub changes: Arc<Changes>,
+    /// The command line as the user typed it, for the commands that messages suggest.
     pub typed: Rc<CommandLine>,
     /// Whether the shell has started this process to complete a word.
     pub is_completing: bool,
@@ -177,12 +178,10 @@ impl Context {
         self.print(escaped_lines(text).as_bytes());
     }
 
-    /// Writes one line of text to standard output.
     pub(crate) fn line(&self, line: String) {
         self.text(&(line + "\n"));
     }
 
-    /// Writes lines of text to standard output.
     pub(crate) fn lines(&self, lines: impl Iterator<Item = String>) {
         self.print(lines.map(|line| escaped(&line).into_owned() + "\n").collect::<String>());
     }
@@ -212,7 +211,6 @@ impl Context {
         let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(text));
     }
 
-    /// Writes a warning to standard error.
     pub(crate) fn warn(&self, text: &str) {
         self.note(&format!("Warning: {text}"));
     }

@@ -74,7 +74,7 @@ pub(crate) fn is_given(args: &CredentialArgs) -> bool {
 
 /// Refuses several registries in `--docker-server`, which would become one unusable address.
 pub(crate) fn check_one_server(args: &CredentialArgs) -> Result {
-    // The text before `@` may be a password, so the value is not quoted either.
+    // Check only the text after `@`, and do not quote the value: it may contain a password.
     let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
     if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
         return Err(Failure::usage(
@@ -115,7 +115,7 @@ pub(crate) async fn prepare(args: &CredentialArgs, cx: &Context) -> Result<Accep
     if args.from_docker_config
         && credentials.iter().any(|credential| credential.username == IDENTITY_TOKEN_USER)
     {
-        // kubectl's form has no place for an identity token, and a merge writes Docker's.
+        // kubectl's format has no field for an identity token. `merge` rewrites it in Docker's.
         let refused = |invalid| Failure::local(refusal(place, &invalid) + advice);
         let mut logins = Logins::default();
         logins.merge(&Logins::parse(&bytes).map_err(refused)?);

@@ -261,7 +261,7 @@ impl Sources {
             }
         }
 
-        // Docker stops at the helper. The file may still have a login that the user wants.
+        // Docker would stop at the helper, but `config.json` may still have a login that is wanted.
         let Some((key, auth)) = entry(&self.config.auths, spellings) else {
             return Ok(Search::NotFound(missing));
         };
@@ -399,7 +399,7 @@ fn to_credential(lookup: &Lookup, auth: &Auth) -> Result<Credential, String> {
         return Err("the username or password is empty".to_owned());
     }
 
-    // Kubelets cannot use an identity token, but they can use a password.
+    // Kubelets cannot use an identity token, so store Azure's as the password of its special user.
     let is_acr_token = *auth.username == IDENTITY_TOKEN_USER && is_acr(&lookup.server);
     Ok(Credential {
         server: lookup.server.clone(),

@@ -77,7 +77,7 @@ pub(crate) enum Failure {
     Findings(u8),
 }
 
-/// The client's explanation. A hint takes the place of its advice for an unknown outcome.
+/// The text of a service error. With a `hint`, it omits the usual advice for an unknown outcome.
 fn service_text(error: &pi_client::Error, hint: Option<&Hint>) -> String {
     if error.reason() == Some(reason::UNKNOWN_METHOD) {
         return OLDER_REGION.to_owned();
@@ -109,7 +109,7 @@ impl Failure {
         Failure::Local(text.into())
     }
 
-    /// The failure without the document that it belongs to.
+    /// The failure inside any [`Failure::At`].
     fn cause(&self) -> &Failure {
         if let Failure::At { failure, .. } = self { failure.cause() } else { self }
     }
@@ -123,6 +123,7 @@ impl Failure {
         if let Failure::Service { retry_hint, .. } = self.cause() { retry_hint.as_ref() } else { None }
     }
 
+    /// Who should run the commands that the message suggests: the user or an operator.
     pub(crate) fn audience(&self) -> Audience {
         match self.cause() {
             Failure::NeedsOperator(_) => Audience::Operator,

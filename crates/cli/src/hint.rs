@@ -79,7 +79,7 @@ pub(crate) struct CommandLine {
     pub command: Option<String>,
     /// The connection options, such as `--context staging`.
     connection: String,
-    /// Only `--config`, for `pi config …`, which would write the other options to the file.
+    /// The `--config` option alone, for `pi config …`, which would store the other options.
     config: RefCell<String>,
     /// `--server` with the cluster's address, once it is known.
     server: OnceCell<String>,
@@ -108,7 +108,7 @@ impl CommandLine {
         self.server.get_or_init(|| format!(" --server {}", shell_word(&servers.join(","))));
     }
 
-    /// Omits `--config` from suggested `pi config` commands, because they cannot use that file.
+    /// Omits `--config` from suggested `pi config` commands, for a file that they cannot edit.
     pub(crate) fn forget_config(&self) {
         self.config.take();
     }

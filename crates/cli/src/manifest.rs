@@ -236,7 +236,8 @@ fn read_list<T>(list: &Node, kind: &str, place: &str, read: Read<'_, T>) -> Resu
         read_document(completed.as_ref().unwrap_or(item), &format!("{place}, item {}", index + 1), read)
     }))?;
 
-    // An unknown field may be a misspelt `items`, or a restriction that was appended to an export.
+    // Outside lists of secrets and pods, refuse unknown fields: one may be a misspelt `items`, or a
+    // restriction that a user appended to exported credentials.
     if !items.iter().any(|item| matches!(item, Item::Object(_))) {
         list.allow_only(&["apiVersion", "kind", "metadata", "items"]).map_err(refused)?;
         list.get("metadata").allow_only(&["resourceVersion", "selfLink", "continue"]).map_err(refused)?;

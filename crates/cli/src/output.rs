@@ -67,7 +67,6 @@ pub(crate) fn or_none(text: &str) -> String {
     String::from(if text.is_empty() { "<none>" } else { text })
 }
 
-/// Formats the LABELS column.
 pub(crate) fn labels(labels: &BTreeMap<String, String>) -> String {
     or_none(&labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
 }

@@ -57,7 +57,7 @@ impl Report {
         Self { text, ..self }
     }
 
-    /// The note in place of an empty text. It is left out if a region failed, and may have rows.
+    /// Sets the note for an empty result. Skipped if a region failed, because that may have rows.
     pub(crate) fn if_empty(self, note: &'static str, tally: Tally) -> Self {
         Self { if_empty: (tally.failed == 0).then_some(note), ..self }
     }

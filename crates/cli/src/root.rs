@@ -47,7 +47,7 @@ pub(crate) struct Cli {
     pub global: GlobalArgs,
     #[command(subcommand)]
     pub command: Command,
-    /// Set by [`parse()`] for all commands, so that none can overlook its own option.
+    /// The command's `--dry-run`. [`parse()`] sets it, so that no command can overlook it.
     #[arg(skip)]
     pub dry_run: DryRun,
     /// The given options that have no effect on the command.

@@ -17,8 +17,8 @@ use crate::output::labelled;
 use crate::print::{Envelope, Report};
 use crate::session::{Region, Session, required};
 
-/// A series stops after this many consecutive refusals for a quota. The region remembers each
-/// refusal, and thousands would fill the tenant's table of requests.
+/// A region's remaining changes are dropped after this many quota errors in a row. The region
+/// remembers each request id, and thousands of refusals would use up the tenant's limit for those.
 const OVER_QUOTA_MAX: usize = 100;
 
 /// The advice for an option whose value is empty.
@@ -146,6 +146,7 @@ impl Session {
         tally.take()
     }
 
+    /// Fails after Ctrl-C, or after too many quota errors in a row. `left` items are unsent.
     fn check_may_continue(&self, over_quota: usize, left: usize) -> Result {
         if over_quota == OVER_QUOTA_MAX {
             return Err(Failure::local(format!(
@@ -156,8 +157,8 @@ impl Session {
         self.cx.changes.check_not_interrupted()
     }
 
-    /// An empty option selects the default, as in kubectl, but usually comes from an unset
-    /// variable. An empty `-r` never selects a default.
+    /// Warns of options with an empty value. That selects the default, as in kubectl, but usually
+    /// comes from an unset shell variable.
     pub(crate) fn warn_of_empty_options(&self) {
         for option in self.cx.global.empty_options() {
             let place = self.place();

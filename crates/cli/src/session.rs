@@ -41,7 +41,7 @@ pub(crate) use objects::Filter;
 pub(crate) const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
 /// Read timeout in a multi-region command for a region that the gateway reports as down.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
-/// Longer than the client lets a login command run.
+/// The deadline for getting a token from a login command. Longer than that command's own limit.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// A client for one command. It connects lazily.
@@ -52,8 +52,9 @@ pub(crate) struct Session {
     pub targets: Targets,
     /// The cluster name that tokens are signed for.
     pub cluster_name: String,
+    /// Decides which command is suggested if the outcome of a change is unknown.
     pub source: ObjectOrigin,
-    /// Regions that get [`DOWN_TIMEOUT`].
+    /// The regions that the gateway reported as down. Their reads get [`DOWN_TIMEOUT`].
     down: Vec<String>,
     /// Set by each outcome of a change, which postpones the note about slow regions.
     pub has_progressed: Cell<bool>,
@@ -67,7 +68,6 @@ pub(crate) struct Region<'a> {
 }
 
 impl Session {
-    /// Opens a tenant's session.
     pub(crate) async fn open(cx: &Context) -> Result<Session> {
         Session::open_as(Side::Tenant, cx).await
     }
@@ -133,7 +133,6 @@ impl Session {
         Ok(())
     }
 
-    /// The namespace to act in.
     pub(crate) fn namespace(&self) -> String {
         self.settings.namespace().to_string()
     }
@@ -142,7 +141,6 @@ impl Session {
         Region { session: self, name }
     }
 
-    /// The regions that the command acts in.
     pub(crate) fn regions(&self) -> impl Iterator<Item = Region<'_>> {
         self.targets.regions.iter().map(|name| self.region(name))
     }
@@ -177,6 +175,7 @@ impl<'a> Region<'a> {
         Ok(self.session.client.token(options).await?)
     }
 
+    /// Options with the deadline `usual`, or a shorter one if the region is reported as down.
     fn within(self, usual: Duration) -> CallOptions {
         let is_down = self.session.down.contains(&self.to_string());
         let deadline = if is_down { usual.min(DOWN_TIMEOUT) } else { usual };

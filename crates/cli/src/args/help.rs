@@ -31,7 +31,7 @@ const CLUSTER_TASKS: [Section; 5] = [
     ("Commands for single nodes", &["add-node", "replace-node", "remove-node", "move-node"]),
 ];
 
-/// Commands that serve only Helm's Jobs and kubectl's scripts. The reference still has them.
+/// Commands that only Helm's Jobs and kubectl-style scripts use. `--help` omits them.
 const UNLISTED: [&str; 2] = ["cluster rollout", "create secret generic"];
 
 /// The last line of every page.
@@ -82,7 +82,7 @@ fn list(parent: &Command, sections: &[Section]) -> String {
 fn with_page(command: Command, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name()).trim().to_owned();
 
-    // clap would wrap the examples in any other place than the template.
+    // The examples go into the template, because clap would wrap their lines anywhere else.
     let header = command.get_styles().get_header();
     let examples = examples::commands(&path).join("\n").replace('\n', "\n  ");
     let body = if path == "cluster" { &list(&command, &CLUSTER_TASKS) } else { "{all-args}" };

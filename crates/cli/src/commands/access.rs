@@ -39,8 +39,8 @@ async fn open(cx: &Context) -> Result<Session> {
     Ok(session)
 }
 
-/// `pi credential` acts in all regions, so a user may expect that a manifest takes rights away in
-/// all of them too.
+/// Notes if the context covers only some regions. `pi credential` acts in all of them, so a user
+/// may expect that a manifest also takes rights away everywhere.
 async fn note_other_regions(session: &Session) {
     let Ok(cluster) = session.describe_cluster().await else { return };
     if cluster.regions.len() > session.targets.regions.len() {
@@ -52,7 +52,7 @@ async fn note_other_regions(session: &Session) {
     }
 }
 
-/// Every change here is safe to repeat.
+/// After an unknown outcome, suggest rerunning the command: every change here is idempotent.
 fn completion(cx: &Context) -> Completion {
     cx.typed.command.clone().map_or(Completion::Typed, Completion::Repeat)
 }

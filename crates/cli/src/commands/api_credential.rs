@@ -125,7 +125,9 @@ enum Change {
 struct Outcomes {
     /// The regions that made the change, by access key and the bits of the earlier roles.
     changed: BTreeMap<(AccessKeyId, Option<u8>), BTreeSet<String>>,
+    /// The credentials that a region did not find, each with that error.
     missing: Vec<(RegionName, Resolved, Failure)>,
+    /// The changed credentials that a manifest created.
     in_manifests: BTreeSet<DeclaredName>,
 }
 
@@ -143,13 +145,14 @@ pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
         ApiCredentialCommand::Delete(args) => (args.names, Change::Delete { force: args.force }),
     };
 
-    // A change that takes rights away must report every region in which it was not made.
+    // Only `enable` skips regions that do not know the caller. Other changes may take rights away,
+    // so they must report every region in which they were not made.
     let mut session = open(cx.global.region.clone(), cx).await?;
     if matches!(change, Change::SetDisabled { disabled: false, .. }) {
         keep_own_regions(&mut session, cx).await;
     }
 
-    // After a leak, a region that is down must not delay the revocation in the others.
+    // `disable` may follow a leak, so a region that is down must not stop it in the others.
     let unanswered = match change {
         Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
         _ => Unanswered::Refuse,
@@ -165,7 +168,7 @@ async fn open(region: Vec<String>, cx: &Context) -> Result<Session> {
 }
 
 /// Drops the regions that do not have the caller's own credential, unless the user has selected
-/// them. Returns whether it has dropped any. Wrong keys drop none, because all regions refuse them.
+/// them. Returns whether it has dropped any. If no region accepts the caller, it drops none.
 async fn keep_own_regions(session: &mut Session, cx: &Context) -> bool {
     let regions = &session.targets.regions;
     if cx.global.all_regions || !cx.global.region.is_empty() || regions.len() < 2 {
@@ -321,7 +324,7 @@ fn grant_of(credential: &Credential) -> Option<Grant> {
     })
 }
 
-/// The manifest of a stored credential, if it is a declared one.
+/// The manifest of a stored credential, if a manifest created it.
 pub(super) fn declared(credential: &Credential) -> Option<access::Credential> {
     let grant = grant_of(credential)?;
     let name = DeclaredName::of(&credential.access_key_id.parse().ok()?, &credential.principal, &grant)?;

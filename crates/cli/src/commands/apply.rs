@@ -91,11 +91,11 @@ pub(super) async fn run(
                 Content::Pod(manifest) => object::pod::unsent(manifest, namespace, region),
             }
         });
-        // Only the region knows whether an applied secret exists.
+        // Without asking a region, `apply` cannot know whether it would create or update.
         return print_unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, cx);
     }
 
-    // The source decides which command is suggested after an unknown outcome.
+    // `source` decides which command `pi` suggests if a change's outcome is unknown.
     let mut session = Session::open(cx).await?;
     session.source = match verb {
         Verb::Apply | Verb::Replace => ObjectOrigin::Applied,
@@ -175,7 +175,6 @@ fn warn_of_copies(documents: &[Document], session: &Session) {
     }
 }
 
-/// Creates or applies a secret.
 async fn write_secret(
     verb: Verb,
     region: Region<'_>,
@@ -219,7 +218,7 @@ async fn update(region: Region<'_>, id: &Id, header: &Header, secret: &NewSecret
     let labels = secret.labels.as_ref().map(|labels| labels.as_map());
     let annotations = secret.annotations.as_ref().map(|annotations| annotations.as_map());
 
-    // The stored secret is read only for warnings. Its labels need the role `read`.
+    // The stored secret is read only for warnings. Reading its labels needs the role `read`.
     let old = if labels.is_some()
         && let Ok(old) = region.get_secret(id, false).await
     {

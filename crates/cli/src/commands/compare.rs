@@ -1,7 +1,7 @@
 //! `pi secret compare`: shows which regions and namespaces have equal logins.
 //!
-//! **Invariant:** the output depends on a login only by its equality with others. It has no user
-//! name either, because some registries take the token there.
+//! **Invariant:** the output reveals only which logins are equal. It shows no password, and no
+//! username either, because some registries take a token as the username.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +124,7 @@ impl Selection<'_> {
 
         let is_selected = |listed: &&Resource| {
             let Resource::Secret(secret, _) = listed else { return false };
-            // The metadata of an old secret has no registries, and a long list is cut off.
+            // If the list of registries is empty (an old secret) or truncated, read the payload.
             let is_complete = (1..SECRET_REGISTRIES_MAX).contains(&secret.registries.len());
             self.name.as_ref().is_none_or(|name| *name == secret.name)
                 && (!is_complete || secret.registries.iter().any(|key| self.covers(key)))
@@ -179,7 +179,7 @@ fn rows(answers: &[(RegionName, Vec<Stored>)]) -> BTreeSet<Row<'_>> {
     rows
 }
 
-/// A to Z, then AA, as the columns of a spreadsheet.
+/// Names a login's number in the table: A to Z, then AA, as the columns of a spreadsheet.
 fn letters(number: usize) -> String {
     let mut text = (number / 26).checked_sub(1).map(letters).unwrap_or_default();
     text.extend(('A'..='Z').nth(number % 26));

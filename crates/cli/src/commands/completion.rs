@@ -5,7 +5,6 @@ use crate::failure::{Failure, Result};
 /// The environment variable that the shell script sets to request completions.
 pub(crate) const VARIABLE: &str = "PI_COMPLETE";
 
-/// The script that `pi completion` prints.
 pub(super) fn script(shell: clap_complete::Shell) -> Result<String> {
     let shells = clap_complete::env::Shells::builtins();
     let unknown = || Failure::usage(format!("completion is not supported for {shell}"));

@@ -245,7 +245,7 @@ fn import(
     let directory = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let source = load(file, cx)?.resolved(&directory);
 
-    // An entry may be merged into an equivalent one, which would drop a restriction.
+    // Refuse unsupported fields: merging into an equal-looking entry would drop their restriction.
     source.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
 
     let mut other = source.config.clone();
@@ -286,7 +286,7 @@ fn import(
                 name.clone_from(new);
             }
         }
-        // The user may have changed the region or namespace since an earlier import of this file.
+        // Match an earlier import of this context, even with an edited region or namespace.
         let is_same = |present: &&NamedContext| {
             present.context.cluster == context.cluster
                 && present.context.user == context.user
@@ -424,7 +424,7 @@ fn set_cluster(config: &mut Config, name: &str, cx: &Context) -> Result<String> 
     Ok(format!("Cluster {name:?} set."))
 }
 
-/// Warns of each context in use that a change of the cluster entry `name` does not reach.
+/// Warns if the current or the operator context uses another cluster entry than the changed `name`.
 fn warn_of_other_entries(config: &Config, name: &str, cx: &Context) {
     let mut in_use = vec![("current", &config.current_context), ("operator", &config.operator_context)];
     in_use.dedup_by_key(|(_, context)| *context);

@@ -146,7 +146,7 @@ async fn delete(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result 
     }
 }
 
-/// A client's dry run, or one in an older region, only checks that there is something to delete.
+/// The dry run of a deletion. On the client, or in an older region, it only checks existence.
 async fn preview(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result {
     let request = match id.kind {
         Kind::Secret if options.purge => DryRunRequest::Purge(of_secret(region, id)),

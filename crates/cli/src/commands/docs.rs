@@ -12,10 +12,9 @@ const COLUMNS_MAX: usize = 100;
 
 const INTRODUCTION: &str = include_str!("docs_introduction.txt");
 
-/// The rows that the page has, each with the command under which it stands.
+/// The option rows that the page already has, each with the first command that lists it.
 type Described = BTreeMap<String, String>;
 
-/// Renders the reference as Markdown.
 pub(super) fn reference(root: &Command) -> String {
     let mut page = String::from(INTRODUCTION);
     page.push_str("\n## Global options\n\n");

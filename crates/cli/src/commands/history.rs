@@ -108,7 +108,6 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
     tally.outcome()
 }
 
-/// Lists the versions of a secret, oldest first.
 pub(super) async fn versions(region: Region<'_>, id: &Id) -> Result<ListVersionsResponse> {
     let Id { namespace, name, .. } = id.clone();
     let request = ListVersionsRequest { region: region.to_string(), namespace, name };
@@ -151,7 +150,7 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
     let name = input::only_secret(&args.names, "pi secret rollback")?;
     let session = &Session::open(cx).await?;
 
-    // After an update that missed a region, a rollback there would undo a good password.
+    // One region only: in a region that missed the update, a rollback would undo an earlier one.
     session.targets.only("each region has its own secret history. Specify one region with -r REGION")?;
     let now_ms = cx.now_ms();
 
@@ -199,7 +198,6 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
     session.noting_other_regions(&[session.id(Kind::Secret, &name)], changes).await.outcome()
 }
 
-/// Sends the update of `pi secret update --purge`.
 pub(super) async fn update_and_purge(
     region: Region<'_>,
     id: &Id,

@@ -1,8 +1,8 @@
 //! `pi secret import`: stores the pull secrets of a Kubernetes cluster. `manifest::import` decides
 //! which of them Pi can store.
 //!
-//! It overwrites nothing, so it is safe to repeat. A repetition also shows whether a sync would
-//! change a password when it adopts the Secrets.
+//! It overwrites nothing, so it is safe to repeat. A second run reports each Secret whose payload
+//! differs from Pi's, which `pi sync --adopt` would overwrite.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,7 +136,7 @@ async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result 
     )))
 }
 
-/// Uses a dry run, so that the role `write` is enough and no stored payload is read.
+/// Compares by a dry run of an update, which needs only the role `write` and reads no payload.
 async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Stored> {
     let payload = Some(secret.payload.expose().to_vec());
     let request = UpdateRequest { payload, ..UpdateRequest::default() };

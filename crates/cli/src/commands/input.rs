@@ -125,7 +125,6 @@ pub(super) fn only_secret(names: &[String], command: &str) -> Result<String> {
     secret_name(only_name(if has_type { &names[1..] } else { names }, command)?)
 }
 
-/// Checks the name of a secret.
 pub(super) fn secret_name(text: &str) -> Result<String> {
     text.parse::<SecretName>().map(String::from).map_err(|why| invalid_name(text, &why))
 }
@@ -188,12 +187,10 @@ pub(super) fn explicit_region(cx: &Context) -> Option<&str> {
     if let [only] = cx.global.region.as_slice() { Some(only) } else { None }
 }
 
-/// Checks a value of `-r`.
 pub(super) fn region(text: &str) -> Result<RegionName> {
     text.parse().map_err(|invalid| Failure::usage(format!("invalid region {text:?}: {invalid}")))
 }
 
-/// The error for an invalid value on the command line.
 pub(super) fn usage(invalid: Invalid) -> Failure {
     Failure::usage(invalid.to_string())
 }

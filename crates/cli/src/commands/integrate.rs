@@ -143,7 +143,7 @@ struct Inputs {
     /// In the order in which a plugin asks them. Empty only for `credHelpers` of named registries.
     regions: Vec<RegionName>,
     namespace: Namespace,
-    /// Those of the first region.
+    /// The secrets of the first region. Empty if the command line names the registries.
     secrets: Vec<Secret>,
     /// Addresses from the command line or from the secrets, not normalized.
     registries: Vec<String>,
@@ -290,7 +290,7 @@ fn docker_server_name(registry: &str) -> &str {
 struct Entries {
     /// The registries, as the program spells them.
     keys: Vec<String>,
-    /// What the entries alone do not achieve.
+    /// Notes for the user on what these entries do not cover.
     notes: Vec<String>,
 }
 

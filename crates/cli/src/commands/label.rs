@@ -28,14 +28,12 @@ pub(crate) struct LabelArgs {
     pub output: ChangeOutput,
 }
 
-/// The requested changes of labels.
 struct Edit {
     set: BTreeMap<String, String>,
     remove: Vec<String>,
     overwrite: bool,
 }
 
-/// Labels secrets by name.
 pub(super) async fn run(args: &LabelArgs, cx: &Context) -> Result {
     let mut edit = Edit { set: BTreeMap::new(), remove: Vec::new(), overwrite: args.overwrite };
     let mut resources = Vec::new();

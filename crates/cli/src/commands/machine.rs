@@ -50,7 +50,6 @@ pub(crate) enum MachineCommand {
 /// A machine and the name of its region.
 type Row<'a> = (&'a str, &'a Node);
 
-/// Runs `pi machine …`.
 pub(super) async fn run(command: MachineCommand, cx: &Context) -> Result {
     let session = Session::open_as(Side::Operator, cx).await?;
     match command {

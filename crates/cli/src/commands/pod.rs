@@ -149,7 +149,6 @@ pub(super) async fn create(args: &PodCreateArgs, command: &str, cx: &Context) ->
     session.change_once(args.change.output.format, create).await.outcome()
 }
 
-/// Creates one pod in one region.
 pub(super) async fn send(region: Region<'_>, id: &Id, manifest: &Manifest, batch: &Batch) -> Result<Done> {
     let namespace = id.namespace.clone();
     let json = manifest.json().to_owned();
@@ -164,7 +163,7 @@ pub(super) async fn send(region: Region<'_>, id: &Id, manifest: &Manifest, batch
     Ok(Done { warnings: invalid_images(manifest), ..Done::new(object?, "created") })
 }
 
-/// As in Kubernetes, a region accepts any image name, and only the kubelet refuses an invalid one.
+/// Warnings about invalid image names. As in Kubernetes, only the kubelet refuses them.
 fn invalid_images(manifest: &Manifest) -> Vec<String> {
     let invalid =
         manifest.containers().iter().filter(|container| reference::parse(&container.image).is_none());

@@ -153,7 +153,7 @@ async fn try_all(verifier: &Verifier, tests: &[LoginTest<'_>], cx: &Context) -> 
     Ok(())
 }
 
-/// A keyring skips entries that no kubelet can use. They must not pass as verified.
+/// Fails if a payload has an incomplete login. `Keyring` skips those, so they would pass untested.
 fn check_all_can_be_tried(new: &NewPayload<'_>) -> Result {
     let skipped = untestable(new.payload.expose());
     if skipped.is_empty() {

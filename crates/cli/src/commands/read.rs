@@ -64,7 +64,7 @@ pub(crate) struct TableOptions {
     pub ignored: IgnoredInReads,
 }
 
-/// `pi secret get` (`Pi`) or `pi get secrets` (`Kubectl`), which prints only kubectl's columns.
+/// `pi secret get` (`Pi`), or `pi get secrets` (`Kubectl`), which prints only kubectl's columns.
 #[derive(PartialEq)]
 pub(super) enum Style {
     Pi,
@@ -113,7 +113,6 @@ pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Cont
     tally.outcome()
 }
 
-/// Prints objects in detail.
 pub(super) async fn describe(names: Names, select: &SelectArgs, cx: &Context) -> Result {
     check_selection(&names.names, select)?;
     let read = ReadOptions { select: select.clone(), ..ReadOptions::default() };

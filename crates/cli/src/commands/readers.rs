@@ -27,7 +27,6 @@ pub(crate) struct SecretReadersArgs {
     pub output: DataOutput,
 }
 
-/// A region's answer.
 type Listed = (RegionName, ListReadersResponse);
 
 #[derive(Clone, Copy)]
@@ -119,7 +118,7 @@ fn payload_state(reader: &Reader, list: &ListReadersResponse) -> &'static str {
     }
 }
 
-/// Rounds up to a second, so that it claims no more than the region did.
+/// Since when the list has all reads. Rounded up to a second, so that it never claims too much.
 fn complete_since(list: &ListReadersResponse) -> String {
     timestamp(list.complete_since_ms.saturating_add(999))
 }

@@ -9,7 +9,6 @@ use crate::manifest::NewSecret;
 use crate::object::Id;
 use crate::session::Region;
 
-/// Sends the request that creates a secret.
 pub(super) async fn create_secret(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<CreateResponse> {
     let request = CreateRequest {
         region: region.to_string(),

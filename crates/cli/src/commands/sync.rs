@@ -52,7 +52,7 @@ pub(crate) async fn run(args: &SyncArgs, cx: &Context) -> Result {
     // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;
-    // A write to a full pipe blocks the thread that would notice the signal.
+    // Force an exit after the signal: a write to a full pipe could block this thread forever.
     shutdown.exit_within(shutdown::CLOSING_MAX);
 
     let proxies = proxy::Rules::new(|name| cx.var(name).map(str::to_owned));
@@ -96,7 +96,7 @@ pub(crate) async fn sync(
     }
 }
 
-/// Asks the gateway only if the settings name no single region.
+/// The one region to sync. Asks the gateway only if the settings name no single region.
 async fn only_region(cx: &Context) -> Result<RegionName> {
     if let Regions::One(region) = config::complete_settings(Side::Tenant, cx)?.regions()? {
         return Ok(region.clone());

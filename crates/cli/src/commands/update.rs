@@ -88,7 +88,7 @@ struct Update<'a> {
     is_password_only: bool,
     labels: Option<Labels>,
     annotations: Option<Annotations>,
-    /// The results of `fill_in` by region. The first attempt in a region consumes its entry.
+    /// Secrets that earlier checks have read, or their errors. A region's first attempt takes one.
     prefetched: RefCell<BTreeMap<RegionName, Result<Stored>>>,
 }
 
@@ -180,7 +180,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
 }
 
 impl Update<'_> {
-    /// Whether the update is a read-modify-write, which needs a revision precondition.
+    /// Whether the update keeps stored entries. It then reads first, and needs a precondition.
     fn merges(&self) -> bool {
         self.args.merge || self.is_password_only
     }
@@ -370,7 +370,7 @@ impl Update<'_> {
         let prefetched = self.prefetched.borrow_mut().remove(region.name).transpose()?;
 
         // The secret may have changed while the user typed a password. A merge then fails its
-        // precondition and is retried. That does not work with a fixed revision or request id.
+        // precondition and is retried. With a fixed revision or request id, read again instead.
         let is_fixed = self.args.expect_revision.is_some() || self.session.settings.request_id().is_some();
         match prefetched {
             Some(old) if self.merges() && !is_fixed => return Ok(old),

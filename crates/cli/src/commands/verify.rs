@@ -179,7 +179,7 @@ impl Image {
 }
 
 impl Verifier {
-    /// `image` is the value of `image_option`.
+    /// `image` is the value of the command-line option named `image_option`.
     pub(super) fn new(
         args: &RegistryArgs,
         image: Option<&str>,
@@ -352,7 +352,7 @@ fn explain(
 
 /// Returns a credential's registry host in the form used in image names.
 fn registry_of(login: &Entry, image_option: &str) -> Result<String, Refused> {
-    // A key that cannot be shown may be a misplaced password, which must not reach a DNS server.
+    // An address that is unsafe to print may be a misplaced password, so it is never resolved.
     let address = login.shown_registry().and_then(|key| docker_config::registry(&key));
     let host = address.as_deref().and_then(|address| address.split('/').next()).unwrap_or_default();
     match host {

@@ -62,7 +62,7 @@ pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
     args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
     let session = Session::open(cx).await?;
 
-    // A program gets a listing in the order of the regions.
+    // With `--once` and no terminal, list one region at a time, so that the order is stable.
     let concurrent = (args.once && !cx.prints_to_terminal()).then_some(1);
     let watcher = Watcher {
         kind,

@@ -12,7 +12,7 @@ const TOKEN_CHARS_MIN: usize = 32;
 
 /// A helper's error on one line, without anything that looks like a token.
 pub(super) fn quote(text: &str) -> String {
-    // A helper may fail after it has printed its answer.
+    // A helper may fail after it has printed a login, so cut the text at the field "Secret".
     let text = text.to_ascii_lowercase().find("\"secret\"").map_or(text, |answer| &text[..answer]);
 
     let is_token_char = |c: char| c.is_ascii_alphanumeric() || "+/=_-.~%".contains(c);
@@ -25,7 +25,7 @@ pub(super) fn quote(text: &str) -> String {
     Vec::from_iter(quoted.split_whitespace()).join(" ").chars().take(QUOTE_CHARS_MAX).collect()
 }
 
-/// Tokens are long and random. Host names, UUIDs and the names of errors lack capitals or digits.
+/// Whether a word looks long and random. Host names, UUIDs and error names lack capitals or digits.
 fn may_be_token(word: &str) -> bool {
     let has = |class: fn(&u8) -> bool| word.as_bytes().iter().any(class);
     let is_mixed = has(u8::is_ascii_uppercase) && (has(u8::is_ascii_digit) || word.contains('+'));

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-/// Holds a list of thousands of registries. Longer output is cut off.
+/// Maximum size of the output, enough for thousands of registries. The rest is cut off.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
 /// What a program has returned.

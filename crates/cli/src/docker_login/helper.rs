@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use self::HelperFailure::{Broken, NotFound};
 use super::{Exchange, cause};
 
-/// Long enough for the user to unlock a keychain.
+/// The time limit of a helper, long enough for the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 const ECR_LOG: &str = ". It writes the cause of an error to ~/.ecr/log/ecr-login.log";
 

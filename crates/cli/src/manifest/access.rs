@@ -51,7 +51,7 @@ pub enum Declared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credential {
     pub(crate) name: DeclaredName,
-    /// Has the tenant of `name`, and a binding.
+    /// The credential's permissions. They have the tenant of `name`, and an OIDC issuer.
     pub(crate) grant: Grant,
 }
 
@@ -99,7 +99,7 @@ impl Declared {
     }
 }
 
-/// A restriction that the grant does not have is null.
+/// The `spec` of a credential's manifest. A restriction that the grant does not have is null.
 fn spec_of(grant: &Grant) -> Value {
     let raw = grant.restrictions().map(Restrictions::to_raw).unwrap_or_default();
     let roles = Role::ALL.into_iter().filter(|role| grant.roles().contains(*role));

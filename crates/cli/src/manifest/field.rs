@@ -36,7 +36,7 @@ impl<'a> Field<'a> {
         self.invalid(format!("expected {what}, found {}", self.node.kind()))
     }
 
-    /// A number is not converted, because YAML reads `0123` as 83, which is another owner's id.
+    /// The string value. A number is refused: YAML reads `0123` as 83, which changes an id.
     pub(super) fn string(&self) -> Result<Option<&'a str>, Invalid> {
         match self.node {
             Node::Null => Ok(None),
@@ -47,7 +47,6 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The string under `key`.
     pub(super) fn required(&self, key: &str) -> Result<&'a str, Invalid> {
         let field = self.get(key);
         let misspelt = self.node.keys().find(|other| other.eq_ignore_ascii_case(key) && *other != key);
@@ -59,7 +58,6 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// Parses the string under `key`.
     pub(super) fn parse<T: FromStr<Err = Invalid>>(&self, key: &str) -> Result<T, Invalid> {
         self.required(key)?.parse().map_err(|invalid: Invalid| self.get(key).invalid(invalid.reason))
     }
@@ -86,7 +84,7 @@ impl<'a> Field<'a> {
             return Ok(());
         };
 
-        // Any other text could be a misplaced key, or very long.
+        // Show the field's name only if it is a short word. Other text could be a misplaced key.
         let is_word =
             unknown.len() <= 32 && unknown.bytes().all(|it| it.is_ascii_alphabetic() || b".-_".contains(&it));
         let shown = if is_word { unknown } else { "…" };

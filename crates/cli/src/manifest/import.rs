@@ -55,7 +55,7 @@ fn candidate(object: &Node, kind: Kind, place: &str) -> Result<Candidate, String
     })
 }
 
-/// Fails with the reason if the object is not an original pull secret.
+/// Fails with the reason if the object is no pull secret, or a copy from another Pi namespace.
 fn check(object: &Node, header: &Header) -> Result<(), String> {
     match text(object, &["type"]) {
         _ if header.kind != Kind::Secret => return Err("it is not a Secret".to_owned()),
@@ -77,7 +77,7 @@ fn check(object: &Node, header: &Header) -> Result<(), String> {
     }
 }
 
-/// The Secret without what stays in Kubernetes.
+/// The Secret without what Pi does not store: `immutable`, other keys, and other tools' metadata.
 fn storable(secret: &Node) -> Node {
     let mut secret = secret.clone();
     retain(&mut secret, &[], |key| key != "immutable");

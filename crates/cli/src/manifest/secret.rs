@@ -64,7 +64,7 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
     let (field, accepted) = read_payload(&root, &header.name)?;
     let mut warnings = Vec::new();
 
-    // Copies of the object are dropped first, because they may exceed the limit of annotations.
+    // Drop annotations that contain the payload before validating: they may exceed the size limit.
     let annotations = annotations
         .map(|mut annotations| {
             if annotations.remove(LAST_APPLIED).is_some() {

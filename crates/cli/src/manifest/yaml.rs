@@ -2,7 +2,7 @@
 //! tags. [`super::scalar`] resolves unquoted values. Warns where a merge overwrites a value,
 //! because that can remove a credential's restriction.
 //!
-//! Time and memory are linear in the text plus a fixed [`Budget`], which pays for every copy.
+//! Time and memory are linear in the text, plus a fixed [`Budget`] for copies of anchored nodes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -56,7 +56,6 @@ pub(super) struct Parsed {
     pub(super) warnings: Vec<Problem>,
 }
 
-/// Parses all documents in `text`.
 pub(super) fn read(text: &str, budget: &mut Budget) -> Result<Parsed, Problem> {
     let mut options = Options::default();
     options.set_emit_comments(false);
@@ -128,7 +127,7 @@ impl Entries {
         self.put(merged, Entry { key, value, is_merged: false });
     }
 
-    /// Adds a merged entry, which overrides any earlier one. Returns whether that was an own entry.
+    /// Adds an entry from a `<<` merge. Returns whether it overrode one that was spelled out.
     fn add_merged(&mut self, key: Text, value: Node) -> bool {
         for (at, entry) in (self.indexed..).zip(&self.list[self.indexed..]) {
             self.positions.entry(entry.key.to_string()).or_insert(at);
@@ -184,6 +183,7 @@ impl<'t> Reader<'t> {
         Ok(node)
     }
 
+    /// Records that the document reaches this nesting level. Fails beyond [`DEPTH_MAX`].
     fn reach(&mut self, depth: usize, span: Span) -> Result<(), Problem> {
         self.deepest = self.deepest.max(depth);
         if depth > DEPTH_MAX {

@@ -89,7 +89,6 @@ fn status_value(status: &Status) -> Value {
     value
 }
 
-/// The READY column.
 pub(crate) fn ready(pod: &Pod) -> String {
     let ready = if status(pod).phase == Phase::Running { pod.containers } else { 0 };
     format!("{ready}/{}", pod.containers)
@@ -102,7 +101,6 @@ pub(crate) fn status_word(pod: &Pod) -> String {
     reasons.find(|reason| !reason.is_empty()).unwrap_or_else(|| phase.as_str().to_owned())
 }
 
-/// The NODE column.
 pub(crate) fn node(pod: &Pod) -> String {
     or_none(pod.status.as_ref().map_or("", |status| &status.node_name))
 }

@@ -18,7 +18,7 @@ pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand)
     };
 
-    // Only a command line that shows help pays for laying out the pages.
+    // Laying out the help pages is slow, so it happens only if the first parse asks for help.
     match parse_with(Cli::command, &args) {
         Err(error) if is_help(&error) => parse_with(|| help::with_pages(Cli::command()), &args),
         parsed => parsed,
@@ -83,7 +83,6 @@ fn boolean(text: &str) -> Result<bool, InvalidBool> {
     }
 }
 
-/// The value of a flag is not a boolean.
 #[derive(Debug, thiserror::Error)]
 #[error("expected true or false")]
 struct InvalidBool;
@@ -115,7 +114,7 @@ pub(crate) fn better_message(error: &clap::Error) -> Option<String> {
         ErrorKind::UnknownArgument if arg == "--insecure-skip-tls-verify" => Some(
             "TLS verification cannot be disabled. To trust a CA, use --certificate-authority FILE".to_owned(),
         ),
-        // In kubectl, `-k DIR` names a kustomization. In `pi`, `-k` is `--secret-key`.
+        // A kubectl user may have typed `-k DIR`, which `pi` reads as `--secret-key`.
         ErrorKind::MissingRequiredArgument if mentions(error, "--filename") => Some(
             "-f is required: specify a file, a directory, or \"-\" for standard input. For a \
              kustomization, run `kubectl kustomize DIR | pi apply -f -`"

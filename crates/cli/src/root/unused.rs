@@ -13,12 +13,12 @@ const KEYS: &str = "access-key secret-key";
 const REGIONS: &str = "region all-regions";
 const OFFLINE: &str = "context request-timeout";
 
-/// The command lines that use `--request-id`.
+/// The command lines that use `--request-id`, as patterns for [`matches_any`].
 const CHANGES: &str = "create, update, delete, rollback, label, apply, diff, secret import, enable, disable, \
      set-roles, set-quota, on, off, --nodes, rotate-key, finalize, drain, undrain, transfer-leader, \
      move-node, add-node !--node, replace-node !--new";
 
-/// Command lines as [`matches_any`] reads them, and the options that they do not use.
+/// Patterns of command lines (see [`matches_any`]), each with the options that have no effect.
 const RULES: &[(&str, &[&str])] = &[
     ("cluster, machine, auth, info, version, region, credential !create", &["namespace"]),
     ("tenants, quotas, issuers, credentials, --all-namespaces", &["namespace"]),
@@ -57,7 +57,7 @@ fn matches_any(patterns: &str, words: &BTreeSet<String>) -> bool {
     patterns.split(',').any(|pattern| pattern.split_whitespace().all(holds))
 }
 
-/// The subcommands, the arguments that select like one, and `--ID` for each given argument.
+/// What patterns match: subcommands, values such as `docker`, and `--ID` for each given argument.
 fn words(matches: &ArgMatches) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for id in matches.ids().map(clap::Id::as_str) {

@@ -16,7 +16,7 @@ pub(crate) enum DryRunRequest {
 }
 
 impl Region<'_> {
-    /// Fails as the real change would. Returns false, with a warning, if the region cannot tell.
+    /// Fails as the real change would. Returns false, with a warning, if the region is too old.
     pub(crate) async fn send_dry_run(self, request: DryRunRequest) -> Result<bool> {
         let client = &self.session.client;
         let options = self.within(self.session.settings.read_timeout());

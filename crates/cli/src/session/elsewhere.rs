@@ -15,7 +15,7 @@ use super::{Region, Session, region_names};
 use crate::failure::{Result, Tally};
 use crate::object::{Id, Kind};
 
-/// How long advice may outlast the work: one round trip between continents.
+/// How long the lookups may continue after the command's work: one intercontinental round trip.
 const GRACE: Duration = Duration::from_millis(300);
 /// Concurrent lookups in each region.
 const LOOKUPS_MAX: usize = 8;
@@ -75,7 +75,7 @@ impl Session {
             let look_up = move |id: &'a Id| async move { (name, id, find(self.region(name), id).await) };
             let answers = stream::iter(secrets.iter().copied()).map(look_up).buffer_unordered(LOOKUPS_MAX);
 
-            // A region audits each refusal, so the first one ends its lookups.
+            // A region audits each denied request, so stop at any error but "not found".
             answers.take_while(|(_, id, answer)| {
                 ready(answer.as_ref().err().is_none_or(|failure| failure.is(id.kind.not_found())))
             })

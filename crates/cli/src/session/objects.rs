@@ -15,6 +15,7 @@ pub(crate) struct Filter {
     /// Empty for all namespaces.
     pub namespace: String,
     pub selector: String,
+    /// Whether any node may answer, with data that may be out of date.
     pub stale: bool,
     /// Whether to include the manifests of pods.
     pub with_manifests: bool,
@@ -34,7 +35,6 @@ impl Session {
 }
 
 impl Region<'_> {
-    /// Reads a secret's metadata or a pod.
     pub(crate) async fn get(self, id: &Id, stale: bool) -> Result<Resource> {
         Ok(match id.kind {
             Kind::Secret => Resource::Secret(self.get_secret(id, stale).await?, None),
@@ -42,7 +42,6 @@ impl Region<'_> {
         })
     }
 
-    /// Reads a secret's metadata.
     pub(crate) async fn get_secret(self, id: &Id, stale: bool) -> Result<Secret> {
         let Id { namespace, name, .. } = id.clone();
         let consistency = consistency(stale);
@@ -111,12 +110,13 @@ impl Region<'_> {
         self.validate(Client::update, self.addressed(id, change)).await
     }
 
-    /// A secret's metadata without its labels, for a caller that may have only the role `write`.
+    /// A secret's metadata without labels, from a dry run of an update: the role `write` suffices.
     pub(crate) async fn get_as_writer(self, id: &Id) -> Result<Secret> {
         let change = UpdateRequest { labels: Some(Default::default()), ..UpdateRequest::default() };
         required(self.validate_update(id, change).await?.secret, "secret")
     }
 
+    /// Fills in the region, namespace and name of an update.
     pub(crate) fn addressed(self, id: &Id, change: UpdateRequest) -> UpdateRequest {
         let Id { namespace, name, .. } = id.clone();
         UpdateRequest { region: self.to_string(), namespace, name, ..change }

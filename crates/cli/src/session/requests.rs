@@ -54,8 +54,8 @@ implement! { Change {} for
     secrets::RollbackRequest,
 }
 
-// A region ignores unknown fields. List a request here only if every release that serves it knows
-// its `validate_only`.
+// An older region would ignore an unknown `validate_only`, and make the change. So list a request
+// here only if every release that serves it knows that field.
 implement! {
     Change {
         fn validation(mut self) -> Option<Self> {

@@ -95,7 +95,7 @@ fn outcome(step: Step) -> &'static str {
     }
 }
 
-/// An expired credential is no error, because it would fail every later apply of the same files.
+/// Only warns of an expired credential: an error would fail every later apply of the same files.
 fn warn_of_expired(declarations: &[Declaration], cx: &Context) {
     for Declaration { place, declared, .. } in declarations {
         if let Declared::Credential(credential) = declared

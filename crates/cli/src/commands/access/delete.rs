@@ -1,4 +1,4 @@
-//! `pi delete -f` for credentials. A tenant always has quotas, so those of the files stay.
+//! `pi delete -f` for credentials. Quotas in the files are kept, because a tenant always has one.
 
 use pi_client::Client;
 use pi_client::admin::DeleteCredentialRequest;

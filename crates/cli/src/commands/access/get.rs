@@ -30,7 +30,7 @@ pub(crate) struct Listing {
 type Merged = (Row, Vec<String>);
 
 impl Listing {
-    /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` if the type is not one of this file's.
+    /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` for another type, such as secrets or pods.
     pub(crate) fn from_words(words: &[String]) -> Result<Option<Self>> {
         let first = words.first().and_then(|word| word.split(['/', ',']).next());
         let Some(of) = first.and_then(Type::from_word) else { return Ok(None) };

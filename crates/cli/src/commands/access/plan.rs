@@ -33,6 +33,7 @@ pub(super) struct Plan {
     pub warnings: Vec<String>,
 }
 
+/// What a region needs to match a manifest.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Step {
     Keep,
@@ -78,7 +79,7 @@ impl Survey {
         self.0.get(region)?.credentials.get(wanted.name.access_key().as_str())
     }
 
-    /// The stored credential and whether it is disabled. Fails if it is not a declared one.
+    /// The stored credential and whether it is disabled. Fails if no manifest created it.
     pub(super) fn credential(
         &self,
         region: &RegionName,
@@ -121,8 +122,8 @@ impl Survey {
         }
     }
 
-    /// Plans the creation of a credential. Refuses one that is disabled elsewhere, because the new
-    /// record would be enabled.
+    /// Plans the creation of a credential. Refuses one that is disabled in another region or in the
+    /// manifest's status, because the new record would be enabled.
     fn plan_creation(
         &self,
         region: &RegionName,
@@ -208,7 +209,7 @@ fn plan_change(
     Ok(Plan { current: Some(Declared::Credential(stored)), step, warnings })
 }
 
-/// The request that makes `step`.
+/// The request that creates, updates or replaces a credential.
 pub(super) fn request(
     region: &RegionName,
     Credential { name, grant }: &Credential,

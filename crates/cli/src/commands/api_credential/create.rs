@@ -25,7 +25,7 @@ use crate::output::labelled;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
 
-/// The name under which a region stores the credential of its `[operator]` section.
+/// The name of the operator credential that a node's `[operator]` section configures.
 const CONFIGURED_OPERATOR: &str = "operator";
 
 /// `pi credential create`.
@@ -135,7 +135,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
         return tally.outcome();
     }
 
-    // Some region may accept the key, so the user needs it even after a partial failure.
+    // A region may have registered the key, so the user needs it even after a partial failure.
     hand_out(&new, args, cx)?;
     if tally.failed > 0 {
         let file = file.unwrap_or(Path::new("FILE")).display().to_string();
@@ -147,7 +147,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     tally.outcome()
 }
 
-/// Saves a registered key in the configuration, or prints it if it has no file either.
+/// Saves a registered key in the configuration. Prints it if it goes neither there nor to a file.
 fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Result {
     let has_file = args.resume.is_some() || args.output.is_some();
     let handed_out = match &args.set_credentials {
@@ -260,7 +260,7 @@ pub(super) async fn connection(session: &Session) -> Result<Connection> {
     })
 }
 
-/// Registers the credential with all regions, and prints a line for each.
+/// Registers the credential with all regions. `is_printed`: its keys will go to standard output.
 async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
     let user = |tenant: &TenantId, roles: &Roles| admin::TenantGrant {
         tenant: tenant.to_string(),

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
     let rows = merged(answers);
     let keys = BTreeSet::from_iter(rows.iter().map(|row| &row.credential.access_key_id));
 
-    // A region that failed or was not queried may disagree.
+    // The table says "all" only if every region answered: any other may lack the credential.
     let all = (tally.failed == 0 && cx.global.region.is_empty() && !has_skipped).then_some(tally.done);
     Report::new(Envelope::Key("credentials"), rows.iter().map(value))
         .names(keys.iter().map(|key| format!("credential/{key}")))
@@ -86,7 +86,7 @@ fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
 
 /// `all` is the number of regions in the cluster, or `None` unless all of them responded.
 fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
-    // Scripts that read the table see these columns only once the cluster uses restrictions.
+    // Three columns appear only if a credential has restrictions, so older scripts keep working.
     let is_restricted = rows.iter().any(|Row { credential, .. }| restrictions::of(credential).is_some());
     Table::new(rows)
         .column("ACCESS KEY", |row| &row.credential.access_key_id)
@@ -128,7 +128,7 @@ fn value(Row { credential, regions }: &Row) -> Value {
     value
 }
 
-/// A kubelet's credential exists in only one region.
+/// Whether the credential is a kubelet's, which exists in only one region.
 fn is_for_kubelet(credential: &Credential) -> bool {
     matches!(credential.grant, Some(Grant::Kubelet(_)))
 }

@@ -22,7 +22,7 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CredentialName {
     AccessKey(AccessKeyId),
-    /// `TENANT:NAME`. The credential need not be a declared one.
+    /// `TENANT:NAME`. Despite the type, this also names credentials that no manifest declares.
     InTenant(DeclaredName),
     /// A name in any tenant, or of an operator or a pi-kubelet.
     Anywhere(PrincipalName),
@@ -63,7 +63,7 @@ pub(crate) struct Resolved {
     pub label: String,
 }
 
-/// What to do if a region does not answer, and may have another credential of the name.
+/// What to do if a region does not answer. It may have another credential with the same name.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unanswered {
     Refuse,

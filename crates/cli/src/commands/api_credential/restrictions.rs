@@ -60,7 +60,7 @@ pub(crate) fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestriction
     Ok(raw)
 }
 
-/// In whole seconds, so that the time that `pi` shows can be given to `--expires` again.
+/// Parses `--expires`. Rounds down to seconds, so that the time that `pi` shows is exact.
 fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
     let after = |life: std::time::Duration| now_ms.checked_add(i64::try_from(life.as_millis()).ok()?);
     let moment = text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);

@@ -1,5 +1,5 @@
-//! Lists tenants, and notices a mistyped one. A tenant exists as soon as a credential names it, so
-//! no region can refuse a new name. These checks only advise: a region that fails them is ignored.
+//! Lists tenants, and prints a note for a new one, which may be a typo. Regions cannot refuse it: a
+//! tenant exists as soon as a credential names it. A region that fails the lookup is ignored.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl NewTenant {
         tenant: &TenantId,
         regions: String,
     ) -> Option<Self> {
-        // A tenant with only a quota may itself be a mistyped one.
+        // Only credentials count: a tenant with only a quota may come from an earlier typo.
         let is_new = !known.any(|it| it.name == tenant.as_str() && it.credentials > 0);
         is_new.then(|| Self { name: tenant.clone(), regions })
     }

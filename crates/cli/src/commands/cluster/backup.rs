@@ -51,8 +51,7 @@ pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
         let which =
             if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
 
-        // Keep the old file under another name. Refusing would stop scripts that reuse one file
-        // name.
+        // Keep the other region's backup under a new name. An error would stop scheduled scripts.
         let group: String = old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         let kept = path.with_added_extension(group);
         std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
@@ -96,7 +95,7 @@ fn start_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// Whose data a backup holds.
+/// Whose data a backup holds. `group` is the Raft group id, which a restore or recovery changes.
 #[derive(PartialEq)]
 struct BackupOrigin {
     cluster: String,

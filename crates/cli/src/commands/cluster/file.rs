@@ -61,7 +61,7 @@ impl<'a> ClusterFile<'a> {
         shell_word(&self.path.display().to_string()).to_string()
     }
 
-    /// Names the generated configuration, if the operator has not chosen any.
+    /// Advice to use the `config` that `pi-region generate` wrote, unless the user chose another.
     fn config_hint(&self, cx: &Context) -> String {
         let generated = self.path.with_file_name("config");
         if cx.global.config.is_some() || cx.var("PI_CONFIG").is_some() || !generated.exists() {

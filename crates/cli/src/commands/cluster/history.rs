@@ -14,7 +14,7 @@ use crate::session::{Completion, DryRunRequest, Region, Session};
 const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
     [reason::UNAUTHENTICATED, reason::PERMISSION_DENIED, reason::UNKNOWN_METHOD];
 
-/// What is erased in a region that reports no count.
+/// Describes the payloads to be erased, for a region that reports no count.
 const UNCOUNTED: &str = "the earlier payloads of all tenants' secrets (the region did not count them)";
 
 /// `pi cluster history`.

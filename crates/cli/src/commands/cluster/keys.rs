@@ -105,7 +105,7 @@ async fn rotate_region(region: Region<'_>, no_wait: bool) -> Result {
         return Ok(());
     }
 
-    // The region reseals in the background. Waiting only reports its progress.
+    // The region re-encrypts the payloads in the background. This loop only reports its progress.
     let mut retry = RetryDeadline::with_advice(format!(
         "The region keeps retrying. Check the leader's log for decryption errors. To see the progress: `pi \
          cluster keys -r {region}`"

@@ -108,14 +108,12 @@ pub(super) async fn drain(region: Region<'_>, node_id: u64) -> Result<Done> {
     Ok(Done { note: Some(note.to_owned()), ..Done::line(line) })
 }
 
-/// Puts a drained node back into service.
 pub(super) async fn undrain(region: Region<'_>, node_id: u64) -> Result<Done> {
     let request = admin::UndrainNodeRequest { region: region.to_string(), node_id };
     region.change(Completion::Typed, Client::undrain_node, request).await?;
     Ok(Done::line(format!("node/{node_id} undrained")))
 }
 
-/// Records a node's new addresses.
 pub(super) async fn move_node(region: Region<'_>, node_id: u64, address: &str) -> Result<Done> {
     let validate_only = region.cx().dry_run.is_set();
     let raft_address = address.to_owned();

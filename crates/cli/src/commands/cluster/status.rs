@@ -41,8 +41,8 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
     if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Findings(EXIT_WARNED)) }
 }
 
-/// Words the error for a region that is down for its operator: with the gateway's cause, which has
-/// the addresses that it tried.
+/// Rewords "the region is down" for an operator: with the gateway's own cause, which lists the
+/// addresses that it tried.
 fn if_down(failure: Failure) -> Failure {
     if let Some(Error::Unavailable(unavailable)) = failure.service()
         && failure.is(reason::REGION_UNAVAILABLE)
@@ -101,7 +101,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, cx: &Context) -> Stri
     text
 }
 
-/// The next step of an unfinished upgrade. It is no alarm, because the region is healthy meanwhile.
+/// A note on the next step of an unfinished upgrade. It is no alarm: the region is healthy.
 fn upgrade_note(name: &RegionName, region: &InspectRegionResponse) -> Option<String> {
     let statuses: Vec<_> = region.nodes.iter().flat_map(|node| &node.status).collect();
     let releases: BTreeSet<_> = statuses.iter().map(|status| release::from_status(status)).collect();

@@ -21,7 +21,7 @@ pub(super) struct RetryDeadline {
     since: Instant,
     /// The last cause that was printed.
     noted: String,
-    /// The end of the error when the time is up.
+    /// The advice that ends the error message when the time is up.
     advice: String,
 }
 
@@ -56,7 +56,7 @@ impl RetryDeadline {
         self.pause_within(self.limit, cause).await
     }
 
-    /// Pauses while a new node catches up. A snapshot shows no progress until it is complete.
+    /// Like [`Self::pause`] with a longer limit: a snapshot transfer shows no progress until done.
     pub(super) async fn pause_for_catch_up(&self, cause: &str) -> Result {
         self.pause_within(self.limit.saturating_mul(CATCH_UP_FACTOR), cause).await
     }

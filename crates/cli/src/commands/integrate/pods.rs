@@ -1,5 +1,5 @@
 //! `pi integrate kubelet --pods`: the kubelet's configuration and the RBAC rule with which each pod
-//! pulls as itself.
+//! logs in to Pi with its own service account token.
 
 use std::path::Path;
 
@@ -99,7 +99,7 @@ impl Pods {
     fn provider(&self, inputs: &Inputs, regions: &str, file: &Path) -> Result<Configuration> {
         let token = json!({
             "serviceAccountTokenAudience": self.audience,
-            // Pods share no answers, so the audit trail names each of them.
+            // The kubelet caches per token, so each pod asks Pi and appears in the audit trail.
             "cacheType": "Token",
             "requireServiceAccount": true,
         });

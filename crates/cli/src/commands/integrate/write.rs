@@ -43,7 +43,7 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     }
 
     warn_of_hidden_logins(&added, &path, &before, cx);
-    // Podman falls back to Docker's file, but does not use its credential store.
+    // Podman also reads logins from Docker's file, but not from its store. Warn of those too.
     if matches!(args.puller, Puller::Podman)
         && cx.var("REGISTRY_AUTH_FILE").is_none()
         && let Ok((path, mut fallback)) = docker_login::read_config(cx)
@@ -97,7 +97,7 @@ fn warn_of_hidden_logins(keys: &[&String], file: &Path, config: &DockerConfig, c
             (Some(HELPER), _) | (None, HELPER) => continue,
             (Some(""), _) | (None, "") => {}
             (Some(helper), _) => warn(format!("the helper {helper:?}")),
-            // Asking the store whether it has a login could open a keychain's dialog.
+            // Warn without asking the store for a login, which could open a keychain's dialog.
             (None, store) => warn(format!("any login in the credential store {store:?}")),
         }
 
@@ -147,7 +147,7 @@ fn with_entries(text: &str, keys: &[String]) -> Zeroizing<Vec<u8>> {
         _ => Vec::new(),
     };
 
-    // Go reads every spelling of the field into one map, so each must agree.
+    // Go matches field names in any case, so update every spelling of `credHelpers`.
     let is_helpers = |name: &str| name.eq_ignore_ascii_case(FIELD);
     if !fields.iter().any(|(name, _)| is_helpers(name)) {
         fields.push((FIELD.to_owned().into(), Node::Null));
@@ -185,7 +185,7 @@ fn indentation(text: &str) -> &str {
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut partial = Partial::create(path)?;
     if path.try_exists()? {
-        // A rename would also replace a file that is write-protected.
+        // Open for writing to fail on a write-protected file, which a rename would replace.
         let original = OpenOptions::new().write(true).open(path)?;
         partial.copy_access(&original).map_err(|cause| {
             io::Error::other(format!(

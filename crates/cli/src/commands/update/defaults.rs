@@ -176,8 +176,8 @@ impl Update<'_> {
         )
     }
 
-    /// A caller that cannot read the stored login gets kubectl's default, but only if the secret
-    /// already has that registry and no other.
+    /// For a caller that cannot read the stored login, the registry defaults to Docker Hub, as in
+    /// kubectl. Refuses that unless the secret has Docker Hub and no other registry.
     async fn require_docker_hub(&self, region: Region<'_>) -> Result {
         match region.get_as_writer(&self.id).await {
             Ok(Secret { registries: stored, .. }) => {
@@ -204,7 +204,7 @@ impl Update<'_> {
     }
 }
 
-/// The last version whose registries differ from those of its predecessor, after that predecessor.
+/// The two consecutive versions between which the secret's registries last changed.
 fn last_change_of_registries(versions: &[Version]) -> Option<(&Version, &Version)> {
     let is_within = |a: &Version, b: &Version| {
         registries(a).iter().all(|one| registries(b).iter().any(|other| same_registry(one, other)))

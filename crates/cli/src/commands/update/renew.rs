@@ -1,7 +1,7 @@
 //! `pi secret update --renew`: keeps a stored token that is still good.
 //!
-//! Some credential helpers issue a new token at each call. A job that runs every minute would store
-//! as many generations, and `pi sync` would copy each one into every namespace.
+//! Some credential helpers issue a new token at each call. A job that runs every minute would
+//! change the secret each time, and `pi sync` would copy each change into every namespace.
 
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
 use pi_types::Payload;
@@ -59,7 +59,7 @@ impl Update<'_> {
 /// When the payload's first token expires. `None` unless each of them contains its expiry time.
 fn earliest_expiry_ms(payload: &Payload) -> Option<i64> {
     let keyring = Keyring::parse([payload.expose()]).ok()?;
-    // `None` is less than every time.
+    // `None` sorts before every time, so one login without an expiry makes the result `None`.
     keyring.entries().map(|login| login.expire_time_ms()).min()?
 }
 

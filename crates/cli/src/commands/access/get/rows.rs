@@ -50,7 +50,7 @@ impl Type {
         }
     }
 
-    /// The error does not quote the name, which could be a secret key.
+    /// Validates a name. The error does not quote it, because it could be a secret key.
     pub(super) fn check_name(self, name: &str) -> Result {
         match self {
             Self::Credential => name.parse::<CredentialName>().map(drop).map_err(Failure::Usage),

@@ -63,7 +63,7 @@ impl FileRegion<'_> {
         self.session.region(&self.region.name)
     }
 
-    /// Makes the planned changes, and keeps the region's record.
+    /// Makes the planned changes, and records the voters in the file `formed/REGION`.
     async fn change(&self, seen: &Observed, changes: &[Change], cx: &Context) -> Result {
         let has_extra_seeds = record::has_extra_seeds(self.file, self.region);
         if changes.is_empty() {
@@ -100,7 +100,7 @@ impl FileRegion<'_> {
                     last_step.clone_from(step);
                     retry.restart();
                 }
-                // `behind` counts log entries, but is 1 if the node waits for something else.
+                // `behind` is the node's lag in log entries, or 1 if it waits for anything else.
                 if *behind > 1 {
                     retry.pause_for_catch_up(step).await?;
                 } else if *behind > 0 || !is_new {
@@ -199,7 +199,7 @@ impl FileRegion<'_> {
         ))
     }
 
-    /// `None` if a follower answered, whose list of members may be outdated.
+    /// The members, as the leader reports them. `None` if a follower answered, which may lag.
     pub(super) async fn ask_leader(&self) -> Result<Option<Observed>> {
         let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
         let next_id = self.target().validate(Client::reserve_node, request).await?.node_id;
@@ -215,7 +215,7 @@ impl FileRegion<'_> {
             return Ok(Some(seen));
         }
 
-        // An id also counts as used if another run has just added its node.
+        // Read the members again: a concurrent run may have just added a node whose id seemed used.
         Ok(self.inspect(next_id).await?.map(|seen| Observed { used, ..seen }))
     }
 

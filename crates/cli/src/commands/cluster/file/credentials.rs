@@ -16,7 +16,7 @@ use crate::failure::{Failure, Result};
 /// The name and the role of a tenant's first credential.
 const ADMIN: &str = "admin";
 
-/// Registers the credential of the chart's Jobs, and creates the administrator of `tenant`.
+/// Registers the credential of the Helm chart's Jobs, and creates the administrator of `tenant`.
 pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx: &Context) -> Result {
     let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
 
@@ -43,7 +43,7 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx:
     create::run(&admin, cx).await
 }
 
-/// Fails if a region lacks the credential in `path`. Registering it could undo a revocation.
+/// Fails if a region lacks the credential in `path`. It may be revoked, so it is not registered.
 async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path, cx: &Context) -> Result {
     let access_key = config::load_key_file(path, cx)?.access_key.to_string();
     for region in file.cluster.regions.values() {

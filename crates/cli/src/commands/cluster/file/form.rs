@@ -1,4 +1,4 @@
-//! `pi cluster form -f`: forms the regions of a cluster file that are new.
+//! `pi cluster form -f`: *forms* each new region of a cluster file: bootstraps its Raft group.
 //!
 //! A region that has lost all its disks looks like a new one. Forming it again would make clients
 //! see an empty region, so this command keeps its own record: one file for each region in

@@ -1,4 +1,5 @@
-//! Keeps a region's [`Record`] current, and advises from it.
+//! Updates a region's [`Record`]: the file `formed/REGION` beside the cluster file, which says that
+//! the region exists and lists its voters.
 
 use pi_cluster_file::Region;
 use pi_cluster_file::formed::{Record, Voter};
@@ -14,7 +15,7 @@ pub(super) fn exists(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     }
 }
 
-/// Records the voters before and after a change, because it can stop at any step.
+/// Records the current and the planned voters, because a change can be interrupted at any step.
 pub(super) fn changes(file: &ClusterFile<'_>, region: &Region, seen: &Observed, cx: &Context) {
     let voters = seen.members.iter().filter(|(_, member)| member.is_voter).map(|(id, member)| Voter {
         id: *id,
@@ -29,7 +30,7 @@ pub(super) fn matches(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
 }
 
-/// Whether `pi-region generate` gives the gateways addresses that the file lacks.
+/// Whether `pi-region generate` gives the gateways addresses of nodes that the file no longer has.
 pub(super) fn has_extra_seeds(file: &ClusterFile<'_>, region: &Region) -> bool {
     region.kubernetes.is_none() && !read(file, region).extra_seeds(region).is_empty()
 }
@@ -66,7 +67,7 @@ fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
     Record::read(&region.formed_record(file.path)).ok().flatten().unwrap_or_default()
 }
 
-/// Only warns if it fails, so that a read-only checkout can still repair a region.
+/// Writes the record. A failure only warns, so that a read-only checkout can still repair a region.
 fn write(file: &ClusterFile<'_>, region: &Region, record: &Record, cx: &Context) {
     let path = region.formed_record(file.path);
     if let Err(cause) = record.write(&path) {

@@ -1,6 +1,6 @@
-//! `pi cluster rollout`: the Jobs of the Helm chart. `pods` talks to Kubernetes, `order` chooses
-//! the next pod to restart, `revision` cleans up after earlier revisions, and [`super::apply`]
-//! changes the members.
+//! `pi cluster rollout`, which the Helm chart's Jobs run. `pods` talks to Kubernetes, `order`
+//! chooses the next pod to restart, `revision` cleans up after earlier Helm revisions, and
+//! [`super::apply`] changes the members.
 //!
 //! The command keeps no state, so it can be interrupted at any point.
 //!
@@ -71,7 +71,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
 async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> Result<Step> {
     let revision = Revision::take_over(namespace, cx).await?;
 
-    // This needs no answer from the region, so a release can repair one that is down.
+    // Restart stopped pods first. That needs no answer from the region, which may be down.
     let pods = namespace.pods(target.region).await?;
     if let Some(id) = order::stopped(&pods) {
         return restart(id, &pods, namespace, cx).await;
@@ -85,7 +85,7 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
 
-    // This comes before the change, because a new node may need the machine of a forgotten one.
+    // Delete leftovers of failed Helm revisions first: a new node may need their Kubernetes node.
     if let Some(revision) = revision {
         let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
         revision.delete_other_nodes(&needed, cx).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let namespace = Namespace::in_cluster(kubernetes)?;
     revision::check_volumes(&namespace, region, cx).await?;
     revision::check_seal_keys(&namespace, cx).await?;
-    // An earlier Job could add a node after this check has seen the members.
+    // Stop earlier Jobs, which could otherwise add a node after this check has read the members.
     Revision::take_over(&namespace, cx).await?;
 
     let deployed = namespace.nodes().await?;
@@ -143,7 +143,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let target = FileRegion { file, region, session: file.open(region, cx).await? };
     let seen = match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
         Ok(seen) => seen,
-        // The release may bring back the pods whose absence stops the region.
+        // The region may be down because pods are missing, which this release may bring back.
         Err(_) if deployed.is_subset(&wanted) => {
             cx.line("the region does not answer, but no pod is deleted".to_owned());
             return Ok(());
@@ -168,8 +168,8 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     Ok(())
 }
 
-/// The members that the region must have before pods are deleted. `None` if all nodes that leave
-/// are down: they are replaced later, which needs no smaller region.
+/// The region without the leaving nodes and without those that have not joined yet. `None` if all
+/// leaving nodes are down: their pods can then be deleted now, and the members replaced later.
 fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
     if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
         return Ok(None);
@@ -199,7 +199,7 @@ fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kuber
     })
 }
 
-/// A region without data knows no credential, so the Job cannot tell these causes apart.
+/// Words a failure. An empty region knows no credential, so both errors get the same advice.
 fn explain(failure: &Failure, region: &Region) -> String {
     if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
         return cause_of(failure);

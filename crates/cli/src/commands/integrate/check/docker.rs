@@ -15,7 +15,7 @@ const REMEDY: &str = "To add it: `pi integrate docker --write REGISTRY`";
 pub(super) struct Docker {
     pub file: PathBuf,
     config: DockerConfig,
-    /// The registries in `DOCKER_AUTH_CONFIG`, which comes before every helper since Docker 28.3.
+    /// The registries in `DOCKER_AUTH_CONFIG`, which overrides every helper since Docker 28.3.
     in_variable: Vec<String>,
 }
 

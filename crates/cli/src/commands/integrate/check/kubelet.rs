@@ -24,7 +24,7 @@ const ANY_LABEL: &str = "any";
 struct Installed {
     provider: Provider,
     plugin: Plugin,
-    /// The check of the setup, if each pod logs in with its own token.
+    /// The result of checking the setup for pod tokens. `None` if the provider uses the node's key.
     pods: Option<Result<String, String>>,
 }
 
@@ -88,7 +88,7 @@ fn is_pi(provider: &Provider) -> bool {
     provider.name.starts_with(PROVIDER)
 }
 
-/// The kubelet asks every provider that matches, and tries all their logins. One must work.
+/// Checks one target. The kubelet tries the logins of all matching providers, so one must work.
 async fn check_named(installed: &[Installed], target: &PullSource, cx: &Context) -> Check {
     let mut first_failure = None;
     for one in installed.iter().filter(|one| one.matches(target)) {
@@ -151,7 +151,7 @@ impl Installed {
         checks
     }
 
-    /// `None` if only an image can tell whether a secret matches.
+    /// Checks one entry of `matchImages`. `None` if it has a wildcard and secrets cannot be listed.
     async fn check_pattern(&self, pattern: &str, cx: &Context) -> Option<Check> {
         let sample = PullSource::under(&pattern.replace('*', ANY_LABEL));
         let Some(sample) = sample.filter(|sample| matches_image_pattern(pattern, &sample.image())) else {
@@ -170,7 +170,7 @@ impl Installed {
             Err(why) => return Some(Check::failed(pattern, why)),
         };
 
-        // The secrets may be for single hosts of the pattern.
+        // The made-up host has no login, but a secret may be for a real host in the pattern.
         let mut stored =
             explanation.registries?.into_iter().filter_map(|registry| PullSource::under(&registry));
         Some(match stored.find(|target| matches_image_pattern(pattern, &target.image())) {

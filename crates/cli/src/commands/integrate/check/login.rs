@@ -26,7 +26,7 @@ pub(super) struct Login {
 }
 
 impl Login {
-    /// `user bob from secret regcred in eu-west1`.
+    /// Describes the login, as in `user bob from secret regcred in eu-west1`.
     pub(super) fn describe(&self) -> String {
         let Explanation { secret, region, .. } = &self.explanation;
         let origin =
@@ -37,7 +37,7 @@ impl Login {
         }
     }
 
-    /// Whether the path of the login's entry contains the image.
+    /// Whether the login's registry address, which may include a path, applies to the image.
     pub(super) fn covers(&self, image: &PullSource) -> bool {
         let entry = docker_config::registry(&self.explanation.entry).unwrap_or_default();
         let Some((_, path)) = entry.split_once('/') else { return true };
@@ -45,7 +45,7 @@ impl Login {
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// The row for `target`, which the program pulls with this login.
+    /// The result row for `target`, which Docker, Podman or the kubelet would pull with this login.
     pub(super) async fn check(&self, target: &PullSource, cx: &Context) -> Check {
         let Explanation { secret, reason, .. } = &self.explanation;
         let verdict = self.verdict(target, cx).await;

@@ -31,7 +31,7 @@ pub(super) struct Plugin {
 pub(super) enum Environment {
     /// Those of this process. Docker and Podman run in the user's shell too.
     User,
-    /// Those of a system service, plus these. The user's `HOME` and `PI_*` are not among them.
+    /// Those of a system service such as the kubelet, plus these. No `HOME` or `PI_*` of the user.
     Service(Vec<(String, String)>),
 }
 

@@ -1,5 +1,5 @@
-//! Checks a provider to which the kubelet passes each pod's token. Only Kubernetes can issue such a
-//! token, so the check covers everything up to the lookup.
+//! Checks a kubelet credential provider that logs in with each pod's service account token. Only
+//! Kubernetes can issue such a token, so this checks the configuration, and looks up no login.
 
 use super::plugin::{Plugin, Setup};
 

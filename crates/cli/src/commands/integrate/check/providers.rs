@@ -80,7 +80,7 @@ pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
 fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
     let text = pi_types::text::read(bytes).map_err(|why| why.to_string())?;
 
-    // Through a `Value`, so that an unquoted number is no string, as in Kubernetes.
+    // Parse into a `Value` first, so that an unquoted number fails as a string, as in Kubernetes.
     let document: Value = serde_saphyr::from_str(&text).map_err(|_| "the file is not valid YAML")?;
     let config: Config = serde_json::from_value(document).map_err(|error| match error.to_string() {
         text if text.starts_with("missing field") || text.starts_with("unknown field") => text,

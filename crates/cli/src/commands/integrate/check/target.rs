@@ -62,7 +62,7 @@ impl PullSource {
         Some(Self { path: String::new(), ..Self::under(address)? })
     }
 
-    /// This target under another [`Self::name`].
+    /// This target at another host and path, as after a redirect in Podman's `registries.conf`.
     pub(super) fn moved_to(&self, name: &str) -> Self {
         let (host, path) = name.split_once('/').unwrap_or((name, ""));
         let repository = self.repository.as_ref().map(|_| path.to_owned());

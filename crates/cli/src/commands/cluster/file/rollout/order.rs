@@ -7,8 +7,8 @@ use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
 
 use super::pods::{Pods, pod_name};
 
-/// This alarm compares a node with the others, and may never end. It does not delay a restart,
-/// because the drain decides whether it matters.
+/// This alarm compares a node with the others, and may never clear. It does not delay a restart:
+/// the region refuses the drain before the restart if that is unsafe.
 const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
 /// A node has this alarm once for each issuer whose keys it lacks.
 const ISSUER_KEYS_MISSING: &str = "ISSUER_KEYS_MISSING";
@@ -23,8 +23,8 @@ pub(super) enum Next {
     Restart(u64),
 }
 
-/// An outdated pod that does not run its node. No alarm delays its restart, so a rollback repairs
-/// a release that crashes.
+/// An outdated pod whose node process is not running, unless an updated pod is down too. No alarm
+/// delays its restart, so a Helm rollback can repair a release that crashes.
 pub(super) fn stopped(pods: &Pods) -> Option<u64> {
     let mut stopped = pods.iter().filter(|(_, pod)| !pod.runs_node);
     if stopped.clone().any(|(_, pod)| !pod.is_outdated) {
@@ -42,7 +42,7 @@ pub(super) fn silent(pods: &Pods, region: &InspectRegionResponse) -> Option<u64>
         return None;
     }
 
-    // A voter that misses a status may only be slow, and still be part of the quorum.
+    // A silent voter may only be slow, so restart it only if the healthy voters are a majority.
     let voters = || region.nodes.iter().filter(|node| node.voter).map(id_of);
     let has_majority = voters().filter(|id| is_healthy(*id)).count() > voters().count() / 2;
     let is_spare = |node: &NodeReport| node.status.is_none() && (has_majority || !node.voter);
@@ -96,14 +96,14 @@ fn blocks(alarm: &Alarm, region: &InspectRegionResponse) -> bool {
     let mut answering = region.nodes.iter().filter(|node| node.status.is_some()).map(id_of);
     match alarm.name.as_str() {
         UNFIT_TO_LEAD => false,
-        // Missing keys delay the rollout only if another node still has them, and would lose them
-        // at its restart.
+        // Wait only if another node still has issuer keys that this one lacks: that node could lose
+        // them too when it restarts.
         ISSUER_KEYS_MISSING => answering.any(|other| count(other) < count(alarm.node_id)),
         _ => !alarm.warning,
     }
 }
 
-/// `None` if the node is no member.
+/// The region's report on a node. `None` if the node is not a member.
 fn report(id: u64, region: &InspectRegionResponse) -> Option<&NodeReport> {
     region.nodes.iter().find(|node| id_of(node) == id)
 }

@@ -33,7 +33,7 @@ pub(super) struct Pod {
     pub uid: String,
     /// Whether its StatefulSet has a newer template.
     pub is_outdated: bool,
-    /// False while it is pending, held, or waits after a crash.
+    /// False while the pod is pending, waits after a crash, or is paused by the chart's `hold`.
     pub runs_node: bool,
 }
 
@@ -116,7 +116,6 @@ impl Namespace {
     }
 }
 
-/// The name of a node's pod.
 pub(super) fn pod_name(id: u64) -> String {
     format!("{}-0", Kubernetes::node_name(id))
 }
@@ -136,7 +135,6 @@ fn describe(set: &Value, pod: &Value) -> Option<Pod> {
     })
 }
 
-/// The name of any object.
 pub(super) fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }

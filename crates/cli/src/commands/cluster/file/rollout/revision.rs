@@ -1,5 +1,5 @@
-//! Deletes what earlier revisions of the release have left. Helm compares an upgrade with the last
-//! successful revision, so it forgets the Jobs and nodes that a failed one has created.
+//! Deletes what earlier revisions of the Helm release have left. Helm compares an upgrade with the
+//! last successful revision, so it forgets the Jobs and nodes that a failed one has created.
 //!
 //! **Invariant:** it deletes no member, no volume, and nothing that is newer than its own Job.
 
@@ -15,6 +15,7 @@ use super::{CHECK_WAIT, RETRY_AFTER};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
+/// The label selector for the chart's objects, encoded for a URL.
 const OF_CHART: &str = "app.kubernetes.io/name%3Dpi-secrets";
 const ROLLOUT_PREFIX: &str = "pi-rollout-";
 const CHECK_PREFIX: &str = "pi-check-";
@@ -40,7 +41,7 @@ impl<'a> Revision<'a> {
             cx.line(format!("job/{} of an earlier revision deleted", name_of(job)));
         }
 
-        // A pod on a lost machine never ends, and must not block the repair.
+        // Wait for their pods, but not forever: a pod on a lost machine never ends.
         let until = Instant::now() + CHECK_WAIT;
         for job in earlier {
             let selector = format!("job-name%3D{}", name_of(job));
@@ -86,7 +87,7 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
     Ok(())
 }
 
-/// Refuses values that take a seal key back to an earlier stage. The chart does that too, but not
+/// Refuses values that undo a step in the rotation of a seal key. The chart does that too, but not
 /// in a rollback or under Argo CD.
 pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
     let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
@@ -112,10 +113,10 @@ pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Resu
     Ok(())
 }
 
-/// The Jobs that are older than `own`, except its check. `None` if a later revision has a rollout.
+/// The Jobs older than `own`, except its revision's check Job. `None` if a newer rollout exists.
 ///
-/// A rollback repeats the names of its target revision. Its check must delete that revision's
-/// rollout too: Helm 3 fails if it finds an object that the failed revision does not list.
+/// A Helm rollback reuses the Job names of its target revision, so its check Job must delete the
+/// old rollout Job: Helm 3 fails if it finds an object that the failed revision does not list.
 fn earlier_jobs<'j>(own: &Value, jobs: &'j [Value]) -> Option<Vec<&'j Value>> {
     let own_check = format!("{CHECK_PREFIX}{}", revision(own).unwrap_or_default());
     let others = || jobs.iter().filter(|job| revision(job).is_some() && name_of(job) != own_check);
