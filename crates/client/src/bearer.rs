@@ -54,7 +54,8 @@ impl Client {
         Ok(self.with_credential(Credential::Token(token)))
     }
 
-    /// The error for a refusal. If the sent token selects no credential, it names its audience.
+    /// The error for a refusal. If the region has no credential that matches the sent token, the
+    /// error shows the token's audience.
     pub(crate) fn refused(&self, mut refusal: Box<Details>) -> Error {
         if let Some(Credential::Token(sent)) = self.credential.as_deref() {
             origin::add_audience(&mut refusal, sent);

@@ -111,7 +111,7 @@ impl Server {
         let Self { listener, monitor_listener, regions, address, config, certificates } = self;
         // Triggered after `shutdown` and the stop delay.
         let draining = Shutdown::new();
-        let users = certificates.users()?;
+        let acceptor = certificates.client_acceptor()?;
         let sources = Sources::new(&config.limits);
         let page = Arc::new(Page::new(regions.clone(), &sources, certificates.clone(), shutdown.clone()));
         let (health, local) = local::services(config.reflection, page.clone())?;
@@ -137,7 +137,7 @@ impl Server {
         let streams_max = config.limits.streams_per_region_max;
         supervisor
             .spawn("backlogs", Arc::clone(&gateway.clients).limit_backlogs(streams_max, draining.clone()));
-        supervisor.spawn("server", server::serve(listener, users, gateway));
+        supervisor.spawn("server", server::serve(listener, acceptor, gateway));
         supervisor.spawn("monitoring", monitor::serve(monitor_listener, page, draining.clone()));
         for security in certificates.all() {
             supervisor.spawn("certificates", pi_net::reload::follow(security.clone(), draining.clone()));

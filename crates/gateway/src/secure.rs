@@ -46,7 +46,7 @@ impl Certificates {
     }
 
     /// The acceptor of the client listener. It requests no client certificate.
-    pub(crate) fn users(&self) -> anyhow::Result<Acceptor> {
+    pub(crate) fn client_acceptor(&self) -> anyhow::Result<Acceptor> {
         Ok(self.users.as_ref().unwrap_or(&self.nodes).acceptor(ClientAuth::None)?)
     }
 

@@ -47,7 +47,11 @@ const PENDING_RESETS_MAX: usize = 32;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until shutdown, then until the open requests have ended or the drain time is over.
-pub(crate) async fn serve(listener: Listener, users: Acceptor, gateway: Arc<Gateway>) -> anyhow::Result<()> {
+pub(crate) async fn serve(
+    listener: Listener,
+    acceptor: Acceptor,
+    gateway: Arc<Gateway>,
+) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
     let mut throttle = LogThrottle::default();
     loop {
@@ -65,7 +69,9 @@ pub(crate) async fn serve(listener: Listener, users: Acceptor, gateway: Arc<Gate
         };
         let source = SourceAddress::of(Some(remote.ip()));
         match gateway.sources.connection(source) {
-            Ok(held) => _ = connections.spawn(connection(socket, users.clone(), Arc::clone(&gateway), held)),
+            Ok(held) => {
+                _ = connections.spawn(connection(socket, acceptor.clone(), Arc::clone(&gateway), held))
+            }
             Err(why) => {
                 if let Some(others) = throttle.allow() {
                     let (setting, limit) = (why.setting, why.limit);
@@ -74,7 +80,7 @@ pub(crate) async fn serve(listener: Listener, users: Acceptor, gateway: Arc<Gate
                 // A limited number of refused clients get an error. The others are just closed.
                 if let Some(held) = gateway.sources.explanation() {
                     let status = refusal::too_many_connections(source, why);
-                    connections.spawn(refuse(socket, users.clone(), Arc::clone(&gateway), status, held));
+                    connections.spawn(refuse(socket, acceptor.clone(), Arc::clone(&gateway), status, held));
                 }
             }
         }
@@ -119,11 +125,11 @@ fn outside_address(remote: Option<IpAddr>) -> Option<HeaderValue> {
 }
 
 /// `None` if the client sends nothing or fails the handshake.
-async fn handshake(mut socket: Socket, users: Acceptor) -> Option<Stream> {
+async fn handshake(mut socket: Socket, acceptor: Acceptor) -> Option<Stream> {
     let Ok(Ok(true)) = tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_for_data()).await else {
         return None;
     };
-    users
+    acceptor
         .accept(socket)
         .await
         .inspect_err(|error| tracing::debug!(%error, "refused a client connection"))
@@ -131,9 +137,15 @@ async fn handshake(mut socket: Socket, users: Acceptor) -> Option<Stream> {
 }
 
 /// Answers the first requests of a connection with `status`, and closes it.
-async fn refuse(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, status: Status, _held: Permit<()>) {
+async fn refuse(
+    socket: Socket,
+    acceptor: Acceptor,
+    gateway: Arc<Gateway>,
+    status: Status,
+    _held: Permit<()>,
+) {
     let refusing = async move {
-        let Some(stream) = handshake(socket, users).await else { return };
+        let Some(stream) = handshake(socket, acceptor).await else { return };
         let answered = Shutdown::new();
         let on_request = answered.clone();
         let service = service_fn(move |_: Request<Incoming>| {
@@ -151,13 +163,13 @@ async fn refuse(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, status: 
     _ = tokio::time::timeout(REFUSAL_TIMEOUT, refusing).await;
 }
 
-async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _held: ConnectionPermits) {
+async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _held: ConnectionPermits) {
     // Needed because after an unanswered ping, hyper would wait forever to write its GOAWAY.
     if let Err(error) = socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
         tracing::debug!(%error, "cannot set a timeout on a client connection");
     }
 
-    let Some(Some(stream)) = gateway.draining.run(handshake(socket, users)).await else { return };
+    let Some(Some(stream)) = gateway.draining.run(handshake(socket, acceptor)).await else { return };
     let peer = stream.info().remote;
     let remote = peer.map(|remote| remote.ip());
     let (outside, source) = (outside_address(remote), SourceAddress::of(remote));

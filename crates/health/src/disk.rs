@@ -100,7 +100,7 @@ pub struct Full {
     /// The free bytes that each voter needs.
     pub floor: u64,
     /// Whether deletions are refused too.
-    pub wholly: bool,
+    pub refuses_deletes: bool,
 }
 
 /// Returns the full disks if the voters with enough space are not a majority. `free` has the nodes'
@@ -123,6 +123,6 @@ pub fn full_disks(
 
     // Once refusing, the region needs more than the floor to resume, which prevents flapping.
     let nodes = without(if before.is_some() { levels.recovered() } else { levels.floor })?;
-    let wholly = without(levels.critical()).is_some();
-    Some(Full { nodes, voters: voters.len(), floor: levels.floor, wholly })
+    let refuses_deletes = without(levels.critical()).is_some();
+    Some(Full { nodes, voters: voters.len(), floor: levels.floor, refuses_deletes })
 }

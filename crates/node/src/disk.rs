@@ -81,7 +81,8 @@ impl Disk {
 
     /// Returns the full disks if they rule out this command.
     pub(crate) fn refuses(&self, kind: &CommandKind) -> Option<Arc<Full>> {
-        self.full().filter(|full| full.wholly || kind.properties().on_full_disk == OnFullDisk::Refused)
+        self.full()
+            .filter(|full| full.refuses_deletes || kind.properties().on_full_disk == OnFullDisk::Refused)
     }
 
     /// Checks that this node has space for entries or a snapshot from the leader.
@@ -157,7 +158,9 @@ mod tests {
             CommandKind::ReserveNode { above: 3 },
             CommandKind::RetireSeed { seed_id: SeedId::NONE },
         ];
-        let full = |wholly| Some(Full { nodes: vec![(1, 0)], voters: 1, floor: disk.configured, wholly });
+        let full = |refuses_deletes| {
+            Some(Full { nodes: vec![(1, 0)], voters: 1, floor: disk.configured, refuses_deletes })
+        };
         assert!(disk.refuses(&update).is_none());
         disk.set_full(full(false));
         assert!(disk.refuses(&update).is_some());

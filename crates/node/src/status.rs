@@ -137,7 +137,7 @@ fn kind(failure: &Failure, info: &RequestInfo) -> Kind {
             free_bytes: full.nodes.iter().copied().collect(),
             needed_bytes: full.floor,
             voters: full.voters as u64,
-            refuses_deletes: full.wholly,
+            refuses_deletes: full.refuses_deletes,
         }),
         Failure::DoesNotOpen(error) => {
             let Object { namespace, name } = object(&info.secret);

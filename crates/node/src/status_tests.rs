@@ -29,9 +29,9 @@ fn shown(failure: Failure) -> Details {
     decode(&to_status(&failure, &info()))
 }
 
-fn full(wholly: bool) -> Failure {
+fn full(refuses_deletes: bool) -> Failure {
     let nodes = vec![(1, 130 << 20), (3, 40 << 20)];
-    Failure::StorageFull(Arc::new(Full { nodes, voters: 3, floor: 512 << 20, wholly }))
+    Failure::StorageFull(Arc::new(Full { nodes, voters: 3, floor: 512 << 20, refuses_deletes }))
 }
 
 /// (failure, code, reason, parts of the text, certainly not proposed)

@@ -53,7 +53,7 @@ pub enum ChangeError {
     /// The membership changed after the step was planned, another change is in progress, or a new
     /// leader does not know yet whether an earlier leader's change is still in progress.
     #[error("the region's membership changed concurrently: {0}")]
-    Moved(String),
+    Concurrent(String),
     /// The step may have taken effect, or may still.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
@@ -74,7 +74,7 @@ impl Replica {
         let membership = *self.raft().metrics().borrow_watched().membership_config.log_id();
         if membership.map_or(0, |log_id| log_id.index) != decided_on {
             let why = format!("the membership was last changed by Raft log entry {membership:?}");
-            return Err(ChangeError::Moved(why));
+            return Err(ChangeError::Concurrent(why));
         }
 
         let guards = [Precondition::LastMembershipLogId { last_membership_log_id: membership }];
@@ -130,7 +130,7 @@ fn change_error(error: ClientWriteError<TypeConfig>) -> ChangeError {
             ChangeError::Unknown("the leader changed before the membership change was confirmed".to_owned())
         }
         error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => {
-            ChangeError::Moved(error.to_string())
+            ChangeError::Concurrent(error.to_string())
         }
     }
 }

@@ -10,7 +10,7 @@
 //! per key does not apply to a seed.
 //!
 //! The header need not be in the associated data. A changed seed id or info gives another key, a
-//! changed nonce fails authentication, and the domain tag contains the version.
+//! changed nonce fails authentication, and the associated data starts with the format's version.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
 use pi_types::limits::SEAL_OVERHEAD_BYTES_MAX;

@@ -1,8 +1,8 @@
 //! The pool of connections to peers: one per peer and purpose, opened on first use.
 //!
 //! Separate connections keep heartbeats from waiting behind large appends or snapshots. A failed
-//! connection is dropped, because a restarted follower would never hear its leader over it. HTTP/2
-//! keepalive detects an unresponsive peer within three seconds.
+//! connection is dropped, because reusing it would leave a restarted follower a candidate forever.
+//! HTTP/2 keepalive detects an unresponsive peer within three seconds.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

@@ -36,7 +36,8 @@ impl Peer {
         self.channels.identity.to(self.id, self.channels.recorded.store_of(self.id, self.member.store))
     }
 
-    /// Fails if the peer's vote must not count: a data directory is unrecorded (`recorded.rs`).
+    /// Fails if the peer's vote must not count, because the membership lacks the id of a data
+    /// directory, which may therefore be an empty replacement (`recorded.rs`).
     pub(crate) fn check_vote(&self) -> Result<(), Error> {
         self.channels.recorded.check_vote(self.channels.identity.node_id, self.id)
     }

@@ -176,7 +176,7 @@ pub const MACHINES_MAX: usize = 5_000;
 /// The largest capacity in pods that a kubelet may register.
 pub const MACHINE_PODS_MAX: u32 = 10_000;
 
-/// The location and the version that a kubelet reports, each in bytes.
+/// Each text that a kubelet reports about itself, in bytes: its version, and where it runs.
 pub const KUBELET_INFO_BYTES_MAX: usize = 256;
 
 /// The largest metadata of a secret in bytes, excluding encoding overhead.
@@ -184,7 +184,7 @@ pub const SECRET_META_BYTES_MAX: usize = NAME_BYTES_MAX
     + NAMESPACE_BYTES_MAX
     + LABELS_MAX * (LABEL_PREFIX_BYTES_MAX + 1 + LABEL_NAME_BYTES_MAX + LABEL_VALUE_BYTES_MAX)
     + ANNOTATIONS_BYTES_MAX
-    // The summary's registry names, which are taken from the payload.
+    // The metadata lists the names of the payload's registries.
     + PAYLOAD_BYTES_MAX
     + FIXED_FIELDS_BYTES_MAX;
 

@@ -11,6 +11,7 @@ use clap::parser::ValueSource;
 const CLUSTER: &str = "server cluster-name certificate-authority insecure-plaintext";
 const KEYS: &str = "access-key secret-key";
 const REGIONS: &str = "region all-regions";
+/// The options that have no effect on a command that calls no server.
 const OFFLINE: &str = "context request-timeout";
 
 /// The command lines that use `--request-id`, as patterns for [`matches_any`].

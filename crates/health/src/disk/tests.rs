@@ -65,7 +65,7 @@ fn a_large_state_raises_the_floor() {
     assert_eq!(Levels::new(FLOOR, 3 * FLOOR).critical(), levels().critical());
 }
 
-/// The voter sets, each node's free MiB, and the expected `Full::nodes` and `Full::wholly`.
+/// The voter sets, each node's free MiB, and the expected `nodes` and `refuses_deletes` of `Full`.
 type Row<'a> = (&'a [&'a [NodeId]], &'a [(NodeId, u64)], Option<(&'a [NodeId], bool)>);
 
 #[test]
@@ -92,8 +92,12 @@ fn a_region_grows_while_a_majority_has_room() {
         let sets: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
         let free = free.iter().map(|(id, free)| (*id, free * MIB)).collect();
         let found = full_disks(&sets, &free, levels(), None);
-        let found = found.map(|full| (full.nodes.iter().map(|(id, _)| *id).collect(), full.wholly));
-        assert_eq!(found, expected.map(|(nodes, wholly)| (nodes.to_vec(), wholly)), "row {at}");
+        let found = found.map(|full| (full.nodes.iter().map(|(id, _)| *id).collect(), full.refuses_deletes));
+        assert_eq!(
+            found,
+            expected.map(|(nodes, refuses_deletes)| (nodes.to_vec(), refuses_deletes)),
+            "row {at}"
+        );
     }
 }
 

@@ -345,12 +345,12 @@ impl Planner {
         // The report waits while the status is unclear: while the kubelet looks for an image
         // locally, or while a fetch that the status depends on is unanswered. Otherwise a local
         // image would be reported as being pulled, and an existing secret as missing.
-        let is_looked_for = |image: &Image| {
+        let is_checking_locally = |image: &Image| {
             matches!(image.step, Step::Checking(_)) || image.step == Step::Pulling && !image.has_begun
         };
-        let is_unclear = pod.images.iter().any(is_looked_for)
+        let is_status_pending = pod.images.iter().any(is_checking_locally)
             || is_fetching && (pod.bound.without_secrets || !pod.has_all_images());
-        if pod.outbox.sent_status.is_some() || pod.outbox.is_paused || is_unclear {
+        if pod.outbox.sent_status.is_some() || pod.outbox.is_paused || is_status_pending {
             return;
         }
         let status = self.machine.status(pod, &missing);

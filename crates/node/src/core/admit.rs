@@ -184,7 +184,7 @@ impl Core {
         action: Action,
     ) -> Result<RequestId> {
         self.identities.limit_rate(identified)?;
-        self.identities.permit(&identified.caller, action)?;
+        self.identities.authorize(&identified.caller, action)?;
         check_scope(&identified.caller, request.get_ref())?;
         Ok(request_id_of(request.metadata())?.unwrap_or_else(|| self.clock.new_request_id()))
     }

@@ -169,9 +169,9 @@ impl Identities {
 
     /// Checks that the caller may perform this action at all. The permission table gives a tenant
     /// the same answer for each of its secrets, and an operator the same for each tenant.
-    pub(super) fn permit(&self, caller: &Caller, action: Action) -> Result<()> {
+    pub(super) fn authorize(&self, caller: &Caller, action: Action) -> Result<()> {
         let decision = match (caller, action) {
-            // These depend on the machine's pods, which `Core::permit_by_pods` checks later.
+            // These depend on the machine's pods, which `Core::authorize_by_pods` checks later.
             (Caller::Kubelet { region, .. }, Action::AccessSecret | Action::SetPodStatus) => {
                 if *region == self.region { Decision::Allow } else { Decision::Deny }
             }
@@ -185,15 +185,15 @@ impl Identities {
     }
 
     /// Rechecks a long-running request against the credential that this node has in memory.
-    pub(super) fn permit_still(&self, identified: &Identified, action: Action, now_ms: i64) -> Result<()> {
+    pub(super) fn authorize_again(&self, identified: &Identified, action: Action, now_ms: i64) -> Result<()> {
         identified.check_times(now_ms)?;
         let Some(verified) = &identified.credential else { return Ok(()) };
         let now = self.verifier.credentials().lookup(&verified.access_key_id);
-        self.permit_by(identified, now.as_deref(), action)
+        self.authorize_by(identified, now.as_deref(), action)
     }
 
     /// Rechecks a request against `now`, a later version of its credential. `None` means deleted.
-    pub(super) fn permit_by(
+    pub(super) fn authorize_by(
         &self,
         identified: &Identified,
         now: Option<&CredentialRecord>,
@@ -218,7 +218,7 @@ impl Identities {
         if now.disabled {
             return Err(jwt::Error::Disabled.into());
         }
-        self.permit(&caller, action)
+        self.authorize(&caller, action)
     }
 }
 
@@ -418,7 +418,7 @@ mod tests {
         let caller = identified(&all);
         let identities = identities(InsecurePolicy::Refuse);
         let recheck =
-            |now: Option<&CredentialRecord>| identities.permit_by(&caller, now, Action::AccessSecret);
+            |now: Option<&CredentialRecord>| identities.authorize_by(&caller, now, Action::AccessSecret);
         assert!(recheck(Some(&all)).is_ok());
         assert!(matches!(recheck(None), Err(Failure::Token(jwt::Error::UnknownKey))));
         let disabled = CredentialRecord { disabled: true, ..all.clone() };
@@ -439,7 +439,7 @@ mod tests {
             CredentialRecord { principal: "bob".parse().unwrap(), ..all.clone() },
             CredentialRecord { grant: tenant, ..all.clone() },
         ] {
-            let result = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
+            let result = identities.authorize_by(&caller, Some(&now), Action::AccessSecret);
             assert!(matches!(result, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
         }
     }

@@ -108,7 +108,7 @@ impl Core {
     fn check_room(&self, command: &Command) -> Result<()> {
         let Some(full) = self.disk.refuses(&command.kind) else { return Ok(()) };
         self.check_leads()?;
-        if !full.wholly && query::is_answered(&*self.replica.read_stale(), command)? {
+        if !full.refuses_deletes && query::is_answered(&*self.replica.read_stale(), command)? {
             return Ok(());
         }
         Err(Failure::StorageFull(full))

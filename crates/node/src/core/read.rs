@@ -41,7 +41,7 @@ impl Core {
             Freshness::Stale if self.is_pristine() => return Err(Kind::NotBootstrapped(()).into()),
             Freshness::Stale => self.replica.read_stale(),
         };
-        self.permit_in(call, &view)?;
+        self.authorize_in(call, &view)?;
         Ok(view)
     }
 
@@ -49,7 +49,7 @@ impl Core {
     /// decrypt and audit a payload while the majority confirms the leader. `None` during writes.
     pub(crate) fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
         let ahead = self.replica.read_ahead(call.deadline)?;
-        self.stop_if_fatal(self.permit_in(call, &ahead.view)).is_ok().then_some(ahead)
+        self.stop_if_fatal(self.authorize_in(call, &ahead.view)).is_ok().then_some(ahead)
     }
 
     /// Audits a response that was read from `ahead`, and returns whether it may be sent.
@@ -70,7 +70,7 @@ impl Core {
 
     /// Checks a permission that depends on which machine has which pods in `view`. Call it before
     /// looking up the resource, so that a denied caller does not learn whether it exists.
-    pub(crate) fn permit_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
+    pub(crate) fn authorize_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
         let pods = query::NodePods::new(&**view);
         let decision = decide(&call.identified.caller, call.action, resource, self.region(), &pods);
         pods.finish()?;
@@ -83,18 +83,18 @@ impl Core {
     }
 
     /// Checks from memory that a stream's credential still allows it.
-    pub(crate) fn permit_still(&self, call: &Call) -> Result<()> {
-        self.identities.permit_still(&call.identified, call.action, self.clock.now_ms())
+    pub(crate) fn authorize_again(&self, call: &Call) -> Result<()> {
+        self.identities.authorize_again(&call.identified, call.action, self.clock.now_ms())
     }
 
-    fn permit_in(&self, call: &Call, view: &View) -> Result<()> {
+    fn authorize_in(&self, call: &Call, view: &View) -> Result<()> {
         // The request may have waited for its view.
         call.identified.check_times(self.clock.now_ms())?;
         if let Some(credential) = &call.identified.credential
             && !self.identities.is_unchanged(&call.identified)
         {
             let stored = query::credential(&**view, &credential.access_key_id)?;
-            self.identities.permit_by(&call.identified, stored.as_ref(), call.action)?;
+            self.identities.authorize_by(&call.identified, stored.as_ref(), call.action)?;
         }
         Ok(())
     }

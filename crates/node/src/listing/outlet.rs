@@ -127,7 +127,7 @@ impl<A> Outlet<A> {
         if !self.core.confirmed_within(CONFIRMED_WITHIN) {
             return Err(Failure::Read(ReadError::NotLeader { leader: None }));
         }
-        self.core.permit_still(&self.call)
+        self.core.authorize_again(&self.call)
     }
 
     /// Waits for room in the channel as long as the watch may continue.

@@ -54,7 +54,7 @@ impl PodService {
     async fn register_machine(&self, call: &mut Call, request: RegisterRequest) -> Result<RegisterResponse> {
         let Register { node_name, labels, pods_max, kubelet, ended } = Register::read(request)?;
         call.about_machine(&node_name);
-        self.permit_machine(call, &node_name)?;
+        self.authorize_machine(call, &node_name)?;
 
         // Claim the machine in memory first, which fences off the previous kubelet.
         let view = self.core.view(call).await?;
@@ -80,7 +80,7 @@ impl PodService {
     async fn take_heartbeat(&self, call: &mut Call, request: HeartbeatRequest) -> Result<HeartbeatResponse> {
         let (node_name, instance) = requests::instance_of(&request.node_name, &request.instance)?;
         call.about_machine(&node_name);
-        self.permit_machine(call, &node_name)?;
+        self.authorize_machine(call, &node_name)?;
         self.check_acting(&self.core.view(call).await?, &node_name, instance)?;
         self.beat(&node_name, instance)
     }
@@ -133,7 +133,7 @@ impl PodService {
         call.about_pod(&namespace, &name);
 
         let view = self.core.view(call).await?;
-        self.core.permit_by_pods(call, &view, &Resource::Pod { tenant: &tenant, uid: Some(uid) })?;
+        self.core.authorize_by_pods(call, &view, &Resource::Pod { tenant: &tenant, uid: Some(uid) })?;
 
         let kind = CommandKind::SetPodStatus { namespace, name, uid, report: Box::new(report) };
         match self.core.propose(call, Some(&tenant), kind).await?.outcome {
@@ -188,7 +188,7 @@ impl PodService {
         }
     }
 
-    pub(super) fn permit_machine(&self, call: &Call, node_name: &NodeName) -> Result<()> {
+    pub(super) fn authorize_machine(&self, call: &Call, node_name: &NodeName) -> Result<()> {
         match self.core.decide(call, &Resource::Node(node_name)) {
             Decision::Allow => Ok(()),
             Decision::Deny | Decision::DenyAsAbsent => Err(call.denied()),

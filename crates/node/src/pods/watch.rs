@@ -46,7 +46,7 @@ impl PodService {
         request: WatchRequest,
     ) -> Result<Messages<WatchResponse>> {
         let (machine, instance) = instance_of(&request.node_name, &request.instance)?;
-        self.permit_machine(call, &machine)?;
+        self.authorize_machine(call, &machine)?;
         let permit = self.watches.enter(&call.identified.caller)?;
         // Subscribed before the first read, so that no change is missed.
         let touched = self.core.replica().touched();

@@ -64,7 +64,7 @@ impl SecretService {
     async fn reveal(&self, call: &mut Call, view: &View, access: &Access) -> Result<AccessResponse> {
         let Access { tenant, target: Target { namespace, name }, pod_uid } = access;
         let resource = Resource::Secret { tenant, namespace, name, pod_uid: *pod_uid };
-        self.core.permit_by_pods(call, view, &resource)?;
+        self.core.authorize_by_pods(call, view, &resource)?;
         let stored = query::payload(&**view, tenant, namespace, name)?;
         let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
         // The message must own its bytes, and tonic frees them without wiping. Moving them avoids a

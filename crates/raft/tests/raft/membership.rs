@@ -41,7 +41,7 @@ async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
     // On a busy machine that node may already have lost its role. Then it refuses for that reason.
     for node in cluster.nodes.values() {
         let refusal = node.change_members(join(), membership_index, soon()).await.unwrap_err();
-        assert!(matches!(refusal, ChangeError::Moved(_) | ChangeError::NotLeader { .. }), "{refusal:?}");
+        assert!(matches!(refusal, ChangeError::Concurrent(_) | ChangeError::NotLeader { .. }), "{refusal:?}");
         assert_eq!(node.members().membership_index, membership_index);
     }
 

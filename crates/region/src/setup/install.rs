@@ -265,11 +265,11 @@ impl<'a> Plan<'a> {
 
         // Also for existing data: an interrupted run may have formatted it without setting owners.
         let record = self.key_dir.join(FORMATTED_FILE);
-        if data != Data::Lost && disk::read_if_exists(&record)? != Some(self.format_record(config)) {
+        if data != Data::Lost && disk::read_if_exists(&record)? != Some(self.used_permission(config)) {
             hand_over_all(&plain.data_dir, hand_over)
                 .with_context(|| format!("cannot change the owner of {}", plain.data_dir.display()))?;
             create_owned_dir(&self.key_dir, hand_over)?;
-            disk::write_with(&record, &self.format_record(config), Content::Public, hand_over)?;
+            disk::write_with(&record, &self.used_permission(config), Content::Public, hand_over)?;
         }
 
         Ok(if data == Data::ToFormat || self.had_other_id() { Process::Obsolete } else { Process::Current })

@@ -99,7 +99,7 @@ impl Keys {
     /// Whether `keys` has no file for this node id, so that the node cannot have run.
     pub(super) fn is_new_node(&self, region: &RegionName, id: u64) -> bool {
         let pair = self.node(region, id);
-        !pair.key.exists() && !pair.certificate.exists() && !self.format_record(region, id).exists()
+        !pair.key.exists() && !pair.certificate.exists() && !self.format_until_path(region, id).exists()
     }
 
     /// The name in a gateway's identity. A running gateway refuses a certificate with another name,
@@ -178,13 +178,13 @@ impl Keys {
     }
 
     /// The file that says until when `install` may format the node's data directory.
-    fn format_record(&self, region: &RegionName, id: u64) -> PathBuf {
+    fn format_until_path(&self, region: &RegionName, id: u64) -> PathBuf {
         self.region(region).join(format!("{id}.format-until"))
     }
 
     /// Until when a node may be formatted. `None` if nothing is recorded.
     pub(super) fn format_until(&self, region: &RegionName, id: u64) -> Result<Option<Timestamp>> {
-        let path = self.format_record(region, id);
+        let path = self.format_until_path(region, id);
         let time = disk::read_if_exists(&path)?.map(|text| text.trim().parse::<Timestamp>());
         time.transpose().with_context(|| format!("{}: expected a time", path.display()))
     }
@@ -200,6 +200,6 @@ impl Keys {
     /// Records until when a node may be formatted.
     pub(super) fn set_format_until(&self, region: &RegionName, id: u64, until: Timestamp) -> Result<()> {
         disk::create_dir(&self.region(region))?;
-        disk::write(&self.format_record(region, id), &format!("{until}\n")).map(drop)
+        disk::write(&self.format_until_path(region, id), &format!("{until}\n")).map(drop)
     }
 }

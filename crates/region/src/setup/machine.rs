@@ -67,7 +67,7 @@ pub(crate) enum Activated {
     /// The server stays stopped.
     Disabled,
     /// Nothing was done: the user starts or reloads the server.
-    No,
+    LeftToUser,
 }
 
 /// For `install --root`: a directory of the current user, who also starts the servers.
@@ -79,7 +79,7 @@ impl Machine for Directory {
     }
 
     fn activate(&self, _: Program, _: Process) -> Result<Activated> {
-        Ok(Activated::No)
+        Ok(Activated::LeftToUser)
     }
 }
 

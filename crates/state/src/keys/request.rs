@@ -37,6 +37,7 @@ impl<'a> Request<'a> {
     }
 }
 
+/// The kind of a remembered request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub(crate) enum Method {
@@ -62,8 +63,10 @@ pub(crate) enum Method {
     DeletePod,
     #[n(11)]
     DeleteMachine,
+    /// Reserves the id of a future Raft member.
     #[n(12)]
     ReserveNode,
+    /// Allows a later format of the Raft log, after an upgrade.
     #[n(13)]
     RaiseFormat,
     #[n(26)]

@@ -97,7 +97,7 @@ impl Write for Outgoing<'_> {
         if self.piece.data.is_empty() {
             return Ok(());
         }
-        let sent = self.core.permit_still(self.call).and_then(|()| {
+        let sent = self.core.authorize_again(self.call).and_then(|()| {
             let send = self.sender.send_timeout(std::mem::take(&mut self.piece), STALL_MAX);
             Handle::current().block_on(send).map_err(|_| Kind::BackupAbandoned(()).into())
         });

@@ -218,7 +218,9 @@ impl Operations {
                     match call.carry_out(changed).await {
                         // A concurrent change, or a new leader that has not committed yet. Plan
                         // again.
-                        Err(ChangeError::Moved(why)) if Instant::now() + CONFLICT_PAUSE < call.deadline => {
+                        Err(ChangeError::Concurrent(why))
+                            if Instant::now() + CONFLICT_PAUSE < call.deadline =>
+                        {
                             tracing::debug!(
                                 why,
                                 "another operation changed the Raft membership; retrying this change"
@@ -384,7 +386,7 @@ impl From<ChangeError> for Failure {
         Self::Propose(match error {
             // A retry on the next leader continues from the current membership.
             ChangeError::NotLeader { leader } => ProposeError::NotLeader { leader },
-            ChangeError::Moved(_) => ProposeError::Overloaded,
+            ChangeError::Concurrent(_) => ProposeError::Overloaded,
             ChangeError::Unknown(why) => ProposeError::Unknown(why),
             ChangeError::Stopped => ProposeError::Stopped,
         })

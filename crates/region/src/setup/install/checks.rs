@@ -155,11 +155,11 @@ impl Plan<'_> {
         }
         let is_in_time = self.server.format_until.is_some_and(|until| Timestamp::now().as_second() < until);
         let used = disk::read_if_exists(&self.key_dir.join(FORMATTED_FILE))?;
-        Ok(if is_in_time && used != Some(self.format_record(config)) { Data::ToFormat } else { Data::Lost })
+        Ok(if is_in_time && used != Some(self.used_permission(config)) { Data::ToFormat } else { Data::Lost })
     }
 
     /// The content of `FORMATTED_FILE` once this permission to format has been used.
-    pub(super) fn format_record(&self, config: &Checked) -> String {
+    pub(super) fn used_permission(&self, config: &Checked) -> String {
         format!(
             "node {}, format_until {}\n",
             config.identity.node_id,
