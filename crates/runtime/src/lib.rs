@@ -1,5 +1,6 @@
 //! Infrastructure that all binaries share: configuration, process hardening, key files, logging,
-//! signals, supervised tasks, backoff, proxy rules, and limits on rates and concurrency.
+//! signals, supervised tasks, backoff, proxy rules, limits on rates and concurrency, atomic
+//! replacement of files ([`partial`]), and the chain of an error's causes ([`causes`]).
 //!
 //! The calling crates decide what a setting means, what to retry and what to log.
 //!
@@ -34,7 +35,7 @@ pub mod time;
 ///
 /// `None` uses half of the cores, which leaves some for a server's storage threads. One thread
 /// means the current-thread scheduler. That avoids cross-thread wakeups, and saved a fifth of the
-/// CPU time of a create on small machines.
+/// CPU time that creating a secret costs on small machines.
 pub fn build(worker_threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
     let count = worker_threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2));

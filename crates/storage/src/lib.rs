@@ -2,7 +2,8 @@
 //!
 //! [`pi_raft::store::Store`] is implemented by [`rocks::RocksStore`] on disk, and by
 //! [`memory::MemoryStore`] for tests and simulation. [`marker`] ties a directory to one node. Log
-//! entries and the state's pairs are opaque bytes here.
+//! entries and the state's pairs are opaque bytes here. `position` has both stores' rules for log
+//! indexes. `high_water` records the log's end outside RocksDB, to detect lost entries.
 
 #![warn(unreachable_pub)]
 

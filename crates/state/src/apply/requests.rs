@@ -62,7 +62,7 @@ pub(super) enum Admitted {
 pub(super) enum Place {
     /// Within the table's limit.
     Table,
-    /// In the reserve of this credential.
+    /// Among the few requests that this credential may add to a full table (`full_table.rs`).
     Reserve(AccessKeyId),
     /// Beyond all limits, and only if the request changes something.
     IfChanged,

@@ -117,7 +117,7 @@ impl<'a> Controller<'a> {
         }
         let Some(source) = self.source_of(namespace) else { return };
         let Some(view) = source.latest() else { return };
-        // With a wildcard rule, most namespaces have no secrets in Pi. Do not warn about those.
+        // If the configuration syncs all namespaces, most have no secrets in Pi. Skip those.
         if source.is_one_of_all() && view.secrets.is_empty() {
             return;
         }

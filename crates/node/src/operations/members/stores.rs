@@ -4,7 +4,7 @@
 //! A restored region starts with one voter, so no election depends on an unknown store. Once a
 //! majority of the former voters answers, one entry records their stores and makes all of them
 //! voters. A node that starts later is recorded then. Until it is, no candidate asks for its vote
-//! (`pi-transport`), which also protects regions that an older release restored.
+//! (`pi-transport`), because it may have an empty disk and so lack acknowledged entries.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
