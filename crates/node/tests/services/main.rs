@@ -4,7 +4,6 @@
 
 mod audit;
 mod backup;
-mod binary;
 mod clock;
 mod credentials;
 mod declared;
@@ -25,7 +24,6 @@ mod pauses;
 mod pods;
 mod readers;
 mod refusals;
-mod restore;
 mod restrictions;
 mod retries;
 mod sealing;
@@ -33,5 +31,4 @@ mod secrets;
 mod self_service;
 mod shares;
 mod tls;
-mod upgrade;
 mod watch;

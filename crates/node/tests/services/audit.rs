@@ -1,7 +1,6 @@
 //! The audit trail of a running node: its records, write failures, anchoring and verification.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use pi_proto::admin::v1::{BootstrapRequest, StatusRequest};
 use pi_proto::secrets::v1::{AccessImageRequest, AccessRequest, DeleteRequest, GetRequest, UpdateRequest};
@@ -72,7 +71,7 @@ async fn health_of_access(node: &Harness) -> ServingStatus {
 }
 
 #[tokio::test]
-async fn requests_are_audited_and_tampering_is_detected() {
+async fn requests_are_audited_without_payloads_or_names() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     node.create("db").await.unwrap_err();
@@ -123,31 +122,14 @@ async fn requests_are_audited_and_tampering_is_detected() {
     assert_eq!(denied.len(), 2);
     assert!(denied[0].starts_with("h:") && denied[0] == denied[1], "{denied:?}");
 
-    // Verify a copy, as an auditor would.
-    let (copy, mut whole) = (tempfile::tempdir().unwrap(), String::new());
+    let mut whole = String::new();
     for segment in pi_audit::files::segments(&dir).unwrap() {
         whole += &std::fs::read_to_string(&segment.path).unwrap();
-        std::fs::copy(&segment.path, copy.path().join(segment.path.file_name().unwrap())).unwrap();
     }
     let payload = String::from_utf8(payload).unwrap();
     assert!(!whole.contains(&payload) && !whole.contains("\"db\""), "neither payloads nor names are in it");
+    assert_eq!(pi_audit::verify(&dir, &[]).unwrap().node, 1);
     node.stop().await.unwrap();
-
-    let verify = |dir: &Path| {
-        let output = Command::new(env!("CARGO_BIN_EXE_pi-region"))
-            .args(["audit", "verify", "--dir"])
-            .arg(dir)
-            .output()
-            .unwrap();
-        let text = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8(text).unwrap())
-    };
-    let (code, text) = verify(copy.path());
-    assert!(code == Some(0) && text.contains("whole") && text.contains("not anchored"), "{text}");
-    let path = pi_audit::files::segments(copy.path()).unwrap().remove(0).path;
-    std::fs::write(&path, whole.replace("tenant:acme/insecure", "tenant:evil/insecure")).unwrap();
-    let (code, text) = verify(copy.path());
-    assert!(code == Some(1) && text.contains("line 3") && text.contains("was modified"), "{text}");
 }
 
 #[tokio::test]

@@ -1,0 +1,8 @@
+//! Tests the program `pi-region` with real data directories. `pi-node` has the tests of its
+//! services.
+
+mod audit;
+mod restore;
+mod serve;
+mod support;
+mod upgrade;

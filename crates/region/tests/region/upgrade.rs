@@ -1,0 +1,158 @@
+//! Features that need a newer log format stay off until the upgrade is finalized.
+
+use std::sync::Arc;
+
+use pi_auth::jwt::Signer;
+use pi_client::admin::create_credential_request::Grant;
+use pi_client::admin::{
+    CreateCredentialRequest, FinalizeUpgradeRequest, RestrictedGrant, Restrictions, Role, SetHistoryRequest,
+    TenantGrant,
+};
+use pi_client::secrets::{
+    AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
+};
+use pi_client::{CallOptions, Client, Credential, Error};
+use tonic::Code;
+
+use crate::support::{Machine, Node, REGION, payload, retry};
+
+/// Forms a region in the command format `format`, creates the secret `old`, and upgrades the node.
+/// A downgrade must remain possible.
+async fn upgraded_from(machine: &Machine, format: &str) -> (Node, Secret) {
+    let node = machine.form(Some(format)).await;
+    let old = node.create("old").await;
+    node.stop();
+    (machine.serve(None).await, old)
+}
+
+/// Finalizes the upgrade, and returns the new log format.
+async fn finalize(node: &Node) -> u32 {
+    let request = FinalizeUpgradeRequest::default();
+    node.operator.finalize_upgrade(request, CallOptions::default()).await.unwrap().log_format
+}
+
+fn acme_with(role: Role) -> TenantGrant {
+    TenantGrant { tenant: "acme".into(), roles: vec![role.into()] }
+}
+
+/// Stores a new credential, and returns a client that signs with it.
+async fn create_credential(node: &Node, grant: Grant) -> Result<Client, Error> {
+    let (id, secret) = pi_auth::credential::generate().unwrap();
+    let request = CreateCredentialRequest {
+        region: REGION.into(),
+        access_key_id: id.to_string(),
+        public_key: secret.public_key().as_bytes().to_vec(),
+        principal: "ci".into(),
+        grant: Some(grant),
+    };
+    node.operator.create_credential(request, CallOptions::default()).await?;
+
+    let signer = Arc::new(Signer::new(id, &secret));
+    Ok(node.acme.with_credential(Credential::Signer { signer, cluster: "pi".parse().unwrap() }))
+}
+
+async fn username_for_alpine(client: &Client) -> String {
+    let request = AccessImageRequest { image: "alpine".into(), ..Default::default() };
+    client.access_image(request, CallOptions::default()).await.unwrap().username
+}
+
+/// Gives the secret `old` a new password.
+fn update(password: &str) -> UpdateRequest {
+    UpdateRequest { name: "old".into(), payload: Some(payload(password)), ..Default::default() }
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, reason: &str) {
+    assert_eq!(result.unwrap_err().reason(), Some(reason));
+}
+
+#[tokio::test]
+async fn the_pull_role_and_payload_summaries_need_a_finalized_upgrade() {
+    let machine = Machine::new();
+    let (node, old) = upgraded_from(&machine, "6").await;
+    let created = node.create("new").await;
+    assert_eq!((created.registries, created.expire_time_ms), (vec![], 0));
+
+    let puller = || Grant::Tenant(acme_with(Role::Puller));
+    let refused = create_credential(&node, puller()).await.unwrap_err();
+    assert_eq!((refused.code(), refused.reason()), (Code::FailedPrecondition, Some("UPGRADE_NOT_FINAL")));
+    let remedy = format!("`pi cluster upgrade finalize -r {REGION}`");
+    assert!(refused.details().unwrap().message.contains(&remedy), "{refused}");
+    assert_eq!(username_for_alpine(&node.acme).await, "bob", "this needs no upgrade");
+
+    assert_eq!(finalize(&node).await, pi_state::NEWEST_FORMAT);
+    let puller = create_credential(&node, puller()).await.unwrap();
+    assert_eq!(username_for_alpine(&puller).await, "bob");
+
+    // An older secret gets its registries without a write, and nothing else of it changes.
+    let get_old = async |node: &Node| {
+        let request = GetRequest { name: "old".into(), ..Default::default() };
+        node.acme.get(request, CallOptions::default()).await.unwrap().secret.unwrap()
+    };
+    let summarized = retry("add the registries", async || {
+        let secret = get_old(&node).await;
+        if secret.registries.is_empty() { Err(secret) } else { Ok(secret) }
+    })
+    .await;
+    assert_eq!(summarized, Secret { registries: vec!["https://index.docker.io/v1/".into()], ..old });
+    let replaced = node.acme.update(update("x"), CallOptions::default()).await.unwrap().secret.unwrap();
+    assert_eq!(replaced.registries, ["https://index.docker.io/v1/"]);
+    node.stop();
+
+    let node = machine.serve(None).await;
+    assert_eq!(get_old(&node).await, replaced);
+    node.stop();
+}
+
+#[tokio::test]
+async fn a_restricted_credential_needs_a_finalized_upgrade() {
+    let machine = Machine::new();
+    let (node, _) = upgraded_from(&machine, "7").await;
+    node.create("new").await;
+
+    let expiry = Restrictions { expire_time_ms: Some(4_000_000_000_000), ..Restrictions::default() };
+    let expiring = RestrictedGrant { tenant: Some(acme_with(Role::Admin)), restrictions: Some(expiry) };
+    let grants = [Grant::Restricted(expiring), Grant::Tenant(acme_with(Role::Manager))];
+    for grant in grants.clone() {
+        assert_refused(create_credential(&node, grant).await, "UPGRADE_NOT_FINAL");
+    }
+
+    finalize(&node).await;
+    for grant in grants {
+        create_credential(&node, grant).await.unwrap();
+    }
+    node.stop();
+}
+
+#[tokio::test]
+async fn an_upgraded_region_keeps_history_only_after_its_operator_turns_it_on() {
+    let machine = Machine::new();
+    let (node, _) = upgraded_from(&machine, "7").await;
+    node.create("new").await;
+    let set_password = async |password| node.acme.update(update(password), CallOptions::default()).await;
+    let roll_back = async || {
+        let request = RollbackRequest { name: "old".into(), ..Default::default() };
+        node.acme.rollback(request, CallOptions::default()).await
+    };
+    let turn_on = async || {
+        let request = SetHistoryRequest { region: REGION.into(), enabled: Some(true) };
+        node.operator.set_history(request, CallOptions::default()).await
+    };
+
+    set_password("one").await.unwrap();
+    node.acme.update_and_purge(update("two"), CallOptions::default()).await.unwrap();
+    assert_refused(roll_back().await, "HISTORY_OFF");
+    assert_refused(turn_on().await, "UPGRADE_NOT_FINAL");
+
+    finalize(&node).await;
+    set_password("three").await.unwrap();
+    assert_refused(roll_back().await, "HISTORY_OFF");
+
+    turn_on().await.unwrap();
+    assert_refused(roll_back().await, "VERSION_NOT_FOUND");
+    set_password("four").await.unwrap();
+    roll_back().await.unwrap();
+    let access = AccessRequest { name: "old".into(), ..Default::default() };
+    assert_eq!(node.acme.access(access, CallOptions::default()).await.unwrap().payload, payload("three"));
+    node.stop();
+}
