@@ -2,11 +2,8 @@
 
 use std::path::Path;
 
-use pi_node::config::Limits;
 use pi_node::parsers::backup as file;
-use pi_proto::admin::v1::{BackupRequest, StatusRequest};
-use pi_proto::reason;
-use tonic::Code;
+use pi_proto::admin::v1::BackupRequest;
 
 use crate::harness::*;
 
@@ -47,32 +44,23 @@ async fn only_an_operator_can_stream_a_backup() {
     assert_eq!(about.manifest.keys, keys);
     assert!(!String::from_utf8_lossy(&bytes).contains("password"), "payloads are sealed");
 
-    let refused = refusal(node.admin().backup(tenant("acme", request())).await);
-    assert_eq!(
-        (refused.code, refused.reason.as_deref()),
-        (Code::PermissionDenied, Some(reason::PERMISSION_DENIED))
-    );
+    assert_forbidden(node.admin().backup(tenant("acme", request())).await);
     node.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn scheduled_backups_are_taken_pruned_and_reported() {
-    let node = Harness::start_with(Limits::default()).await;
+    let node = Harness::start().await;
     let dir = node.dir.path().join("backups");
     let config = pi_node::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
     let node = node.restart_after(|it, _| it.backup = config).await;
     let first =
         retry("take a backup", || async { files(&dir).first().cloned().ok_or("no backup yet") }).await;
-    let later = || async {
-        let files = files(&dir);
-        if files.len() == 2 && !files.contains(&first) { Ok(files) } else { Err(files) }
-    };
-    let kept = retry("take two more and delete the first", later).await;
+    let is_pruned = |files: &Vec<_>| files.len() == 2 && !files.contains(&first);
+    let kept = wait_for("take two more and delete the first", || async { files(&dir) }, is_pruned).await;
     for path in kept {
         file::verify(&path).unwrap();
     }
-    let status =
-        node.admin().status(operator(StatusRequest { region: REGION.into() })).await.unwrap().into_inner();
-    assert!(status.last_backup_ms > 0);
+    assert!(node.status().await.last_backup_ms > 0);
     node.stop().await.unwrap();
 }

@@ -3,35 +3,36 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use pi_proto::admin::v1::{BootstrapRequest, ListCredentialsRequest};
+use pi_node::config::Config;
 use pi_runtime::time::now_ms;
 
 use crate::harness::*;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Starts three nodes and returns them with their operator. The first one leads and uses `clock`.
-async fn led_by(clock: fn() -> i64) -> (Vec<Harness>, Holder) {
-    let operator = Holder::new();
-    let mut nodes = vec![Harness::pristine_with_clock(1, clock, 300, &operator).await];
-    for id in 2..=3 {
-        // A long election timeout keeps the leader in place on a busy machine.
-        nodes.push(Harness::pristine_with_clock(id, now_ms, 10_000, &operator).await);
+/// Forms a region of nodes with these clocks, and returns them with their operator.
+async fn region(clocks: [fn() -> i64; 3], leader_id: u64) -> (Vec<Harness>, Holder) {
+    let root = Holder::new();
+    let mut nodes = Vec::new();
+    for (id, clock) in (1..).zip(clocks) {
+        let configure = |config: &mut Config| {
+            // A long election timeout keeps the leader in place on a busy machine.
+            config.raft.election_min_ms = if id == leader_id { 300 } else { 10_000 };
+            config.raft.election_max_ms = 2 * config.raft.election_min_ms;
+            config.operator = Some(root.key());
+        };
+        nodes.push(Harness::pristine_with(id, clock, configure).await);
     }
-    let members = nodes.iter().map(|node| node.member.clone()).collect();
-    let request = BootstrapRequest { region: REGION.into(), members };
-    nodes[0].admin().bootstrap(crate::harness::operator(request)).await.unwrap();
-    (nodes, operator)
+
+    let leader = nodes.iter().find(|node| node.member.id == leader_id).unwrap();
+    leader.admin().bootstrap(operator(bootstrap_request(&nodes))).await.unwrap();
+    (nodes, root)
 }
 
 /// Asserts that a caller with a correct clock can authenticate and write, and gets correct times.
 async fn assert_serves(node: &Harness, operator: &Holder, name: &str) {
-    retry("know its operator", || {
-        let request = ListCredentialsRequest { region: REGION.into(), ..Default::default() };
-        let (mut credentials, request) = (node.credentials(), operator.sign(request));
-        async move { credentials.list_credentials(request).await }
-    })
-    .await;
+    let list = || async { node.credentials().list_credentials(operator.sign(credentials_request())).await };
+    retry("know its operator", list).await;
     let create = || with_id(&new_id(), tenant("acme", create_request(name)));
     let created = retry("create", || async { node.secrets().create(create()).await }).await.into_inner();
     let off_ms = created.secret.unwrap().create_time_ms - now_ms();
@@ -44,23 +45,11 @@ async fn assert_serves(node: &Harness, operator: &Holder, name: &str) {
 async fn a_wrong_leader_clock_affects_neither_callers_nor_the_log() {
     let wrong: [fn() -> i64; 2] = [|| now_ms() + HOUR_MS, || now_ms() - HOUR_MS];
     for clock in wrong {
-        let (mut nodes, operator) = led_by(clock).await;
+        let (mut nodes, operator) = region([clock, now_ms, now_ms], 1).await;
         assert_serves(&nodes[0], &operator, "a").await;
         // A stopping leader transfers its leadership.
         nodes.remove(0).stop().await.unwrap();
-        let mut next = None;
-        for _ in 0..800 {
-            for node in &nodes {
-                if node.secrets().list(tenant("acme", list_request())).await.is_ok() {
-                    next = Some(node);
-                }
-            }
-            if next.is_some() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        assert_serves(next.expect("a leader within 40 s"), &operator, "b").await;
+        assert_serves(&take_leader(&mut nodes).await, &operator, "b").await;
     }
 }
 
@@ -72,38 +61,19 @@ static MOST_AHEAD_MS: AtomicI64 = AtomicI64::new(0);
 #[tokio::test]
 async fn writes_resume_once_a_majority_of_clocks_is_corrected() {
     let clock = || now_ms() + MOST_AHEAD_MS.load(Ordering::Relaxed);
-    let operator = Holder::new();
-    let mut nodes = vec![Harness::pristine_with_clock(1, now_ms, 10_000, &operator).await];
-    for id in 2..=3 {
-        nodes.push(
-            Harness::pristine_with_clock(id, clock, if id == 2 { 300 } else { 10_000 }, &operator).await,
-        );
-    }
-    let members = nodes.iter().map(|node| node.member.clone()).collect();
-    let request = BootstrapRequest { region: REGION.into(), members };
-    nodes[1].admin().bootstrap(crate::harness::operator(request)).await.unwrap();
+    let (nodes, operator) = region([now_ms, clock, clock], 2).await;
     assert_serves(&nodes[1], &operator, "before").await;
 
     MOST_AHEAD_MS.store(24 * HOUR_MS, Ordering::Relaxed);
     let create = |name: &str| with_id(&new_id(), tenant("acme", create_request(name)));
-    let refused = loop {
-        match nodes[1].secrets().create(create("meanwhile")).await {
-            Err(status) if pi_proto::status::decode(&status).reason.as_deref() == Some("REQUEST_TOO_OLD") => {
-                break status;
-            }
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    };
-    assert!(refused.message().contains("Nothing was changed; the clocks of the nodes"), "{refused:?}");
+    let meanwhile = || async { nodes[1].secrets().create(create("meanwhile")).await };
+    let refused = wait_for_refusal("REQUEST_TOO_OLD", meanwhile).await;
+    assert!(refused.message.contains("Nothing was changed; the clocks of the nodes"), "{refused:?}");
     // Let audit anchoring and seed maintenance run with the wrong time.
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     MOST_AHEAD_MS.store(0, Ordering::Relaxed);
     // A region that kept the wrong time would refuse all attempts for a day.
-    let accepted = async {
-        while nodes[1].secrets().create(create("after")).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
+    let accepted = retry("accept a create", || async { nodes[1].secrets().create(create("after")).await });
     within_ticks(3_000, accepted).await;
 }

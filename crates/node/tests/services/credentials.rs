@@ -5,92 +5,49 @@ use std::time::Duration;
 use pi_node::config::Limits;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{
-    CreateCredentialRequest, Credential, DeleteCredentialRequest, KubeletGrant, ListCredentialsRequest,
-    OperatorGrant, Role, SetCredentialDisabledRequest, SetCredentialRolesRequest, TenantGrant,
+    CreateCredentialRequest, Credential, DeleteCredentialRequest, ListCredentialsRequest, OperatorGrant,
+    Role, SetCredentialDisabledRequest,
 };
 use pi_proto::regions::v1::GetRegionRequest;
+use pi_proto::secrets::v1::WatchResponse;
 use pi_proto::secrets::v1::watch_response::Kind;
-use pi_proto::secrets::v1::{
-    AccessImageRequest, AccessRequest, Consistency, DeleteRequest, GetRequest, ListRequest, UpdateRequest,
-    WatchRequest, WatchResponse,
-};
 use tonic::{Code, Status, Streaming};
 
-use crate::audit::wait_for_record;
 use crate::harness::*;
 
 async fn secure() -> (Harness, Holder) {
     Harness::secure(Limits::default()).await
 }
 
-fn tenant_grant(tenant: &str, roles: &[Role]) -> Grant {
-    Grant::Tenant(TenantGrant { tenant: tenant.into(), roles: roles.iter().map(|r| (*r).into()).collect() })
-}
-
-fn create_credential(holder: &Holder, principal: &str, grant: Grant) -> CreateCredentialRequest {
-    CreateCredentialRequest {
-        region: REGION.into(),
-        access_key_id: holder.id.to_string(),
-        public_key: holder.public_key.as_bytes().to_vec(),
-        principal: principal.into(),
-        grant: Some(grant),
-    }
-}
-
 /// A new credential of a tenant, stored by the operator.
 async fn holder(node: &Harness, operator: &Holder, tenant: &str, roles: &[Role]) -> Holder {
     let holder = Holder::new();
-    let request = create_credential(&holder, "alice", tenant_grant(tenant, roles));
+    let request = holder.create_request("alice", Grant::Tenant(tenant_grant(tenant, roles)));
     node.credentials().create_credential(operator.sign(request)).await.expect("create a credential");
     holder
 }
 
 async fn set_disabled(node: &Harness, operator: &Holder, holder: &Holder, disabled: bool) -> Credential {
-    let request = SetCredentialDisabledRequest {
-        force: true,
-        region: REGION.into(),
-        access_key_id: holder.id.to_string(),
-        disabled,
-    };
+    let request = SetCredentialDisabledRequest { force: true, ..holder.disabled_request(disabled) };
     let answer = node.credentials().set_credential_disabled(operator.sign(request)).await;
     answer.expect("disable").into_inner().credential.unwrap()
 }
 
-async fn set_roles(node: &Harness, operator: &Holder, holder: &Holder, roles: &[Role]) {
-    let request = SetCredentialRolesRequest {
-        region: REGION.into(),
-        access_key_id: holder.id.to_string(),
-        roles: roles.iter().map(|role| (*role).into()).collect(),
-    };
-    node.credentials().set_credential_roles(operator.sign(request)).await.expect("set roles");
-}
-
 async fn delete(node: &Harness, operator: &Holder, holder: &Holder) -> Result<Credential, Status> {
-    let request =
-        DeleteCredentialRequest { region: REGION.into(), access_key_id: holder.id.to_string(), force: true };
+    let request = DeleteCredentialRequest { force: true, ..holder.delete_request() };
     let answer = node.credentials().delete_credential(operator.sign(request)).await?;
     Ok(answer.into_inner().credential.unwrap())
 }
 
 async fn list(node: &Harness, holder: &Holder, tenant: &str) -> Result<Vec<String>, Status> {
-    let request =
-        ListCredentialsRequest { region: REGION.into(), tenant: tenant.into(), ..Default::default() };
+    let request = ListCredentialsRequest { tenant: tenant.into(), ..credentials_request() };
     let answer = node.credentials().list_credentials(holder.sign(request)).await?.into_inner();
     Ok(answer.credentials.into_iter().map(|credential| credential.access_key_id).collect())
 }
 
-fn access_request(name: &str) -> AccessRequest {
-    AccessRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
-
-/// Code and reason of a refusal.
-fn refused<T>(result: Result<T, Status>) -> (Code, String) {
-    let details = refusal(result);
-    (details.code, details.reason.expect("a reason"))
-}
-
-fn is(code: Code, reason: &str) -> (Code, String) {
-    (code, reason.to_owned())
+#[track_caller]
+fn assert_unauthenticated<T>(result: Result<T, Status>) {
+    assert_refused(result, Code::Unauthenticated, "UNAUTHENTICATED");
 }
 
 #[tokio::test]
@@ -102,14 +59,10 @@ async fn the_first_operator_is_audited_and_cannot_read_payloads() {
     assert_eq!(created.secret.unwrap().name, "db");
     let access = node.secrets().access(alice.sign(access_request("db"))).await.unwrap().into_inner();
     assert_eq!(access.payload, payload("pw"));
-    let denied = node.secrets().access(operator.sign(access_request("db"))).await;
-    assert_eq!(refused(denied), is(Code::PermissionDenied, "PERMISSION_DENIED"));
+    assert_forbidden(node.secrets().access(operator.sign(access_request("db"))).await);
     let quota = quota_request(1);
     node.admin().set_quota(operator.sign(quota.clone())).await.unwrap();
-    assert_eq!(
-        refused(node.admin().set_quota(alice.sign(quota)).await),
-        is(Code::PermissionDenied, "PERMISSION_DENIED")
-    );
+    assert_forbidden(node.admin().set_quota(alice.sign(quota)).await);
     node.stop().await.unwrap();
 }
 
@@ -117,22 +70,20 @@ async fn the_first_operator_is_audited_and_cannot_read_payloads() {
 async fn missing_and_invalid_tokens_are_unauthenticated() {
     let (node, operator) = secure().await;
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
-    let unauthenticated = is(Code::Unauthenticated, "UNAUTHENTICATED");
-    let list_as = |token: &str| {
-        let request = with_token(token, list_request());
-        let mut secrets = node.secrets();
-        async move { refused(secrets.list(request).await) }
-    };
+
     let header = alice.sign(()).metadata().get("authorization").unwrap().to_str().unwrap().to_owned();
     let none =
         r#"Bearer eyJhbGciOiJub25lIiwidHlwIjoiSldUIiwia2lkIjoiUElBS0FBQUFBQUFBQUFBQUFBQUFBQUFBIn0.e30."#;
     let cut = &header[..header.len() - 1];
     for token in ["Bearer x", "Basic x", "Bearer insecure:acme", "Bearer insecure-operator:root", none, cut] {
-        assert_eq!(list_as(token).await, unauthenticated, "{token}");
+        let details = refusal(node.secrets().list(with_token(token, list_request())).await);
+        assert_eq!(
+            (details.code, details.reason.as_deref()),
+            (Code::Unauthenticated, Some("UNAUTHENTICATED")),
+            "{token}"
+        );
     }
-    let mut request = tonic::Request::new(list_request());
-    request.metadata_mut().clear();
-    assert_eq!(refused(node.secrets().list(request).await), unauthenticated);
+    assert_unauthenticated(node.secrets().list(list_request()).await);
 
     // An unknown access key and a wrong secret key get the same error.
     let stranger = Holder::new();
@@ -167,39 +118,30 @@ async fn each_role_allows_only_its_own_methods() {
         (Role::Puller, [false, false, false, false, true, false]),
     ] {
         let holder = holder(&node, &operator, "acme", &[role]).await;
-        let update = UpdateRequest {
-            region: REGION.into(),
-            name: "db".into(),
-            payload: Some(payload("pw")),
-            ..Default::default()
-        };
-        let get = GetRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-        let image =
-            AccessImageRequest { region: REGION.into(), image: "alpine".into(), ..Default::default() };
+
         let quota = GetRegionRequest { region: REGION.into(), ..Default::default() };
         let mut secrets = node.secrets();
         let results = [
-            secrets.update(holder.sign(update)).await.map(|_| ()),
-            secrets.get(holder.sign(get)).await.map(|_| ()),
+            secrets.update(holder.sign(password_request("db", "pw"))).await.map(|_| ()),
+            secrets.get(holder.sign(get_request("db"))).await.map(|_| ()),
             secrets.access(holder.sign(access_request("db"))).await.map(|_| ()),
             list(&node, &holder, "").await.map(|_| ()),
-            secrets.access_image(holder.sign(image)).await.map(|_| ()),
+            secrets.access_image(holder.sign(image_request("alpine", &[]))).await.map(|_| ()),
             node.regions().get_region(holder.sign(quota)).await.map(|_| ()),
         ];
         for (at, result) in results.into_iter().enumerate() {
             if allowed[at] {
                 result.unwrap_or_else(|status| panic!("{role:?} {at}: {status}"));
             } else {
-                assert_eq!(refused(result), is(Code::PermissionDenied, "PERMISSION_DENIED"), "{role:?} {at}");
+                assert!(result.is_err(), "{role:?} {at}");
+                assert_forbidden(result);
             }
         }
     }
     let kubelet = Holder::new();
-    let grant = Grant::Kubelet(KubeletGrant { node_name: "machine-1".into() });
-    let request = create_credential(&kubelet, "kubelet", grant);
+    let request = kubelet.create_request("kubelet", kubelet_grant("machine-1"));
     node.credentials().create_credential(operator.sign(request)).await.unwrap();
-    let denied = node.secrets().access(kubelet.sign(access_request("db"))).await;
-    assert_eq!(refused(denied), is(Code::PermissionDenied, "PERMISSION_DENIED"));
+    assert_forbidden(node.secrets().access(kubelet.sign(access_request("db"))).await);
     node.stop().await.unwrap();
 }
 
@@ -214,21 +156,18 @@ async fn another_tenants_secret_looks_like_a_missing_one() {
         (details.code, details.reason, details.message.replace(name, "NAME"))
     };
     let (name, other) = ("db", "nowhere");
-    let get = |name: &str| GetRequest { region: REGION.into(), name: name.into(), ..Default::default() };
-    let delete =
-        |name: &str| DeleteRequest { region: REGION.into(), name: name.into(), ..Default::default() };
     let mut secrets = node.secrets();
     assert_eq!(
-        absent(name, refusal(secrets.get(zeta.sign(get(name))).await)),
-        absent(other, refusal(secrets.get(zeta.sign(get(other))).await))
+        absent(name, refusal(secrets.get(zeta.sign(get_request(name))).await)),
+        absent(other, refusal(secrets.get(zeta.sign(get_request(other))).await))
     );
     assert_eq!(
         absent(name, refusal(secrets.access(zeta.sign(access_request(name))).await)),
         absent(other, refusal(secrets.access(zeta.sign(access_request(other))).await))
     );
     assert_eq!(
-        absent(name, refusal(secrets.delete(zeta.sign(delete(name))).await)),
-        absent(other, refusal(secrets.delete(zeta.sign(delete(other))).await))
+        absent(name, refusal(secrets.delete(zeta.sign(delete_request(name))).await)),
+        absent(other, refusal(secrets.delete(zeta.sign(delete_request(other))).await))
     );
     let listed = node.secrets().list(zeta.sign(list_request())).await.unwrap().into_inner();
     assert!(listed.secrets.is_empty());
@@ -242,10 +181,9 @@ async fn a_disabled_credential_is_refused_until_it_is_enabled() {
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
     node.secrets().create(alice.sign(create_request("db"))).await.unwrap();
     assert!(set_disabled(&node, &operator, &alice, true).await.disabled);
-    let stale = ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
     for refusal in [
         refusal(node.secrets().access(alice.sign(access_request("db"))).await),
-        refusal(node.secrets().list(alice.sign(stale)).await),
+        refusal(node.secrets().list(alice.sign(stale_list_request())).await),
         refusal(node.secrets().create(alice.sign(create_request("other"))).await),
     ] {
         assert_eq!(refusal.code, Code::Unauthenticated);
@@ -254,22 +192,20 @@ async fn a_disabled_credential_is_refused_until_it_is_enabled() {
     assert!(!set_disabled(&node, &operator, &alice, false).await.disabled);
     node.secrets().access(alice.sign(access_request("db"))).await.expect("enabled again");
     assert_eq!(delete(&node, &operator, &alice).await.unwrap().access_key_id, alice.id.to_string());
-    let gone = refused(node.secrets().access(alice.sign(access_request("db"))).await);
-    assert_eq!(gone, is(Code::Unauthenticated, "UNAUTHENTICATED"));
-    assert_eq!(refused(delete(&node, &operator, &alice).await), is(Code::NotFound, "CREDENTIAL_NOT_FOUND"));
+    assert_unauthenticated(node.secrets().access(alice.sign(access_request("db"))).await);
+    assert_refused(delete(&node, &operator, &alice).await, Code::NotFound, "CREDENTIAL_NOT_FOUND");
     node.stop().await.unwrap();
 }
 
 async fn watch(node: &Harness, holder: &Holder) -> Streaming<WatchResponse> {
-    let request = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut stream = node.secrets().watch(holder.sign(request)).await.expect("watch").into_inner();
-    while stream.message().await.unwrap().unwrap().kind() != Kind::Synced {}
+    let mut stream = node.secrets().watch(holder.sign(watch_request())).await.expect("watch").into_inner();
+    next_of_kind(&mut stream, Kind::Synced).await;
     stream
 }
 
 /// The error that ends a watch. It must arrive within four of the watch's periodic checks.
-async fn ended(mut stream: Streaming<WatchResponse>) -> (Code, String) {
-    refused::<()>(Err(within_ticks(200, final_status(&mut stream)).await))
+async fn ended(mut stream: Streaming<WatchResponse>) -> Result<(), Status> {
+    Err(within_ticks(200, final_status(&mut stream)).await)
 }
 
 #[tokio::test]
@@ -284,11 +220,12 @@ async fn revoking_a_credential_ends_only_its_own_watches() {
         (watch(&node, &disabled).await, watch(&node, &demoted).await, watch(&node, &deleted).await);
     let mut fourth = watch(&node, &kept).await;
     set_disabled(&node, &operator, &disabled, true).await;
-    assert_eq!(ended(first).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
-    set_roles(&node, &operator, &demoted, &[Role::Writer]).await;
-    assert_eq!(ended(second).await, is(Code::PermissionDenied, "PERMISSION_DENIED"));
+    assert_unauthenticated(ended(first).await);
+    let demote = operator.sign(demoted.roles_request(&[Role::Writer]));
+    node.credentials().set_credential_roles(demote).await.unwrap();
+    assert_forbidden(ended(second).await);
     delete(&node, &operator, &deleted).await.unwrap();
-    assert_eq!(ended(third).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
+    assert_unauthenticated(ended(third).await);
 
     let writer = holder(&node, &operator, "acme", &[Role::Writer]).await;
     node.secrets().create(writer.sign(create_request("db"))).await.unwrap();
@@ -302,7 +239,7 @@ async fn revoking_a_credential_ends_only_its_own_watches() {
 async fn creating_a_credential_is_idempotent_and_refuses_conflicts() {
     let (node, operator) = secure().await;
     let alice = holder(&node, &operator, "acme", &[Role::Writer]).await;
-    let request = create_credential(&alice, "alice", tenant_grant("acme", &[Role::Writer]));
+    let request = alice.create_request("alice", Grant::Tenant(tenant_grant("acme", &[Role::Writer])));
     let again = node.credentials().create_credential(operator.sign(request.clone())).await.unwrap();
     let credential = again.into_inner().credential.unwrap();
     assert_eq!((credential.principal.as_str(), credential.disabled), ("alice", false));
@@ -313,7 +250,7 @@ async fn creating_a_credential_is_idempotent_and_refuses_conflicts() {
         CreateCredentialRequest { grant: Some(Grant::Operator(OperatorGrant {})), ..request.clone() },
     ] {
         let answer = node.credentials().create_credential(operator.sign(other)).await;
-        assert_eq!(refused(answer), is(Code::AlreadyExists, "CREDENTIAL_EXISTS"));
+        assert_refused(answer, Code::AlreadyExists, "CREDENTIAL_EXISTS");
     }
     let malformed = CreateCredentialRequest { public_key: vec![], principal: String::new(), ..request };
     let details = refusal(node.credentials().create_credential(operator.sign(malformed)).await);
@@ -334,12 +271,7 @@ async fn operators_list_all_credentials_and_admins_only_their_tenants() {
     ids.sort();
     let (mut found, mut page_token) = (Vec::new(), String::new());
     loop {
-        let request = ListCredentialsRequest {
-            region: REGION.into(),
-            page_size: 2,
-            page_token: page_token.clone(),
-            ..Default::default()
-        };
+        let request = ListCredentialsRequest { page_size: 2, page_token, ..credentials_request() };
         let page = node.credentials().list_credentials(operator.sign(request)).await.unwrap().into_inner();
         assert!(page.credentials.len() <= 2);
         found.extend(page.credentials.into_iter().map(|credential| credential.access_key_id));
@@ -362,19 +294,19 @@ async fn operators_list_all_credentials_and_admins_only_their_tenants() {
 async fn a_restart_does_not_restore_a_deleted_operator() {
     let (node, first) = secure().await;
     let second = Holder::new();
-    let request = create_credential(&second, "olga", Grant::Operator(OperatorGrant {}));
+    let request = second.create_request("olga", Grant::Operator(OperatorGrant {}));
     node.credentials().create_credential(first.sign(request)).await.unwrap();
     let node = node.restart().await;
-    retry("serve", || async { list(&node, &second, "").await }).await;
+    retry("serve", || list(&node, &second, "")).await;
     assert_eq!(list(&node, &first, "").await.unwrap().len(), 2, "it is still there after a restart");
     delete(&node, &second, &first).await.unwrap();
     let node = node.restart().await;
-    retry("serve", || async { list(&node, &second, "").await }).await;
+    retry("serve", || list(&node, &second, "")).await;
     // The node served the list, so it leads and has had time to try restoring the first operator.
-    let request = create_credential(&first, "operator", Grant::Operator(OperatorGrant {}));
-    let put = refused(node.credentials().create_credential(second.sign(request)).await);
-    assert_eq!(put, is(Code::AlreadyExists, "CREDENTIAL_EXISTS"));
-    assert_eq!(refused(list(&node, &first, "").await), is(Code::Unauthenticated, "UNAUTHENTICATED"));
+    let request = first.create_request("operator", Grant::Operator(OperatorGrant {}));
+    let put = node.credentials().create_credential(second.sign(request)).await;
+    assert_refused(put, Code::AlreadyExists, "CREDENTIAL_EXISTS");
+    assert_unauthenticated(list(&node, &first, "").await);
     node.stop().await.unwrap();
 }
 
@@ -393,7 +325,7 @@ async fn a_rate_limited_credential_gets_a_retry_delay() {
         }
     }
     let details = refusal::<()>(Err(last.expect("300 requests exceed the burst")));
-    assert_eq!((details.code, details.reason.as_deref()), (Code::ResourceExhausted, Some("RATE_LIMITED")));
+    assert_reason(&details, Code::ResourceExhausted, "RATE_LIMITED");
     let retry_after = details.retry_after.expect("a retry delay");
     assert!(retry_after <= Duration::from_secs(1), "{retry_after:?}");
     node.secrets().list(bob.sign(list_request())).await.expect("another credential has its own rate");

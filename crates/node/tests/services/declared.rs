@@ -4,34 +4,28 @@ use pi_auth::DeclaredName;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::tenants_client::TenantsClient;
 use pi_proto::admin::v1::{
-    ApplyCredentialRequest, CreateCredentialRequest, Credential, ListCredentialsRequest, ListTenantsRequest,
-    RestrictedGrant, Restrictions, Role, SetCredentialDisabledRequest, SetQuotaRequest, TenantGrant,
-    credential,
+    ApplyCredentialRequest, CreateCredentialRequest, Credential, ListTenantsRequest, RestrictedGrant,
+    Restrictions, Role, SetCredentialDisabledRequest, SetQuotaRequest, credential,
 };
-use pi_proto::secrets::v1::DeleteRequest;
 use tonic::{Code, Request, Status};
 
-use crate::audit::wait_for_record;
 use crate::harness::*;
-use crate::restrictions::{self, stored};
-use crate::self_service::assert_denied;
 
 /// A region with the issuer `github`. Its keys are in a missing file, because no token is sent.
 async fn region() -> Harness {
-    let node = Harness::start().await;
-    let keys_file = node.dir.path().join("no-keys");
-    let issuer =
-        serde_json::json!({"name": "github", "kind": "github", "url": "test", "keys_file": keys_file});
-    let node =
-        node.restart_after(|config, _| config.issuers.push(serde_json::from_value(issuer).unwrap())).await;
-    retry("lead", || async { node.admin().set_quota(operator(quota_request(8))).await }).await;
-    node
+    Harness::start_configured(|config| {
+        let keys_file = config.data_dir.with_file_name("no-keys");
+        let issuer =
+            serde_json::json!({"name": "github", "kind": "github", "url": "test", "keys_file": keys_file});
+        config.issuers.push(serde_json::from_value(issuer).unwrap());
+    })
+    .await
 }
 
 fn grant(role: Role, repository: &str) -> RestrictedGrant {
     let claims = [("repository_id".to_owned(), repository.to_owned())].into();
     RestrictedGrant {
-        tenant: Some(TenantGrant { tenant: "acme".into(), roles: vec![role.into()] }),
+        tenant: Some(tenant_grant("acme", &[role])),
         restrictions: Some(Restrictions { issuer: Some("github".into()), claims, ..Restrictions::default() }),
     }
 }
@@ -67,8 +61,8 @@ async fn apply(node: &Harness, request: Request<ApplyCredentialRequest>) -> Resu
 }
 
 async fn record(node: &Harness) -> Option<Credential> {
-    let request = ListCredentialsRequest { region: REGION.into(), ..Default::default() };
-    let all = node.credentials().list_credentials(operator(request)).await.unwrap().into_inner().credentials;
+    let request = operator(credentials_request());
+    let all = node.credentials().list_credentials(request).await.unwrap().into_inner().credentials;
     all.into_iter().find(|it| it.access_key_id == key())
 }
 
@@ -84,7 +78,7 @@ async fn state(node: &Harness) -> (RestrictedGrant, bool) {
 
 #[track_caller]
 fn assert_conflict(result: Result<(), Status>) {
-    assert_eq!(refusal(result).reason.as_deref(), Some("CREDENTIAL_EXISTS"));
+    assert_eq!(reason(result), "CREDENTIAL_EXISTS");
 }
 
 /// The requests are those of a client that read the credential just before it was disabled.
@@ -113,7 +107,7 @@ async fn no_apply_enables_or_rebinds_a_disabled_credential() {
 
 #[tokio::test]
 async fn a_record_that_a_manager_registered_first_is_never_adopted() {
-    let with_key = restrictions::request(&Holder::new(), &[Role::Puller], None);
+    let with_key = Holder::new().ci_request(&[Role::Puller], None);
     let keyless = |principal: &str, repository| CreateCredentialRequest {
         public_key: Vec::new(),
         principal: principal.into(),
@@ -185,33 +179,24 @@ async fn an_invalid_declaration_and_a_dry_run_store_nothing() {
         }
     }
 
-    apply(&node, operator(ApplyCredentialRequest { validate_only: true, ..ci(Role::Puller, "1") }))
-        .await
-        .unwrap();
+    let dry_run = ApplyCredentialRequest { validate_only: true, ..ci(Role::Puller, "1") };
+    apply(&node, operator(dry_run)).await.unwrap();
     assert_eq!(record(&node).await, None);
 }
 
 #[tokio::test]
 async fn tenants_are_listed_in_pages_while_they_have_anything() {
     let node = Harness::start().await;
-    let add_user = async |tenant: &str| {
-        let grant =
-            Some(Grant::Tenant(TenantGrant { tenant: tenant.into(), roles: vec![Role::Puller.into()] }));
-        let request = CreateCredentialRequest { grant, ..restrictions::request(&Holder::new(), &[], None) };
-        node.credentials().create_credential(operator(request)).await.unwrap();
-    };
     for name in ["a", "a", "a", "a-2", "d"] {
-        add_user(name).await;
+        let grant = Grant::Tenant(tenant_grant(name, &[Role::Puller]));
+        node.create_credential(Holder::new().create_request("ci", grant)).await.unwrap();
     }
     for name in ["a", "b", "gone"] {
         node.secrets().create(tenant(name, create_request("db"))).await.unwrap();
     }
-    let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-    node.secrets().delete(tenant("gone", delete)).await.unwrap();
-    node.admin()
-        .set_quota(operator(SetQuotaRequest { tenant: "c".into(), ..quota_request(0) }))
-        .await
-        .unwrap();
+    node.secrets().delete(tenant("gone", delete_request("db"))).await.unwrap();
+    let quota = SetQuotaRequest { tenant: "c".into(), ..quota_request(0) };
+    node.admin().set_quota(operator(quota)).await.unwrap();
 
     let list = async |request| {
         TenantsClient::new(node.channel.clone()).list_tenants(request).await.map(|it| it.into_inner())
@@ -239,7 +224,7 @@ async fn tenants_are_listed_in_pages_while_they_have_anything() {
     let own = list(tenant("b", first.clone())).await.unwrap().tenants;
     assert_eq!(Vec::from_iter(own.iter().map(|it| it.name.as_str())), ["b"]);
     let reader = stored(&node, &[Role::MetadataReader], None).await;
-    assert_denied(list(reader.sign(first.clone())).await.map(drop), "cannot list tenants");
+    assert_denied(list(reader.sign(first.clone())).await, "cannot list tenants");
     for wrong in [
         ListTenantsRequest { page_size: -1, ..first.clone() },
         ListTenantsRequest { page_token: "x".into(), ..first },

@@ -1,17 +1,12 @@
 //! A dry run answers as the real request would, and changes nothing.
 
 use pi_proto::admin::v1::dry_runs_client::DryRunsClient;
-use pi_proto::admin::v1::{DeleteCredentialRequest, GetHistoryRequest, Role, SetHistoryRequest};
+use pi_proto::admin::v1::{GetHistoryRequest, Role, SetHistoryRequest};
 use pi_proto::pods::v1 as pods;
 use pi_proto::secrets::v1::{CreateRequest, DeleteRequest, UpdateRequest};
 use tonic::Code;
 
 use crate::harness::*;
-use crate::restrictions::{fill, stored};
-
-fn delete(name: &str) -> DeleteRequest {
-    DeleteRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
 
 #[tokio::test]
 async fn no_dry_run_changes_anything() {
@@ -23,15 +18,13 @@ async fn no_dry_run_changes_anything() {
 
     // A real delete would fail the second time.
     for _ in 0..2 {
-        dry.delete_secret(user.sign(delete("db"))).await.unwrap();
-        dry.delete_and_purge(user.sign(delete("db"))).await.unwrap();
+        dry.delete_secret(user.sign(delete_request("db"))).await.unwrap();
+        dry.delete_and_purge(user.sign(delete_request("db"))).await.unwrap();
 
         let pod = pods::DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
         dry.delete_pod(user.sign(pod)).await.unwrap();
 
-        let access_key_id = user.key().access_key_id;
-        let credential = DeleteCredentialRequest { region: REGION.into(), access_key_id, force: false };
-        dry.delete_credential(operator(credential)).await.unwrap();
+        dry.delete_credential(operator(user.delete_request())).await.unwrap();
     }
     dry.set_quota(operator(quota_request(0))).await.unwrap();
     dry.set_history(operator(SetHistoryRequest { region: REGION.into(), enabled: Some(false) }))
@@ -54,9 +47,9 @@ async fn a_dry_run_is_refused_like_the_real_request() {
     let writer = stored(&node, &[Role::Writer], None).await;
 
     for (caller, request, code) in [
-        (&reader, delete("db"), Code::PermissionDenied),
-        (&writer, delete("missing"), Code::NotFound),
-        (&writer, DeleteRequest { expect_revision: 1, ..delete("db") }, Code::Aborted),
+        (&reader, delete_request("db"), Code::PermissionDenied),
+        (&writer, delete_request("missing"), Code::NotFound),
+        (&writer, DeleteRequest { expect_revision: 1, ..delete_request("db") }, Code::Aborted),
     ] {
         let predicted = refusal(dry.delete_secret(caller.sign(request.clone())).await);
         let real = refusal(node.secrets().delete(caller.sign(request)).await);
@@ -84,13 +77,7 @@ async fn the_dry_run_of_an_update_reports_the_stored_revision() {
     let node = Harness::start().await;
     let stored = node.create("db").await.unwrap().secret;
 
-    let update = UpdateRequest {
-        region: REGION.into(),
-        name: "db".into(),
-        payload: Some(payload("wp")),
-        validate_only: true,
-        ..Default::default()
-    };
-    let answer = node.secrets().update(tenant("acme", update)).await.unwrap().into_inner();
+    let update = UpdateRequest { validate_only: true, ..password_request("db", "wp") };
+    let answer = node.update(update).await.unwrap();
     assert_eq!((answer.changed, answer.secret), (true, stored));
 }

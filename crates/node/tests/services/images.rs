@@ -2,40 +2,22 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_proto::admin::v1::RotateKeyRequest;
 use pi_proto::secrets::v1::watch_response::Kind;
-use pi_proto::secrets::v1::{
-    AccessImageRequest, AccessImageResponse, CreateRequest, DeleteRequest, GetRequest, Secret, StringMap,
-    UpdateRequest, WatchRequest,
-};
-use pi_types::docker_config::{self, Credential};
+use pi_proto::secrets::v1::{AccessImageResponse, CreateRequest, Secret, StringMap, UpdateRequest};
 use tonic::{Code, Status};
 
-use crate::audit::{complete_lines, trail};
 use crate::harness::*;
 
 const HOST: &str = "127.0.0.1:5000";
 
-/// A payload for one registry, as kubectl writes it.
-fn payload_for(server: &str, username: &str, password: &str) -> Vec<u8> {
-    let (server, username) = (server.to_owned(), username.to_owned());
-    let credential = Credential { server, username, password: password.to_owned().into(), email: None };
-    docker_config::write(&credential).to_vec()
-}
-
 async fn create(node: &Harness, namespace: &str, name: &str, server: &str) -> Secret {
     let payload = payload_for(server, name, &format!("password of {name}"));
     let request = CreateRequest { namespace: namespace.into(), payload, ..create_request(name) };
-    node.secrets().create(tenant("acme", request)).await.unwrap().into_inner().secret.unwrap()
-}
-
-fn request(image: &str, secrets: &[&str]) -> AccessImageRequest {
-    let secrets = secrets.iter().map(|name| (*name).to_owned()).collect();
-    AccessImageRequest { region: REGION.into(), namespace: String::new(), image: image.into(), secrets }
+    node.create_with(request).await.unwrap().secret.unwrap()
 }
 
 async fn access_image(node: &Harness, image: &str, secrets: &[&str]) -> Result<AccessImageResponse, Status> {
-    Ok(node.secrets().access_image(tenant("acme", request(image, secrets))).await?.into_inner())
+    Ok(node.secrets().access_image(tenant("acme", image_request(image, secrets))).await?.into_inner())
 }
 
 #[tokio::test]
@@ -56,13 +38,7 @@ async fn an_image_gets_the_credential_with_the_longest_path() {
         assert_eq!(access_image(&node, &image, &secrets).await.unwrap().username, "host", "{image}");
     }
 
-    let update = UpdateRequest {
-        region: REGION.into(),
-        name: "team".into(),
-        payload: Some(payload_for(&format!("{HOST}/team"), "team", "new")),
-        ..Default::default()
-    };
-    node.secrets().update(tenant("acme", update)).await.unwrap();
+    set_payload(&node, "team", payload_for(&format!("{HOST}/team"), "team", "new")).await;
     assert_eq!(access_image(&node, &format!("{HOST}/team/app"), &[]).await.unwrap().password, "new");
     node.stop().await.unwrap();
 }
@@ -71,8 +47,8 @@ async fn an_image_gets_the_credential_with_the_longest_path() {
 async fn a_failed_credential_lookup_suggests_a_remedy() {
     let node = Harness::start().await;
     let image = format!("{HOST}/app");
-    let none = refusal(access_image(&node, &image, &[]).await);
-    assert_eq!((none.code, none.reason.as_deref()), (Code::NotFound, Some("NO_CREDENTIAL_FOR_IMAGE")));
+    let none =
+        assert_refused(access_image(&node, &image, &[]).await, Code::NotFound, "NO_CREDENTIAL_FOR_IMAGE");
     let command = format!(
         "`pi secret create NAME --docker-server={HOST} --docker-username=USER -n default -r {REGION}`"
     );
@@ -82,11 +58,11 @@ async fn a_failed_credential_lookup_suggests_a_remedy() {
     create(&node, "default", "two", HOST).await;
     let found = access_image(&node, &image, &["two", "three"]).await.unwrap();
     assert_eq!(found.reason, "it is the only matching login; secret \"three\" does not exist");
-    let public = refusal(access_image(&node, "127.0.0.1:5001/app", &["two", "three"]).await);
-    assert_eq!(public.reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
+    let refused = access_image(&node, "127.0.0.1:5001/app", &["two", "three"]).await;
+    assert_eq!(reason(refused), "NO_CREDENTIAL_FOR_IMAGE");
 
-    let absent = refusal(access_image(&node, &image, &["three"]).await);
-    assert_eq!((absent.code, absent.reason.as_deref()), (Code::NotFound, Some("SECRET_NOT_FOUND")));
+    let absent =
+        assert_refused(access_image(&node, &image, &["three"]).await, Code::NotFound, "SECRET_NOT_FOUND");
     assert!(absent.message.contains("\"three\""), "{}", absent.message);
 
     let invalid = refusal(access_image(&node, "bob:hunter2@127.0.0.1/app", &["a"; 9]).await);
@@ -97,8 +73,8 @@ async fn a_failed_credential_lookup_suggests_a_remedy() {
     assert_eq!(refusal(access_image(&node, "", &["A", "b"]).await).violations.len(), 2);
 
     // Another tenant does not see these secrets.
-    let other = node.secrets().access_image(tenant("zeta", request(&image, &[]))).await;
-    assert_eq!(refusal(other).reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
+    let other = node.secrets().access_image(tenant("zeta", image_request(&image, &[]))).await;
+    assert_eq!(reason(other), "NO_CREDENTIAL_FOR_IMAGE");
     node.stop().await.unwrap();
 }
 
@@ -109,7 +85,7 @@ async fn the_oldest_secret_is_chosen_and_an_overlap_gets_a_warning() {
     for validate_only in [true, false] {
         let payload = payload_for(&format!("https://{HOST}/"), "two", "pw");
         let request = CreateRequest { payload, validate_only, ..create_request("two") };
-        let warnings = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner().warnings;
+        let warnings = node.create_with(request).await.unwrap().warnings;
         assert!(warnings.len() == 1 && warnings[0].contains("the older secret, \"one\""), "{warnings:?}");
     }
     let found = access_image(&node, HOST, &[]).await.unwrap();
@@ -130,8 +106,7 @@ async fn the_oldest_secret_is_chosen_and_an_overlap_gets_a_warning() {
     assert_eq!((&*found.username, &*found.password), ("<token>", "id"));
     assert_eq!(access_image(&node, &format!("{HOST}/app"), &[]).await.unwrap().username, "two");
 
-    let delete = DeleteRequest { region: REGION.into(), name: "one".into(), ..Default::default() };
-    node.secrets().delete(tenant("acme", delete)).await.unwrap();
+    node.delete("one").await;
     assert_eq!(access_image(&node, HOST, &[]).await.unwrap().reason, "it is the only matching login");
     node.stop().await.unwrap();
 }
@@ -144,33 +119,27 @@ async fn a_create_after_other_changes_leaves_the_index_exact() {
     for round in 0..50 {
         let name = format!("s{round}");
         let request = CreateRequest { payload: payload_for(HOST, &name, "pw"), ..create_request(&name) };
-        let warnings = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner().warnings;
+        let warnings = node.create_with(request).await.unwrap().warnings;
         assert_eq!(warnings, [""; 0], "round {round}");
         let found = access_image(&node, HOST, &[]).await.unwrap();
         assert_eq!((found.username, &*found.reason), (name.clone(), "it is the only matching login"));
 
         set_payload(&node, &name, payload_for(HOST, &name, "new")).await;
-        let delete = DeleteRequest { region: REGION.into(), name, ..Default::default() };
-        node.secrets().delete(tenant("acme", delete)).await.unwrap();
+        node.delete(&name).await;
     }
     node.stop().await.unwrap();
 }
 
 /// Returns the update's warnings.
 async fn set_payload(node: &Harness, name: &str, payload: Vec<u8>) -> Vec<String> {
-    let update = UpdateRequest {
-        region: REGION.into(),
-        name: name.into(),
-        payload: Some(payload),
-        ..Default::default()
-    };
-    node.secrets().update(tenant("acme", update)).await.unwrap().into_inner().warnings
+    let update = UpdateRequest { payload: Some(payload), ..update_request(name) };
+    node.update(update).await.unwrap().warnings
 }
 
 #[tokio::test]
 async fn the_number_of_secrets_does_not_limit_a_lookup() {
     let node = Harness::start().await;
-    node.admin().set_quota(operator(quota_request(200))).await.unwrap();
+    node.set_quota(200).await;
     for number in 0..130 {
         create(&node, "default", &format!("s{number}"), &format!("{HOST}/{number}")).await;
     }
@@ -192,13 +161,11 @@ async fn a_secret_whose_key_is_lost_affects_only_its_own_registries() {
     let other = dir.path().join("keys");
     pi_seal::kms::key_file::create_key_file(&other).unwrap();
     let node = node.restart_after(|config, _| config.seal = Some(pi_seal::Config::key_file(&other))).await;
-    let rotate = RotateKeyRequest { region: REGION.into(), ..Default::default() };
-    retry("rotate", || async { node.keys().rotate_key(operator(rotate.clone())).await }).await;
+    retry("rotate", || node.rotate("")).await;
     retry("write", || node.create("hub")).await;
 
     assert_eq!(access_image(&node, "alpine", &[]).await.unwrap().reason, "it is the only matching login");
-    let public = refusal(access_image(&node, "127.0.0.1:5001", &[]).await);
-    assert_eq!(public.reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
+    assert_eq!(reason(access_image(&node, "127.0.0.1:5001", &[]).await), "NO_CREDENTIAL_FOR_IMAGE");
     let own = refusal(access_image(&node, HOST, &[]).await);
     assert_eq!(own.reason.as_deref(), Some("PAYLOAD_UNREADABLE"));
     assert!(own.message.contains("secret \"lost\""), "{}", own.message);
@@ -217,19 +184,13 @@ async fn an_annotation_with_the_password_is_dropped_by_create_and_update() {
     let payload = payload_for(HOST, "bob", "made-up-password");
     let request =
         CreateRequest { payload: payload.clone(), annotations: annotations.clone(), ..create_request("db") };
-    let created = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner();
+    let created = node.create_with(request).await.unwrap();
     assert_eq!((&created.secret.unwrap().annotations, created.warnings.len()), (&kept, 1));
 
     for payload in [None, Some(payload)] {
         let annotations = Some(StringMap { entries: annotations.clone() });
-        let update = UpdateRequest {
-            region: REGION.into(),
-            name: "db".into(),
-            payload,
-            annotations,
-            ..Default::default()
-        };
-        let updated = node.secrets().update(tenant("acme", update)).await.unwrap().into_inner();
+        let update = UpdateRequest { payload, annotations, ..update_request("db") };
+        let updated = node.update(update).await.unwrap();
         assert_eq!((&updated.secret.unwrap().annotations, updated.warnings.len()), (&kept, 1));
     }
     node.stop().await.unwrap();
@@ -243,16 +204,11 @@ async fn access_image_is_audited_with_the_image_and_no_password() {
     access_image(&node, &image, &[]).await.unwrap();
     access_image(&node, "127.0.0.1:5001/app", &[]).await.unwrap_err();
     access_image(&node, &image, &["other"]).await.unwrap_err();
-    node.secrets().access_image(operator(request(&image, &[]))).await.unwrap_err();
+    node.secrets().access_image(operator(image_request(&image, &[]))).await.unwrap_err();
     access_image(&node, "no image", &[]).await.unwrap_err();
-    let dir = trail(&node);
-    let records = retry("write all audit records", || async {
-        let text = complete_lines(&dir);
-        let records = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
-        let records: Vec<_> = records.filter(|record| record["action"] == "access_image").collect();
-        if records.len() == 5 { Ok(records) } else { Err(text) }
-    })
-    .await;
+    let of_images =
+        || async { Vec::from_iter(records(&node).into_iter().filter(|it| it["action"] == "access_image")) };
+    let records = wait_for("write all audit records", of_images, |records| records.len() == 5).await;
     let record =
         |at: usize| (records[at]["outcome"].as_str().unwrap(), records[at]["detail"]["image"].as_str());
     assert_eq!(record(0), ("OK", Some(image.as_str())));
@@ -275,40 +231,28 @@ async fn metadata_has_the_registries_and_expiry_of_the_payload() {
     let request = CreateRequest { payload, ..create_request("db") };
     let checked = CreateRequest { validate_only: true, ..request.clone() };
     for request in [checked, request] {
-        let answer = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner();
+        let answer = node.create_with(request).await.unwrap();
         let secret = answer.secret.unwrap();
         assert_eq!((secret.registries, secret.expire_time_ms), (vec![HOST.to_owned()], 1_790_000_000_000));
     }
     assert_eq!(access_image(&node, HOST, &[]).await.unwrap().expire_time_ms, 1_790_000_000_000);
-    let get = GetRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-    let got = node.secrets().get(tenant("acme", get)).await.unwrap().into_inner().secret.unwrap();
+    let got = node.get("db").await.unwrap().secret.unwrap();
     assert_eq!((got.registries.len(), got.expire_time_ms), (1, 1_790_000_000_000));
-    let listed = node.secrets().list(tenant("acme", list_request())).await.unwrap().into_inner().secrets;
+    let listed = node.list().await.unwrap().secrets;
     assert_eq!(listed, std::slice::from_ref(&got));
 
-    let watch = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut watch = node.secrets().watch(tenant("acme", watch)).await.unwrap().into_inner();
+    let mut watch = node.watch(watch_request()).await.unwrap();
     assert_eq!(watch.message().await.unwrap().unwrap().secret, Some(got));
-    let update = UpdateRequest {
-        region: REGION.into(),
-        name: "db".into(),
-        payload: Some(payload_for("127.0.0.1:5001", "bob", "pw")),
-        ..Default::default()
-    };
-    let updated = node.secrets().update(tenant("acme", update)).await.unwrap().into_inner().secret.unwrap();
+    let update =
+        UpdateRequest { payload: Some(payload_for("127.0.0.1:5001", "bob", "pw")), ..update_request("db") };
+    let updated = node.update(update).await.unwrap().secret.unwrap();
     assert_eq!(
         (updated.registries.as_slice(), updated.expire_time_ms),
         (&["127.0.0.1:5001".to_owned()][..], 0)
     );
-    let watched = loop {
-        let event = watch.message().await.unwrap().unwrap();
-        if event.kind() == Kind::Updated {
-            break event.secret;
-        }
-    };
+    let watched = next_of_kind(&mut watch, Kind::Updated).await.secret;
     assert_eq!(watched.as_ref(), Some(&updated));
-    let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-    let deleted = node.secrets().delete(tenant("acme", delete)).await.unwrap().into_inner().secret;
+    let deleted = node.delete("db").await.secret;
     assert_eq!(deleted, watched);
     drop(watch);
     node.stop().await.unwrap();

@@ -12,8 +12,7 @@ async fn names(node: &Harness, request: ListRequest) -> (Vec<String>, String) {
 
 async fn with_secrets(count: usize) -> Harness {
     let node = Harness::start().await;
-    let request = quota_request(1_000);
-    node.admin().set_quota(operator(request)).await.unwrap();
+    node.set_quota(1_000).await;
     let creates = (0..count).map(|i| {
         let namespace = if i % 2 == 0 { "a" } else { "b" };
         let request = CreateRequest {

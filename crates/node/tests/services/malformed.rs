@@ -2,10 +2,8 @@
 //! survives.
 
 use bytes::Bytes;
-use pi_proto::raw::Raw;
 use prost::Message as _;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::harness::*;
 
@@ -22,14 +20,6 @@ fn methods() -> Vec<String> {
         }
     }
     methods
-}
-
-async fn send(node: &Harness, method: &str, bytes: Bytes) -> Result<(), Status> {
-    let mut grpc = tonic::client::Grpc::new(node.channel.clone());
-    grpc.ready().await.unwrap();
-    let path = PathAndQuery::try_from(method).unwrap();
-    let stream = grpc.server_streaming(tenant("acme", bytes), path, Raw).await?;
-    stream.into_inner().message().await.map(|_| ())
 }
 
 #[tokio::test]
@@ -57,7 +47,7 @@ async fn every_rpc_refuses_malformed_and_oversized_messages() {
             if takes_no_fields {
                 continue;
             }
-            let details = refusal(send(&node, method, bytes.clone()).await);
+            let details = refusal(call_raw(&node, method, tenant("acme", bytes.clone())).await);
             assert_eq!(details.code, Code::InvalidArgument, "{method}, {what}: {}", details.message);
             assert_eq!(details.reason.as_deref(), Some("INVALID_ARGUMENT"), "{method}, {what}");
         }
@@ -71,7 +61,7 @@ async fn unknown_methods_and_huge_metadata_fail_only_their_request() {
     for path in
         ["/pi.secrets.v1.Secrets/Nonsense", "/pi.nonsense.v1.Nonsense/Get", "/pi.raft.v1.Routing/Nonsense"]
     {
-        let details = refusal(send(&node, path, Bytes::new()).await);
+        let details = refusal(call_raw(&node, path, tenant("acme", Bytes::new())).await);
         assert_eq!(
             (details.code, details.reason.as_deref()),
             (Code::Unimplemented, Some("UNKNOWN_METHOD")),

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use pi_node::config::Limits;
 use pi_proto::admin::v1::*;
-use pi_proto::raft::v1::raft_client::RaftClient;
-use pi_proto::raft::v1::{IdentifyRequest, Peer};
+use pi_proto::raft::v1::IdentifyRequest;
+use pi_runtime::time::now_ms;
 use tonic::{Code, Status};
 
 use crate::harness::*;
@@ -28,11 +27,6 @@ async fn call_leader<T>(
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     panic!("no leader: {last:?}");
-}
-
-async fn inspect(node: &Harness) -> InspectRegionResponse {
-    let request = operator(InspectRegionRequest { region: REGION.into() });
-    node.members().inspect_region(request).await.unwrap().into_inner()
 }
 
 async fn reserve(nodes: &[Harness]) -> u64 {
@@ -75,6 +69,15 @@ async fn remove(nodes: &[Harness], node_id: u64) -> Result<Vec<u64>, Status> {
     }
 }
 
+/// Drains a node, and returns the leader.
+async fn drain(nodes: &[Harness], node_id: u64) -> Result<u64, Status> {
+    let drain = async |node: &Harness| {
+        let request = DrainNodeRequest { region: REGION.into(), node_id, validate_only: false };
+        node.members().drain_node(operator(request)).await
+    };
+    Ok(call_leader(nodes, drain).await?.into_inner().leader_id)
+}
+
 fn add_request(new: &Harness) -> AddNodeRequest {
     AddNodeRequest {
         region: REGION.into(),
@@ -86,10 +89,8 @@ fn add_request(new: &Harness) -> AddNodeRequest {
 
 /// Calls Identify as peer `from`, and returns the reason if `node` refuses.
 async fn identify_as(from: u64, node: &Harness) -> Option<String> {
-    let peer =
-        Peer { cluster: "pi".into(), region: REGION.into(), from, to: node.member.id, ..Peer::default() };
-    let mut raft = RaftClient::connect(format!("http://{}", node.member.raft_address)).await.unwrap();
-    let answer = raft.identify(IdentifyRequest { peer: Some(peer), ..Default::default() }).await;
+    let (mut raft, peer) = as_peer(from, node).await;
+    let answer = raft.identify(IdentifyRequest { peer, ..Default::default() }).await;
     answer.err().and_then(|status| refusal::<()>(Err(status)).reason)
 }
 
@@ -103,7 +104,7 @@ async fn any_node_inspects_the_region_even_without_a_majority() {
     let mut nodes = three_steady().await;
     create(&nodes, "db").await;
     for node in &nodes {
-        let seen = inspect(node).await;
+        let seen = node.inspect().await;
         assert_eq!((seen.answered_by, seen.nodes.len()), (node.member.id, 3));
         assert_eq!((seen.failure_tolerance, seen.voters_missing), (1, 0), "{seen:?}");
         assert!(seen.leader_id > 0 && seen.nodes.iter().all(|node| node.voter && node.status.is_some()));
@@ -114,7 +115,7 @@ async fn any_node_inspects_the_region_even_without_a_majority() {
     };
     let silent = |id| ("NODE_SILENT".to_owned(), id);
     for node in &nodes {
-        let seen = inspect(node).await;
+        let seen = node.inspect().await;
         assert_eq!((seen.failure_tolerance, seen.voters_missing), (0, 0));
         assert!(names(&seen).contains(&silent(3)), "{:?}", seen.alarms);
         assert!(
@@ -123,7 +124,7 @@ async fn any_node_inspects_the_region_even_without_a_majority() {
         assert!(!seen.nodes[2].silence.is_empty());
     }
     nodes.pop().unwrap().stop().await.unwrap();
-    let seen = inspect(&nodes[0]).await;
+    let seen = nodes[0].inspect().await;
     assert_eq!((seen.failure_tolerance, seen.voters_missing), (0, 1));
     let no_quorum = ("NO_QUORUM".to_owned(), 0);
     assert!(
@@ -140,18 +141,18 @@ async fn a_new_node_becomes_a_voter_and_its_id_is_never_reused() {
     }
     let id = reserve(&nodes).await;
     assert_eq!((id, reserve(&nodes).await), (4, 5));
-    let new = Harness::pristine_steady(id).await;
+    let new = Harness::pristine_with(id, now_ms, steady).await;
     let checked = AddNodeRequest { validate_only: true, ..add_request(&new) };
     let next = add_step(&nodes, &checked).await.unwrap();
     assert_eq!((next.step.as_str(), next.done), ("node 4 joins as a learner (non-voting member)", false));
-    assert_eq!(inspect(&nodes[0]).await.nodes.len(), 3, "a dry run changes nothing");
+    assert_eq!(nodes[0].inspect().await.nodes.len(), 3, "a dry run changes nothing");
 
     let steps = add(&nodes, add_request(&new)).await;
     assert_eq!(steps.first().map(String::as_str), Some("node 4 joins as a learner (non-voting member)"));
     assert_eq!(steps.last().map(String::as_str), Some("node 4 becomes a voter"));
     let again = add(&nodes, add_request(&new)).await;
     assert_eq!(again, ["the membership change is complete"]);
-    let seen = inspect(&new).await;
+    let seen = new.inspect().await;
     assert_eq!((seen.answered_by, seen.nodes.len(), seen.failure_tolerance), (4, 4, 1));
     assert_eq!(seen.nodes[3].member.as_ref().unwrap().client_address, new.member.client_address);
 
@@ -159,19 +160,16 @@ async fn a_new_node_becomes_a_voter_and_its_id_is_never_reused() {
     assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3]);
     // Peers must refuse the removed node, although its certificate would still be valid.
     for node in &nodes {
-        retry("refuse the removed node", || async {
-            let refused = identify_as(4, node).await;
-            if refused.as_deref() == Some("NODE_REMOVED") { Ok(()) } else { Err(refused) }
-        })
-        .await;
+        let is_removed = |reason: &Option<String>| reason.as_deref() == Some("NODE_REMOVED");
+        wait_for("refuse the removed node", || identify_as(4, node), is_removed).await;
     }
     assert_eq!(identify_as(5, &nodes[0]).await, None, "a reserved id is accepted");
     assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3], "removal is idempotent");
     new.stop().await.unwrap();
     // A node with an empty store reuses the removed id.
-    let impostor = Harness::pristine_steady(4).await;
-    let details = refusal(add_step(&nodes, &add_request(&impostor)).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::InvalidArgument, Some("INVALID_ARGUMENT")));
+    let impostor = Harness::pristine_with(4, now_ms, steady).await;
+    let refused = add_step(&nodes, &add_request(&impostor)).await;
+    let details = assert_refused(refused, Code::InvalidArgument, "INVALID_ARGUMENT");
     assert!(details.message.contains("is not reserved"), "{}", details.message);
     nodes.push(impostor);
 }
@@ -186,12 +184,12 @@ async fn an_invalid_or_unready_node_is_not_added() {
         raft_address: raft_address.into(),
         ..AddNodeRequest::default()
     };
-    let dead_address = "127.0.0.1:1";
+    let dead_address = &free_address();
     for (request, reason, expected) in [
         (request(id, ""), "INVALID_ARGUMENT", "raft_address: must be the new node's Raft address"),
         (request(0, dead_address), "INVALID_ARGUMENT", "node_id"),
         (request(9, dead_address), "INVALID_ARGUMENT", "is not reserved"),
-        (request(id, dead_address), "NODE_NOT_READY", "does not answer at 127.0.0.1:1"),
+        (request(id, dead_address), "NODE_NOT_READY", &format!("does not answer at {dead_address}")),
         (request(id, &nodes[1].member.raft_address), "NODE_NOT_READY", "node 2"),
         (
             AddNodeRequest { replaces: 7, ..request(id, dead_address) },
@@ -203,11 +201,7 @@ async fn an_invalid_or_unready_node_is_not_added() {
         assert_eq!(details.reason.as_deref(), Some(reason), "{}", details.message);
         assert!(details.message.contains(expected), "{expected}: {}", details.message);
     }
-    let other = Harness::pristine_node(id, Limits::default()).await;
-    let formed = BootstrapRequest { region: REGION.into(), members: vec![other.member.clone()] };
-    other.admin().bootstrap(operator(formed)).await.unwrap();
-    retry("lead its own region", || async { other.secrets().list(tenant("acme", list_request())).await })
-        .await;
+    let other = Harness::pristine(id).await.formed().await;
     let details = refusal(add_step(&nodes, &add_request(&other)).await);
     assert_eq!(details.reason.as_deref(), Some("NODE_NOT_READY"));
     assert!(details.message.contains("is in Raft group"), "{}", details.message);
@@ -218,24 +212,19 @@ async fn a_dead_node_is_replaced_and_the_quorum_is_protected() {
     let mut nodes = three_steady().await;
     create(&nodes, "db").await;
     nodes.pop().unwrap().stop().await.unwrap();
-    let details = refusal(remove(&nodes, 2).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::FailedPrecondition, Some("QUORUM_AT_RISK")));
+    let details = assert_refused(remove(&nodes, 2).await, Code::FailedPrecondition, "QUORUM_AT_RISK");
     assert!(
         details.message.contains("1 of 2 voters") && details.message.contains("replace-node 3"),
         "{details:?}"
     );
-    let drain = async |node: &Harness| {
-        let request = DrainNodeRequest { region: REGION.into(), node_id: 1, validate_only: false };
-        node.members().drain_node(operator(request)).await
-    };
-    assert_eq!(refusal(call_leader(&nodes, drain).await).reason.as_deref(), Some("QUORUM_AT_RISK"));
+    assert_eq!(reason(drain(&nodes, 1).await), "QUORUM_AT_RISK");
 
-    let new = Harness::pristine_steady(reserve(&nodes).await).await;
+    let new = Harness::pristine_with(reserve(&nodes).await, now_ms, steady).await;
     let steps = add(&nodes, AddNodeRequest { replaces: 3, ..add_request(&new) }).await;
     assert!(steps.contains(&"node 4 replaces node 3 as a voter".to_owned()), "{steps:?}");
     assert_eq!(steps.last().map(String::as_str), Some("node 3 leaves the region"));
     nodes.push(new);
-    let seen = inspect(&nodes[0]).await;
+    let seen = nodes[0].inspect().await;
     let ids: Vec<_> = seen.nodes.iter().map(|node| node.member.as_ref().unwrap().id).collect();
     assert_eq!((ids, seen.failure_tolerance), (vec![1, 2, 4], 1), "{:?}", seen.alarms);
     create(&nodes, "more").await;
@@ -256,20 +245,14 @@ async fn leadership_transfers_to_any_voter_but_a_drained_one() {
         assert_eq!(transfer(to).await.unwrap(), to);
         create(&nodes, &format!("led-by-{to}-{}", new_id())).await;
     }
-    let drain = async |node_id| {
-        let drain = async |node: &Harness| {
-            let request = DrainNodeRequest { region: REGION.into(), node_id, validate_only: false };
-            node.members().drain_node(operator(request)).await
-        };
-        call_leader(&nodes, drain).await.map(|answer| answer.into_inner().leader_id)
-    };
-    let leader = drain(3).await.unwrap();
+
+    let leader = drain(&nodes, 3).await.unwrap();
     assert_ne!(leader, 3);
     let details = refusal(transfer(3).await);
     assert!(details.message.contains("drained"), "{}", details.message);
     let other = 3 - leader;
     assert_eq!(transfer(0).await.unwrap(), other, "the only one that is left to choose");
-    let seen = inspect(&nodes[0]).await;
+    let seen = nodes[0].inspect().await;
     let drained: Vec<_> = seen.nodes.iter().map(|node| node.status.as_ref().unwrap().drained).collect();
     assert_eq!(drained, [false, false, true]);
     assert!(seen.alarms.iter().any(|alarm| (alarm.name.as_str(), alarm.node_id) == ("DRAINED", 3)));
@@ -277,10 +260,7 @@ async fn leadership_transfers_to_any_voter_but_a_drained_one() {
 
 #[tokio::test]
 async fn a_client_address_in_place_of_a_raft_address_is_named_as_the_cause() {
-    let (one, two) = (
-        Harness::pristine_node(1, Limits::default()).await,
-        Harness::pristine_node(2, Limits::default()).await,
-    );
+    let (one, two) = (Harness::pristine(1).await, Harness::pristine(2).await);
     let form = async |members| {
         one.admin().bootstrap(operator(BootstrapRequest { region: REGION.into(), members })).await
     };

@@ -1,13 +1,9 @@
 //! Health checks, reflection and shutdown.
 
-use pi_node::config::Limits;
-use pi_proto::secrets::v1::WatchRequest;
 use prost::Message as _;
 use prost_types::FileDescriptorProto;
 use tonic::Code;
-use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
-use tonic_health::pb::health_client::HealthClient;
 use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
@@ -15,42 +11,24 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 use crate::harness::*;
 
-async fn health(node: &Harness, service: &str) -> Result<ServingStatus, Code> {
-    let request = HealthCheckRequest { service: service.into() };
-    let answer = HealthClient::new(node.channel.clone()).check(request).await;
-    answer.map(|answer| answer.into_inner().status()).map_err(|status| status.code())
-}
-
-async fn becomes(node: &Harness, service: &str, expected: ServingStatus) {
-    for _ in 0..200 {
-        if health(node, service).await == Ok(expected) {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-    panic!("{service:?} is {:?}, not {expected:?}", health(node, service).await);
-}
-
 #[tokio::test]
 async fn health_distinguishes_liveness_from_readiness() {
-    let node = Harness::pristine(Limits::default()).await;
-    assert_eq!(health(&node, "").await, Ok(ServingStatus::Serving));
-    assert_eq!(health(&node, "pi.secrets.v1.Secrets").await, Ok(ServingStatus::NotServing));
-    assert_eq!(health(&node, "nonsense").await, Err(Code::NotFound));
+    let node = Harness::pristine(1).await;
+    assert_eq!(node.health("").await.unwrap(), ServingStatus::Serving);
+    assert_eq!(node.health("pi.secrets.v1.Secrets").await.unwrap(), ServingStatus::NotServing);
+    assert_eq!(node.health("nonsense").await.unwrap_err().code(), Code::NotFound);
     let formed = Harness::start().await;
-    becomes(&formed, "pi.secrets.v1.Secrets", ServingStatus::Serving).await;
+    formed.wait_for_health("pi.secrets.v1.Secrets", ServingStatus::Serving).await;
 }
 
 #[tokio::test]
 async fn a_stopping_node_ends_its_watches_first() {
     let node = Harness::start().await;
-    let request = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut stream = node.secrets().watch(tenant("acme", request)).await.unwrap().into_inner();
+    let mut stream = node.watch(watch_request()).await.unwrap();
     stream.message().await.unwrap().expect("synced");
     node.shutdown.trigger();
-    let status = final_status(&mut stream).await;
-    let details = pi_proto::status::decode(&status);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("SHUTTING_DOWN")));
+    let details = pi_proto::status::decode(&final_status(&mut stream).await);
+    assert_reason(&details, Code::Unavailable, "SHUTTING_DOWN");
     drop(stream);
     node.stop().await.expect("an orderly stop is no error");
 }

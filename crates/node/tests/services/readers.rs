@@ -1,49 +1,19 @@
 //! Who fetched a secret: the list of readers, and the generation in audit records.
 
-use pi_proto::admin::v1::create_credential_request::Grant;
-use pi_proto::admin::v1::{CreateCredentialRequest, Role, TenantGrant};
+use pi_proto::admin::v1::Role;
 use pi_proto::secrets::v1::readers_client::ReadersClient;
-use pi_proto::secrets::v1::{
-    AccessImageRequest, AccessRequest, DeleteRequest, ListReadersRequest, ListReadersResponse, UpdateRequest,
-};
+use pi_proto::secrets::v1::{ListReadersRequest, ListReadersResponse};
 use pi_runtime::time::now_ms;
-use serde_json::Value;
 use tonic::{Code, Request, Status};
 
-use crate::audit::{complete_lines, trail, wait_for_record};
-use crate::group::{depose, take_leader};
 use crate::harness::*;
-
-async fn stored(node: &Harness, roles: &[Role]) -> Holder {
-    let holder = Holder::new();
-    let grant = TenantGrant { tenant: "acme".into(), roles: roles.iter().map(|it| (*it).into()).collect() };
-    let request = CreateCredentialRequest {
-        region: REGION.into(),
-        access_key_id: holder.id.to_string(),
-        public_key: holder.public_key.as_bytes().to_vec(),
-        principal: "ci".into(),
-        grant: Some(Grant::Tenant(grant)),
-    };
-    node.credentials().create_credential(operator(request)).await.unwrap();
-    holder
-}
 
 fn of(name: &str) -> ListReadersRequest {
     ListReadersRequest { region: REGION.into(), name: name.into(), ..Default::default() }
 }
 
-fn access(name: &str) -> AccessRequest {
-    AccessRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
-
 async fn list(node: &Harness, request: Request<ListReadersRequest>) -> Result<ListReadersResponse, Status> {
     Ok(ReadersClient::new(node.channel.clone()).list_readers(request).await?.into_inner())
-}
-
-async fn rotate(node: &Harness, password: &str) {
-    let payload = Some(payload(password));
-    let request = UpdateRequest { region: REGION.into(), name: "db".into(), payload, ..Default::default() };
-    node.secrets().update(tenant("acme", request)).await.unwrap();
 }
 
 /// Method and generation of each of this credential's rows.
@@ -58,17 +28,16 @@ fn reads<'a>(listed: &'a ListReadersResponse, holder: &Holder) -> Vec<(&'a str, 
 async fn each_credential_and_method_has_its_last_generation() {
     let node = Harness::start().await;
     let image = node.create("db").await.unwrap().secret.unwrap().registries.remove(0);
-    let early = stored(&node, &[Role::Accessor]).await;
-    let late = stored(&node, &[Role::Accessor]).await;
-    let refused = stored(&node, &[Role::MetadataReader]).await;
+    let early = stored(&node, &[Role::Accessor], None).await;
+    let late = stored(&node, &[Role::Accessor], None).await;
+    let refused = stored(&node, &[Role::MetadataReader], None).await;
 
-    node.secrets().access(early.sign(access("db"))).await.unwrap();
-    node.secrets().access(late.sign(access("db"))).await.unwrap();
-    rotate(&node, "second").await;
-    node.secrets().access(late.sign(access("db"))).await.unwrap();
-    let by_image = AccessImageRequest { region: REGION.into(), image, ..Default::default() };
-    node.secrets().access_image(late.sign(by_image)).await.unwrap();
-    node.secrets().access(refused.sign(access("db"))).await.unwrap_err();
+    node.secrets().access(early.sign(access_request("db"))).await.unwrap();
+    node.secrets().access(late.sign(access_request("db"))).await.unwrap();
+    node.set_password("db", "second").await;
+    node.secrets().access(late.sign(access_request("db"))).await.unwrap();
+    node.secrets().access_image(late.sign(image_request(&image, &[]))).await.unwrap();
+    node.secrets().access(refused.sign(access_request("db"))).await.unwrap_err();
 
     let listed = list(&node, tenant("acme", of("db"))).await.unwrap();
     assert_eq!((listed.generation, listed.readers.len()), (2, 3), "{listed:?}");
@@ -77,8 +46,7 @@ async fn each_credential_and_method_has_its_last_generation() {
     assert!(listed.readers.iter().all(|it| it.uid == listed.uid && it.time_ms >= listed.complete_since_ms));
 
     wait_for_record(&node, ["tenant:acme/ci", "access_secret", "PERMISSION_DENIED"]).await;
-    let text = complete_lines(&trail(&node));
-    let records: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let records = records(&node);
     let generations = |field: &str, value: &str| -> Vec<_> {
         let found = records.iter().filter(|it| it[field] == value);
         found.map(|it| it["generation"].as_u64().unwrap()).collect()
@@ -93,8 +61,8 @@ async fn each_credential_and_method_has_its_last_generation() {
 async fn only_the_tenants_admin_sees_readers_also_after_a_delete() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    node.secrets().access(tenant("acme", access("db"))).await.unwrap();
-    let member = stored(&node, &[Role::Writer, Role::MetadataReader, Role::Accessor]).await;
+    node.access("db").await.unwrap();
+    let member = stored(&node, &[Role::Writer, Role::MetadataReader, Role::Accessor], None).await;
 
     let elsewhere = ListReadersRequest { namespace: "prod".into(), ..of("db") };
     for (request, code) in [
@@ -107,8 +75,7 @@ async fn only_the_tenants_admin_sees_readers_also_after_a_delete() {
         assert_eq!(refusal(list(&node, request).await).code, code);
     }
 
-    let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-    node.secrets().delete(tenant("acme", delete)).await.unwrap();
+    node.delete("db").await;
     let deleted = list(&node, tenant("acme", of("db"))).await.unwrap();
     assert_eq!((deleted.readers.len(), deleted.generation), (1, 0));
     node.create("db").await.unwrap();
@@ -120,7 +87,7 @@ async fn only_the_tenants_admin_sees_readers_also_after_a_delete() {
 async fn a_restart_forgets_readers_and_says_so() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    node.secrets().access(tenant("acme", access("db"))).await.unwrap();
+    node.access("db").await.unwrap();
 
     let before_ms = now_ms();
     let node = node.restart().await;
@@ -133,15 +100,15 @@ async fn a_new_leader_lists_the_old_leaders_reads_or_names_it_as_missing() {
     let mut nodes = three_steady().await;
     let first = take_leader(&mut nodes).await;
     first.create("db").await.unwrap();
-    let once = stored(&first, &[Role::Accessor]).await;
-    let twice = stored(&first, &[Role::Accessor]).await;
-    first.secrets().access(once.sign(access("db"))).await.unwrap();
-    first.secrets().access(twice.sign(access("db"))).await.unwrap();
+    let once = stored(&first, &[Role::Accessor], None).await;
+    let twice = stored(&first, &[Role::Accessor], None).await;
+    first.secrets().access(once.sign(access_request("db"))).await.unwrap();
+    first.secrets().access(twice.sign(access_request("db"))).await.unwrap();
 
     depose(&first, &nodes).await;
     let second = take_leader(&mut nodes).await;
-    rotate(&second, "second").await;
-    second.secrets().access(twice.sign(access("db"))).await.unwrap();
+    second.set_password("db", "second").await;
+    second.secrets().access(twice.sign(access_request("db"))).await.unwrap();
     let listed = list(&second, tenant("acme", of("db"))).await.unwrap();
     assert_eq!((reads(&listed, &once), reads(&listed, &twice)), (vec![("Access", 1)], vec![("Access", 2)]));
     assert!(listed.complete_since_ms > 0 && listed.unanswered_nodes.is_empty(), "{listed:?}");

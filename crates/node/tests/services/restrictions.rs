@@ -3,85 +3,20 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use pi_proto::admin::v1::create_credential_request::Grant;
-use pi_proto::admin::v1::{
-    BootstrapRequest, CreateCredentialRequest, DeleteCredentialRequest, RestrictedGrant, Restrictions, Role,
-    SetCredentialRolesRequest, TenantGrant,
-};
+use pi_proto::admin::v1::{Restrictions, Role};
 use pi_proto::pods::v1 as pods;
-use pi_proto::pods::v1::pods_client::PodsClient;
 use pi_proto::problem::Kind;
-use pi_proto::raw::Raw;
+use pi_proto::secrets::v1::ListRequest;
 use pi_proto::secrets::v1::watch_response::Kind as Event;
-use pi_proto::secrets::v1::{CreateRequest, ListRequest, WatchRequest};
 use pi_runtime::time::now_ms;
 use prost::{Message as _, encoding};
 use prost_types::FileDescriptorSet;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
 
-use crate::audit::wait_for_record;
 use crate::harness::*;
 
 /// All roles that a credential with namespaces can have.
 const MEMBER: &[Role] = &[Role::Writer, Role::MetadataReader, Role::Accessor];
-
-pub fn request(
-    holder: &Holder,
-    roles: &[Role],
-    restrictions: Option<Restrictions>,
-) -> CreateCredentialRequest {
-    let user = TenantGrant { tenant: "acme".into(), roles: roles.iter().map(|it| (*it).into()).collect() };
-    let grant = match restrictions {
-        None => Grant::Tenant(user),
-        Some(_) => Grant::Restricted(RestrictedGrant { tenant: Some(user), restrictions }),
-    };
-    CreateCredentialRequest {
-        region: REGION.into(),
-        access_key_id: holder.id.to_string(),
-        public_key: holder.public_key.as_bytes().to_vec(),
-        principal: "ci".into(),
-        grant: Some(grant),
-    }
-}
-
-pub fn expiring(at_ms: i64) -> Option<Restrictions> {
-    Some(Restrictions { expire_time_ms: Some(at_ms), ..Restrictions::default() })
-}
-
-pub fn limited(namespaces: &[&str]) -> Option<Restrictions> {
-    Some(Restrictions {
-        namespaces: namespaces.iter().map(|it| (*it).to_owned()).collect(),
-        ..Default::default()
-    })
-}
-
-pub async fn stored(node: &Harness, roles: &[Role], restrictions: Option<Restrictions>) -> Holder {
-    let holder = Holder::new();
-    node.credentials().create_credential(operator(request(&holder, roles, restrictions))).await.unwrap();
-    holder
-}
-
-fn manifest(name: &str, namespace: &str) -> String {
-    let mut pod = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
-        "spec": {"containers": [{"name": "c", "image": "r.example.com/a:v1"}]}});
-    if !namespace.is_empty() {
-        pod["metadata"]["namespace"] = namespace.into();
-    }
-    pod.to_string()
-}
-
-/// Creates a secret and a pod of tenant acme.
-pub async fn fill(node: &Harness, namespace: &str, name: &str) {
-    let secret = CreateRequest { namespace: namespace.into(), ..create_request(name) };
-    node.secrets().create(tenant("acme", secret)).await.unwrap();
-    let pod = pods::CreateRequest {
-        region: REGION.into(),
-        manifest: manifest(name, namespace),
-        ..Default::default()
-    };
-    PodsClient::new(node.channel.clone()).create(tenant("acme", pod)).await.unwrap();
-}
 
 /// A method for clients, with the names and numbers of its request's fields.
 struct Method {
@@ -125,17 +60,13 @@ impl Method {
                 "namespace" => namespace.to_owned(),
                 "name" => "db".to_owned(),
                 "image" => "alpine".to_owned(),
-                "manifest" => manifest("db", ""),
+                "manifest" => manifest_in("db", ""),
                 _ => continue,
             };
             encoding::string::encode(*number, &value, &mut bytes);
         }
 
-        let mut grpc = tonic::client::Grpc::new(node.channel.clone());
-        grpc.ready().await.unwrap();
-        let path = PathAndQuery::try_from(self.path.as_str()).unwrap();
-        let stream = grpc.server_streaming(holder.sign(Bytes::from(bytes)), path, Raw).await?;
-        stream.into_inner().message().await.map(drop)
+        call_raw(node, &self.path, holder.sign(Bytes::from(bytes))).await
     }
 }
 
@@ -182,9 +113,9 @@ async fn a_pods_manifest_and_a_dry_run_cannot_leave_the_scope() {
     let node = Harness::start().await;
     let holder = stored(&node, MEMBER, limited(&["dev"])).await;
     let create = async |namespace: &str, in_manifest, validate_only| {
-        let (region, manifest) = (REGION.into(), manifest("web", in_manifest));
+        let (region, manifest) = (REGION.into(), manifest_in("web", in_manifest));
         let request = pods::CreateRequest { region, namespace: namespace.into(), manifest, validate_only };
-        PodsClient::new(node.channel.clone()).create(holder.sign(request)).await.map(drop)
+        node.pods().create(holder.sign(request)).await.map(drop)
     };
 
     for validate_only in [true, false] {
@@ -194,12 +125,10 @@ async fn a_pods_manifest_and_a_dry_run_cannot_leave_the_scope() {
         create("", "dev", validate_only).await.unwrap();
 
         // Of two keys, the last one counts.
-        let manifest = manifest("web", "prod").replacen('{', r#"{"metadata":{"namespace":"dev"},"#, 1);
+        let manifest = manifest_in("web", "prod").replacen('{', r#"{"metadata":{"namespace":"dev"},"#, 1);
         let request =
             pods::CreateRequest { region: REGION.into(), manifest, validate_only, ..Default::default() };
-        assert!(is_out_of_scope(
-            PodsClient::new(node.channel.clone()).create(holder.sign(request)).await.map(drop)
-        ));
+        assert!(is_out_of_scope(node.pods().create(holder.sign(request)).await.map(drop)));
     }
 }
 
@@ -224,15 +153,14 @@ async fn lists_and_watches_of_all_namespaces_show_only_the_scope() {
         }
         assert_eq!((found, pages), (expected.map(str::to_owned).to_vec(), (2 + page_size) / page_size));
     }
-    let mut pods = PodsClient::new(node.channel.clone());
+    let mut pods = node.pods();
     let listed =
         pods.list(holder.sign(pods::ListRequest { region: REGION.into(), ..Default::default() })).await;
     let listed =
         listed.unwrap().into_inner().pods.into_iter().map(|it| format!("{}/{}", it.namespace, it.name));
     assert_eq!(listed.collect::<Vec<_>>(), expected);
 
-    let request = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut secrets = node.secrets().watch(holder.sign(request)).await.unwrap().into_inner();
+    let mut secrets = node.secrets().watch(holder.sign(watch_request())).await.unwrap().into_inner();
     let request = pods::WatchRequest { region: REGION.into(), ..Default::default() };
     let mut pods = pods.watch(holder.sign(request)).await.unwrap().into_inner();
     fill(&node, "prod", "new").await;
@@ -255,16 +183,10 @@ async fn lists_and_watches_of_all_namespaces_show_only_the_scope() {
 async fn a_watch_ends_when_its_credential_returns_with_another_scope() {
     let node = Harness::start().await;
     let holder = stored(&node, MEMBER, None).await;
-    let watch = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut stream = node.secrets().watch(holder.sign(watch)).await.unwrap().into_inner();
+    let mut stream = node.secrets().watch(holder.sign(watch_request())).await.unwrap().into_inner();
 
-    let delete =
-        DeleteCredentialRequest { region: REGION.into(), access_key_id: holder.id.to_string(), force: false };
-    node.credentials().delete_credential(operator(delete)).await.unwrap();
-    node.credentials()
-        .create_credential(operator(request(&holder, MEMBER, limited(&["dev"]))))
-        .await
-        .unwrap();
+    node.credentials().delete_credential(operator(holder.delete_request())).await.unwrap();
+    node.create_credential(holder.ci_request(MEMBER, limited(&["dev"]))).await.unwrap();
     assert_eq!(final_status(&mut stream).await.code(), Code::Unauthenticated);
 }
 
@@ -273,36 +195,22 @@ async fn a_scope_excludes_the_roles_of_the_whole_tenant() {
     let node = Harness::start().await;
     let holder = stored(&node, MEMBER, limited(&["dev"])).await;
     for role in [Role::Admin, Role::Manager] {
-        let create = request(&Holder::new(), &[role], limited(&["dev"]));
-        assert_eq!(
-            refusal(node.credentials().create_credential(operator(create)).await).code,
-            Code::InvalidArgument
-        );
+        let create = Holder::new().ci_request(&[role], limited(&["dev"]));
+        assert_eq!(refusal(node.create_credential(create).await).code, Code::InvalidArgument);
 
-        let (region, access_key_id) = (REGION.into(), holder.id.to_string());
-        let set = SetCredentialRolesRequest { region, access_key_id, roles: vec![role.into()] };
-        assert_eq!(
-            refusal(node.credentials().set_credential_roles(operator(set)).await).code,
-            Code::InvalidArgument
-        );
+        let set = operator(holder.roles_request(&[role]));
+        assert_eq!(refusal(node.credentials().set_credential_roles(set).await).code, Code::InvalidArgument);
     }
 
     // What this version would see of a later version's restriction.
-    let unknown = request(&Holder::new(), MEMBER, Some(Restrictions::default()));
-    assert_eq!(
-        refusal(node.credentials().create_credential(operator(unknown)).await).code,
-        Code::InvalidArgument
-    );
+    let unknown = Holder::new().ci_request(MEMBER, Some(Restrictions::default()));
+    assert_eq!(refusal(node.create_credential(unknown).await).code, Code::InvalidArgument);
 }
 
 #[tokio::test]
 async fn an_expired_credential_is_refused_everywhere_and_its_watch_ends() {
     static AHEAD_MS: AtomicI64 = AtomicI64::new(0);
-    let root = Holder::new();
-    let node =
-        Harness::pristine_with_clock(1, || now_ms() + AHEAD_MS.load(Ordering::Relaxed), 300, &root).await;
-    let bootstrap = BootstrapRequest { region: REGION.into(), members: vec![node.member.clone()] };
-    node.admin().bootstrap(root.sign(bootstrap)).await.unwrap();
+    let node = Harness::start_with_clock(|| now_ms() + AHEAD_MS.load(Ordering::Relaxed)).await;
     retry("take a secret", || node.create("first")).await;
 
     // The holder's token outlives its credential.
@@ -310,9 +218,8 @@ async fn an_expired_credential_is_refused_everywhere_and_its_watch_ends() {
     let id = new_id();
     let create = async || node.secrets().create(with_id(&id, holder.sign(create_request("db")))).await;
     create().await.unwrap();
-    let watch = WatchRequest { region: REGION.into(), ..Default::default() };
-    let mut stream = node.secrets().watch(holder.sign(watch)).await.unwrap().into_inner();
-    while stream.message().await.unwrap().unwrap().kind() != Event::Synced {}
+    let mut stream = node.secrets().watch(holder.sign(watch_request())).await.unwrap().into_inner();
+    next_of_kind(&mut stream, Event::Synced).await;
 
     AHEAD_MS.store(200_000, Ordering::Relaxed);
     assert!(final_status(&mut stream).await.message().starts_with("this credential expired"));

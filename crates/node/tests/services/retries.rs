@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pi_proto::secrets::v1::{CreateRequest, DeleteRequest, UpdateRequest};
+use pi_proto::secrets::v1::CreateRequest;
 use tonic::Code;
 use uuid::{NoContext, Timestamp, Uuid};
 
@@ -27,7 +27,7 @@ async fn concurrent_and_later_retries_of_a_create_get_the_first_answer() {
     assert!(answers.iter().all(|answer| *answer == answers[0]), "the same uid, revision and count");
     assert_eq!(answers[0].quota_used, 1);
     let other = with_id(&new_id(), tenant("acme", create_request("db")));
-    assert_eq!(refusal(node.secrets().create(other).await).reason.as_deref(), Some("SECRET_EXISTS"));
+    assert_eq!(reason(node.secrets().create(other).await), "SECRET_EXISTS");
 }
 
 #[tokio::test]
@@ -36,23 +36,12 @@ async fn retries_get_their_stored_answers_after_the_secret_is_deleted() {
     let mut secrets = node.secrets();
     node.create("db").await.unwrap();
     let update_id = new_id();
-    let update = || {
-        let update = UpdateRequest {
-            region: REGION.into(),
-            name: "db".into(),
-            payload: Some(payload("new")),
-            ..Default::default()
-        };
-        with_id(&update_id, tenant("acme", update))
-    };
+    let update = || with_id(&update_id, tenant("acme", password_request("db", "new")));
     let updated = secrets.update(update()).await.unwrap().into_inner();
     assert_eq!(secrets.update(update()).await.unwrap().into_inner(), updated, "the stored answer");
 
     let delete_id = new_id();
-    let delete = || {
-        let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-        with_id(&delete_id, tenant("acme", delete))
-    };
+    let delete = || with_id(&delete_id, tenant("acme", delete_request("db")));
     let deleted = secrets.delete(delete()).await.unwrap().into_inner();
     assert_eq!(secrets.delete(delete()).await.unwrap().into_inner(), deleted);
     assert_eq!(secrets.update(update()).await.unwrap().into_inner(), updated);
@@ -65,11 +54,9 @@ async fn refusals_are_stored_and_request_ids_are_per_tenant() {
     node.create("db").await.unwrap();
     let id = new_id();
     let create = |tenant_name: &str| with_id(&id, tenant(tenant_name, create_request("db")));
-    assert_eq!(refusal(secrets.create(create("acme")).await).reason.as_deref(), Some("SECRET_EXISTS"));
-    let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
-    secrets.delete(tenant("acme", delete)).await.unwrap();
-    let again = refusal(secrets.create(create("acme")).await);
-    assert_eq!(again.reason.as_deref(), Some("SECRET_EXISTS"), "the stored answer");
+    assert_eq!(reason(secrets.create(create("acme")).await), "SECRET_EXISTS");
+    secrets.delete(tenant("acme", delete_request("db"))).await.unwrap();
+    assert_eq!(reason(secrets.create(create("acme")).await), "SECRET_EXISTS", "the stored answer");
     assert!(secrets.create(create("other")).await.is_ok());
 }
 
@@ -79,21 +66,17 @@ async fn malformed_reused_old_and_future_request_ids_are_refused() {
     let mut secrets = node.secrets();
     let v4 = Uuid::new_v4().to_string();
     for id in ["", "nonsense", v4.as_str(), "0190163d8694739baea5966c26f8ad91"] {
-        let details = refusal(secrets.create(with_id(id, tenant("acme", create_request("db")))).await);
-        assert_eq!(
-            (details.code, details.reason.as_deref()),
-            (Code::InvalidArgument, Some("INVALID_ARGUMENT"))
-        );
+        let refused = secrets.create(with_id(id, tenant("acme", create_request("db")))).await;
+        let details = assert_refused(refused, Code::InvalidArgument, "INVALID_ARGUMENT");
         assert_eq!(details.violations[0].field, "pi-request-id", "{id}");
     }
     let id = new_id();
     secrets.create(with_id(&id, tenant("acme", create_request("db")))).await.unwrap();
-    let reused = refusal(secrets.create(with_id(&id, tenant("acme", create_request("other")))).await);
-    assert_eq!((reused.code, reused.reason.as_deref()), (Code::InvalidArgument, Some("REQUEST_REUSED")));
+    let refused = secrets.create(with_id(&id, tenant("acme", create_request("other")))).await;
+    assert_refused(refused, Code::InvalidArgument, "REQUEST_REUSED");
     for (shift_s, reason) in [(-601, "REQUEST_TOO_OLD"), (120, "REQUEST_FROM_FUTURE")] {
         let request = with_id(&id_at(shift_s), tenant("acme", create_request("late")));
-        let details = refusal(secrets.create(request).await);
-        assert_eq!((details.code, details.reason.as_deref()), (Code::InvalidArgument, Some(reason)));
+        assert_refused(secrets.create(request).await, Code::InvalidArgument, reason);
     }
 }
 
@@ -123,18 +106,13 @@ async fn an_id_that_was_used_for_other_content_is_refused() {
     };
     let created = secrets.create(create("one", &[])).await.unwrap().into_inner();
     for other in [create("two", &[]), create("longer", &[]), create("one", &[("team", "a")])] {
-        assert_eq!(refusal(secrets.create(other).await).reason.as_deref(), Some("REQUEST_REUSED"));
+        assert_eq!(reason(secrets.create(other).await), "REQUEST_REUSED");
     }
     assert_eq!(secrets.create(create("one", &[])).await.unwrap().into_inner(), created);
 
     let id = new_id();
-    let update = |password: &str| {
-        let (region, name) = (REGION.into(), "db".into());
-        let update = UpdateRequest { region, name, payload: Some(payload(password)), ..Default::default() };
-        with_id(&id, tenant("acme", update))
-    };
+    let update = |password: &str| with_id(&id, tenant("acme", password_request("db", password)));
     secrets.update(update("new")).await.unwrap();
-    let other = refusal(secrets.update(update("old")).await);
-    assert_eq!(other.reason.as_deref(), Some("REQUEST_REUSED"));
+    assert_eq!(reason(secrets.update(update("old")).await), "REQUEST_REUSED");
     secrets.update(update("new")).await.unwrap();
 }

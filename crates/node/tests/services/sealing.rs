@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use pi_proto::admin::v1::{GetRotationRequest, GetRotationResponse, RotateKeyRequest, RotateKeyResponse};
+use pi_proto::admin::v1::RotateKeyRequest;
 use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::{
-    AccessRequest, DeleteRequest, GetRequest, ListRequest, UpdateRequest, WatchRequest,
-    secrets_client::SecretsClient, watch_response::Kind,
+    AccessRequest, ListRequest, secrets_client::SecretsClient, watch_response::Kind,
 };
 use pi_raft::codec::{FORMAT, encode_command};
 use pi_raft::store::{LogRecord, Store as _};
@@ -17,53 +16,17 @@ use pi_storage::memory::MemoryStore;
 use pi_types::{Annotations, Labels, Namespace, RequestId, Uid};
 use prost::Message as _;
 use tonic::Code;
-use tonic_health::ServingStatus;
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::health_check_response::ServingStatus;
 
-use crate::harness::{
-    Harness, REGION, create_request, list_request, new_id, operator, payload, quota_request, refusal, retry,
-    tenant,
-};
-
-fn access(region: &str, namespace: &str, name: &str) -> AccessRequest {
-    AccessRequest {
-        region: region.into(),
-        namespace: namespace.into(),
-        name: name.into(),
-        ..Default::default()
-    }
-}
+use crate::harness::*;
 
 async fn serving(node: &Harness, region: &str) {
-    retry("lead", || async {
-        let request = ListRequest { region: region.into(), ..list_request() };
-        node.secrets().list(tenant("acme", request)).await
-    })
-    .await;
-}
-
-async fn rotation(node: &Harness) -> GetRotationResponse {
-    let request = operator(GetRotationRequest { region: REGION.into() });
-    node.keys().get_rotation(request).await.unwrap().into_inner()
-}
-
-pub async fn rotate(node: &Harness, expect: &str) -> RotateKeyResponse {
-    let request = RotateKeyRequest { region: REGION.into(), expect_active_seed: expect.into() };
-    node.keys().rotate_key(operator(request)).await.unwrap().into_inner()
-}
-
-/// Waits until all payloads are resealed and only the active seed remains.
-pub async fn rotated(node: &Harness) -> GetRotationResponse {
-    retry("finish the rotation", || async {
-        let now = rotation(node).await;
-        if now.payloads_waiting == 0 && now.seeds.len() == 1 { Ok(now) } else { Err(now) }
-    })
-    .await
+    let request = ListRequest { region: region.into(), ..list_request() };
+    retry("lead", || async { node.secrets().list(tenant("acme", request.clone())).await }).await;
 }
 
 /// The stored payload of a secret of tenant acme.
-fn stored(store: &MemoryStore, name: &str) -> SealedPayload {
+fn sealed_payload(store: &MemoryStore, name: &str) -> SealedPayload {
     let (tenant, namespace) = ("acme".parse().unwrap(), Namespace::default());
     query::payload(&*store.reader(), &tenant, &namespace, &name.parse().unwrap()).unwrap().unwrap().1
 }
@@ -71,7 +34,7 @@ fn stored(store: &MemoryStore, name: &str) -> SealedPayload {
 /// Appends a command directly to the log, bypassing the node's checks, as disk access would allow.
 fn plant(store: &MemoryStore, of: &str, kind: CommandKind) {
     let command = Command {
-        time_ms: i64::try_from(std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap(),
+        time_ms: pi_runtime::time::now_ms(),
         tenant: Some(of.parse().unwrap()),
         principal: "thief".parse().unwrap(),
         caller: Caller::Insecure,
@@ -110,15 +73,15 @@ fn delete(name: &str) -> CommandKind {
 }
 
 async fn opens(node: &Harness, region: &str, of: &str, namespace: &str, name: &str) -> bool {
-    match node.secrets().access(tenant(of, access(region, namespace, name))).await {
+    let request =
+        AccessRequest { region: region.into(), namespace: namespace.into(), ..access_request(name) };
+    match node.secrets().access(tenant(of, request)).await {
         Ok(answer) => {
             assert_eq!(answer.into_inner().payload, payload("pw"));
             true
         }
         refused => {
-            let refused = refusal(refused);
-            assert_eq!(refused.code, Code::DataLoss, "{refused:?}");
-            assert_eq!(refused.reason.as_deref(), Some("PAYLOAD_UNREADABLE"));
+            let refused = assert_refused(refused, Code::DataLoss, "PAYLOAD_UNREADABLE");
             assert!(refused.message.contains("belongs to another secret"), "{}", refused.message);
             false
         }
@@ -129,7 +92,7 @@ async fn opens(node: &Harness, region: &str, of: &str, namespace: &str, name: &s
 async fn log_and_state_hold_no_plaintext_except_registry_names() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    let sealed = stored(&node.store, "db").sealed;
+    let sealed = sealed_payload(&node.store, "db").sealed;
     let bounds = node.store.log_bounds().unwrap();
     let last = bounds.last.unwrap().index;
     let mut log = Vec::new();
@@ -150,7 +113,7 @@ async fn log_and_state_hold_no_plaintext_except_registry_names() {
 async fn a_sealed_payload_that_is_moved_does_not_open() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    let sealed = stored(&node.store, "db");
+    let sealed = sealed_payload(&node.store, "db");
     let node = node
         .restart_after(|_, store| {
             plant(store, "zeta", create("default", "db", sealed.clone()));
@@ -225,27 +188,22 @@ async fn a_rotation_reseals_every_payload_without_visible_changes() {
     for number in 0..8 {
         node.create(&format!("s{number}")).await.unwrap();
     }
-    let list = || async { node.secrets().list(tenant("acme", list_request())).await.unwrap().into_inner() };
-    let (before, seeds) = (list().await, rotation(&node).await);
-    let old = stored(&node.store, "s3");
-    let watch = WatchRequest { region: REGION.into(), ..WatchRequest::default() };
-    let mut events = node.secrets().watch(tenant("acme", watch)).await.unwrap().into_inner();
-    loop {
-        if events.message().await.unwrap().unwrap().kind() == Kind::Synced {
-            break;
-        }
-    }
+    let list = || async { node.list().await.unwrap() };
+    let (before, seeds) = (list().await, node.rotation().await);
+    let old = sealed_payload(&node.store, "s3");
+    let mut events = node.watch(watch_request()).await.unwrap();
+    next_of_kind(&mut events, Kind::Synced).await;
 
-    let answer = rotate(&node, &seeds.active_seed).await;
+    let answer = node.rotate(&seeds.active_seed).await.unwrap();
     assert!(answer.rotated && answer.active_seed != seeds.active_seed);
-    let again = rotate(&node, &seeds.active_seed).await;
+    let again = node.rotate(&seeds.active_seed).await.unwrap();
     assert!(!again.rotated, "the same request again rotates nothing");
     assert_eq!(again.active_seed, answer.active_seed);
-    let after = rotated(&node).await;
+    let after = node.rotated().await;
     assert_eq!(after.active_seed, answer.active_seed);
     assert_eq!((after.seeds[0].payloads, after.seeds[0].active), (8, true));
 
-    let new = stored(&node.store, "s3");
+    let new = sealed_payload(&node.store, "s3");
     assert_eq!(new.seed_id.to_string(), answer.active_seed);
     assert_ne!(new.sealed, old.sealed);
     assert_eq!((new.uid, new.generation), (old.uid, old.generation));
@@ -255,40 +213,32 @@ async fn a_rotation_reseals_every_payload_without_visible_changes() {
     let after = list().await;
     assert_eq!((after.secrets, after.revision), (before.secrets, before.revision));
     // The rotation caused no watch event, so the next event is this delete.
-    node.secrets()
-        .delete(tenant(
-            "acme",
-            DeleteRequest { region: REGION.into(), name: "s0".into(), ..DeleteRequest::default() },
-        ))
-        .await
-        .unwrap();
+    node.delete("s0").await;
     assert_eq!(events.message().await.unwrap().unwrap().kind(), Kind::Deleted);
 }
 
 #[tokio::test]
 async fn concurrent_writes_and_rotations_lose_nothing() {
     let node = Harness::start().await;
-    let request = quota_request(1_000);
-    node.admin().set_quota(operator(request)).await.unwrap();
+    node.set_quota(1_000).await;
     let writers = (0..4).map(|writer| {
         let secrets = node.secrets();
         tokio::spawn(async move { write(secrets, writer).await })
     });
     let writers: Vec<_> = writers.collect();
     for _ in 0..6 {
-        let active = rotation(&node).await.active_seed;
-        rotate(&node, &active).await;
+        let active = node.rotation().await.active_seed;
+        node.rotate(&active).await.unwrap();
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
     for writer in writers {
         writer.await.unwrap();
     }
-    let after = rotated(&node).await;
+    let after = node.rotated().await;
     assert_eq!(after.seeds[0].payloads, 2 * 4 * 25, "each secret has an earlier payload");
     for writer in 0..4 {
         for number in 0..25 {
-            let request = access(REGION, "default", &format!("w{writer}-{number}"));
-            let answer = node.secrets().access(tenant("acme", request)).await.unwrap().into_inner();
+            let answer = node.access(&format!("w{writer}-{number}")).await.unwrap();
             assert_eq!(answer.payload, payload("second"));
         }
     }
@@ -299,12 +249,7 @@ async fn write(mut secrets: SecretsClient<tonic::transport::Channel>, writer: us
     for number in 0..25 {
         let name = format!("w{writer}-{number}");
         secrets.create(tenant("acme", create_request(&name))).await.unwrap();
-        let update = UpdateRequest {
-            region: REGION.into(),
-            name,
-            payload: Some(payload("second")),
-            ..UpdateRequest::default()
-        };
+        let update = password_request(&name, "second");
         assert!(secrets.update(tenant("acme", update)).await.unwrap().into_inner().changed);
     }
 }
@@ -318,17 +263,15 @@ async fn a_new_key_in_the_key_file_rewraps_seeds_without_a_restart() {
     let seal = pi_seal::Config { poll_ms: 100, ..pi_seal::Config::key_file(&first) };
     let node = Harness::start_sealing_by(seal).await;
     node.create("db").await.unwrap();
-    let before = rotation(&node).await;
+    let before = node.rotation().await;
     let line =
         |path: &std::path::Path| std::fs::read_to_string(path).unwrap().lines().last().unwrap().to_owned();
     let (old, new) = (line(&first), line(&second));
     // The first key wraps. The old key must stay until the seed is rewrapped.
     std::fs::write(&first, format!("pi-secrets-keys-v1\n{new}\n{old}\n")).unwrap();
-    let wrapped = retry("wrap the seed again", || async {
-        let now = rotation(&node).await;
-        if now.seeds[0].key_id == before.seeds[0].key_id { Err(now) } else { Ok(now) }
-    })
-    .await;
+    let old_key_id = &before.seeds[0].key_id;
+    let wrapped =
+        wait_for("wrap the seed again", || node.rotation(), |now| now.seeds[0].key_id != *old_key_id).await;
     assert_eq!(wrapped.active_seed, before.active_seed, "the seed is the same");
     std::fs::write(&first, format!("pi-secrets-keys-v1\n{new}\n")).unwrap();
     let node = node.restart().await;
@@ -340,17 +283,15 @@ async fn a_new_key_in_the_key_file_rewraps_seeds_without_a_restart() {
 async fn a_lost_key_blocks_only_payloads_and_a_rotation_restores_writes() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    let lost = rotation(&node).await.active_seed;
+    let lost = node.rotation().await.active_seed;
     let dir = tempfile::tempdir().unwrap();
     let other = dir.path().join("keys");
     create_key_file(&other).unwrap();
     let node = node.restart_after(|config, _| config.seal = Some(pi_seal::Config::key_file(&other))).await;
     serving(&node, REGION).await;
-    let refused = retry("open no seed", || async {
-        let refused = refusal(node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await);
-        if refused.reason.as_deref() == Some("SEAL_UNAVAILABLE") { Ok(refused) } else { Err(refused) }
-    })
-    .await;
+    let access = || async { refusal(node.access("db").await) };
+    let refused =
+        wait_for("open no seed", access, |it| it.reason.as_deref() == Some("SEAL_UNAVAILABLE")).await;
     assert_eq!(refused.code, Code::Unavailable);
     // The cause is for operators: it names the node's files.
     assert!(
@@ -360,51 +301,28 @@ async fn a_lost_key_blocks_only_payloads_and_a_rotation_restores_writes() {
     );
     let cause = cause_of_seal(&node, "is missing from the key file").await;
     assert!(cause.contains("Restore that key"), "{cause}");
-    let refused = refusal(node.create("db2").await);
-    assert_eq!(refused.reason.as_deref(), Some("SEAL_UNAVAILABLE"));
-    let get = GetRequest { region: REGION.into(), name: "db".into(), ..GetRequest::default() };
-    node.secrets().get(tenant("acme", get)).await.unwrap();
-    assert_eq!(health(&node, "pi.secrets.v1.Secrets/Access").await, ServingStatus::NotServing);
-    assert_eq!(health(&node, "").await, ServingStatus::Serving, "a restart would not help");
-    let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };
-    let seal = node.admin().status(operator(status)).await.unwrap().into_inner().seal.unwrap();
+    assert_eq!(reason(node.create("db2").await), "SEAL_UNAVAILABLE");
+    node.get("db").await.unwrap();
+    assert_eq!(node.health("pi.secrets.v1.Secrets/Access").await.unwrap(), ServingStatus::NotServing);
+    assert_eq!(node.health("").await.unwrap(), ServingStatus::Serving, "a restart would not help");
+    let seal = node.status().await.seal.unwrap();
     assert!(!seal.seals && !seal.opens && seal.detail.contains("Restore that key"), "{seal:?}");
 
-    assert!(rotate(&node, &lost).await.rotated);
-    retry("write", || async { node.create("new").await }).await;
+    assert!(node.rotate(&lost).await.unwrap().rotated);
+    retry("write", || node.create("new")).await;
     assert!(opens(&node, REGION, "acme", "default", "new").await);
     // A payload that the lost key sealed can be overwritten.
-    let update = UpdateRequest {
-        region: REGION.into(),
-        name: "db".into(),
-        payload: Some(payload("pw")),
-        ..UpdateRequest::default()
-    };
-    node.secrets().update(tenant("acme", update)).await.unwrap();
+    node.set_password("db", "pw").await;
     assert!(opens(&node, REGION, "acme", "default", "db").await);
     // History keeps the replaced payload, and with it the lost seed, until an operator erases it.
-    crate::history::switch(&node.channel, false).await.unwrap();
-    retry("retire the lost seed", || async {
-        let now = rotation(&node).await;
-        if now.seeds.len() == 1 { Ok(()) } else { Err(now) }
-    })
-    .await;
+    node.set_history(false).await;
+    wait_for("retire the lost seed", || node.rotation(), |now| now.seeds.len() == 1).await;
 }
 
 /// Waits until the seal status contains `words`, and returns its detail.
 async fn cause_of_seal(node: &Harness, words: &str) -> String {
-    retry("report the cause", || async {
-        let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };
-        let seal = node.admin().status(operator(status)).await.unwrap().into_inner().seal.unwrap();
-        if seal.detail.contains(words) { Ok(seal.detail) } else { Err(seal.detail) }
-    })
-    .await
-}
-
-async fn health(node: &Harness, service: &str) -> ServingStatus {
-    let request = HealthCheckRequest { service: service.into() };
-    let answer = HealthClient::new(node.channel.clone()).check(request).await.unwrap().into_inner();
-    if answer.status == 1 { ServingStatus::Serving } else { ServingStatus::NotServing }
+    let cause = || async { node.status().await.seal.unwrap().detail };
+    wait_for("report the cause", cause, |cause| cause.contains(words)).await
 }
 
 #[tokio::test]
@@ -421,7 +339,7 @@ async fn a_kms_outage_stops_writes_before_reads_and_shows_in_health() {
     };
     let node = Harness::start_sealing_by(seal).await;
     node.create("db").await.unwrap();
-    assert_eq!(rotation(&node).await.seeds[0].provider, "kms-v2");
+    assert_eq!(node.rotation().await.seeds[0].provider, "kms-v2");
     plugin.stop().await;
 
     let mut number = 0;
@@ -436,38 +354,24 @@ async fn a_kms_outage_stops_writes_before_reads_and_shows_in_health() {
         }
     })
     .await;
-    let refused = refusal::<()>(Err(refused));
-    assert_eq!((refused.code, refused.reason.as_deref()), (Code::Unavailable, Some("SEAL_UNAVAILABLE")));
+    assert_refused::<()>(Err(refused), Code::Unavailable, "SEAL_UNAVAILABLE");
     let cause = cause_of_seal(&node, "is unavailable").await;
     assert!(cause.contains("writes have stopped"), "{cause}");
-    let reads = node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await;
-    assert_eq!(reads.unwrap().into_inner().payload, payload("pw"), "reads still work");
-    retry("report NOT_SERVING", || async {
-        match health(&node, "pi.secrets.v1.Secrets/Create").await {
-            ServingStatus::NotServing => Ok(()),
-            _ => Err(()),
-        }
-    })
-    .await;
-    assert_eq!(health(&node, "").await, ServingStatus::Serving);
+    assert_eq!(node.access("db").await.unwrap().payload, payload("pw"), "reads still work");
+    node.wait_for_health("pi.secrets.v1.Secrets/Create", ServingStatus::NotServing).await;
+    assert_eq!(node.health("").await.unwrap(), ServingStatus::Serving);
 
     // Only the second outage has a short read window, so the checks above have no time limit.
     let plugin = FakePlugin::start(&socket);
     let node = node.restart_after(|config, _| config.seal.as_mut().unwrap().read_window_ms = 2_000).await;
-    retry("serve reads", || async {
-        node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await
-    })
-    .await;
+    retry("serve reads", || node.access("db")).await;
     plugin.stop().await;
-    retry("end reads", || async {
-        let answer = node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await;
-        answer.err().filter(|refused| refused.code() == Code::Unavailable).ok_or("served")
-    })
-    .await;
-    node.secrets().list(tenant("acme", list_request())).await.expect("List needs no key");
+    let code = || async { node.access("db").await.err().map(|refused| refused.code()) };
+    wait_for("end reads", code, |code| *code == Some(Code::Unavailable)).await;
+    node.list().await.expect("List needs no key");
 
     let plugin = FakePlugin::start(&socket);
-    retry("recover", || async { node.create("again").await }).await;
+    retry("recover", || node.create("again")).await;
     assert!(opens(&node, REGION, "acme", "default", "db").await);
     plugin.stop().await;
 }
@@ -492,21 +396,17 @@ async fn an_inconsistent_kms_plugin_is_retried_at_its_poll_interval() {
     assert!(pause >= Duration::from_millis(2_500), "{pause:?}");
 
     plugin.behave(|plugin| plugin.keys.insert(0, "key-2".to_owned()));
-    retry("wrap with the new key", || async {
-        (rotation(&node).await.seeds[0].key_id == "key-2").then_some(()).ok_or("the old key")
-    })
-    .await;
+    wait_for("wrap with the new key", || node.rotation(), |now| now.seeds[0].key_id == "key-2").await;
     assert!(opens(&node, REGION, "acme", "default", "db").await);
 }
 
 #[tokio::test]
 async fn only_operators_rotate_and_an_invalid_seed_id_is_refused() {
     let node = Harness::start().await;
-    let request = || RotateKeyRequest { region: REGION.into(), ..RotateKeyRequest::default() };
-    let refused = refusal(node.keys().rotate_key(tenant("acme", request())).await);
+    let request = RotateKeyRequest { region: REGION.into(), ..RotateKeyRequest::default() };
+    let refused = refusal(node.keys().rotate_key(tenant("acme", request)).await);
     assert_eq!(refused.code, Code::PermissionDenied);
-    let request = RotateKeyRequest { expect_active_seed: "xyz".into(), ..request() };
-    let refused = refusal(node.keys().rotate_key(operator(request)).await);
+    let refused = refusal(node.rotate("xyz").await);
     assert_eq!(refused.code, Code::InvalidArgument);
     assert!(refused.message.contains("32 lower-case hexadecimal digits"), "{}", refused.message);
 }

@@ -1,35 +1,13 @@
 //! The successful paths of the RPCs for secrets, regions and status.
 
-use pi_proto::admin::v1::StatusRequest;
-use pi_proto::raft::v1::GetMembersRequest;
-use pi_proto::raft::v1::routing_client::RoutingClient;
 use pi_proto::regions::v1::{GetRegionRequest, ListRegionsRequest};
-use pi_proto::secrets::v1::{
-    AccessRequest, Consistency, CreateRequest, DeleteRequest, GetRequest, StringMap, UpdateRequest,
-};
+use pi_proto::secrets::v1::{Consistency, CreateRequest, GetRequest, StringMap, UpdateRequest};
 
 use crate::harness::*;
-
-fn get_request(name: &str) -> GetRequest {
-    GetRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
-
-fn access_request(name: &str) -> AccessRequest {
-    AccessRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
-
-fn update_request(name: &str) -> UpdateRequest {
-    UpdateRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
-
-fn delete_request(name: &str) -> DeleteRequest {
-    DeleteRequest { region: REGION.into(), name: name.into(), ..Default::default() }
-}
 
 #[tokio::test]
 async fn a_secret_is_created_read_accessed_updated_and_deleted() {
     let node = Harness::start().await;
-    let mut secrets = node.secrets();
     let created = node.create("db").await.unwrap();
     let secret = created.secret.unwrap();
     assert_eq!((created.quota_used, created.quota_limit), (1, 8));
@@ -39,23 +17,22 @@ async fn a_secret_is_created_read_accessed_updated_and_deleted() {
     assert_eq!(secret.payload_bytes as usize, payload("pw").len());
     assert!(secret.create_time_ms > 0 && secret.revision > 0);
 
-    let got = secrets.get(tenant("acme", get_request("db"))).await.unwrap().into_inner();
+    let got = node.get("db").await.unwrap();
     assert_eq!(got.secret.as_ref(), Some(&secret));
     assert!(!got.stale && got.revision >= secret.revision);
 
-    let accessed = secrets.access(tenant("acme", access_request("db"))).await.unwrap().into_inner();
+    let accessed = node.access("db").await.unwrap();
     assert_eq!(accessed.payload, payload("pw"), "byte for byte what was written");
     assert_eq!(accessed.secret.as_ref(), Some(&secret));
 
-    let update = UpdateRequest { payload: Some(payload("new")), ..update_request("db") };
-    let updated = secrets.update(tenant("acme", update)).await.unwrap().into_inner();
+    let updated = node.update(password_request("db", "new")).await.unwrap();
     let after = updated.secret.unwrap();
     assert!(updated.changed && after.revision > secret.revision);
     assert_eq!((after.generation, &after.uid), (2, &secret.uid));
-    let accessed = secrets.access(tenant("acme", access_request("db"))).await.unwrap().into_inner();
+    let accessed = node.access("db").await.unwrap();
     assert_eq!(accessed.payload, payload("new"));
 
-    let deleted = secrets.delete(tenant("acme", delete_request("db"))).await.unwrap().into_inner();
+    let deleted = node.delete("db").await;
     assert_eq!(deleted.secret, Some(after.clone()));
     assert!(deleted.revision > after.revision);
     assert_eq!((deleted.quota_used, deleted.quota_limit), (0, 8));
@@ -67,17 +44,15 @@ async fn a_secret_is_created_read_accessed_updated_and_deleted() {
 #[tokio::test]
 async fn only_a_new_payload_increases_the_generation() {
     let node = Harness::start().await;
-    let mut secrets = node.secrets();
     let first = node.create("db").await.unwrap().secret.unwrap();
 
-    let same = UpdateRequest { payload: Some(payload("pw")), ..update_request("db") };
-    let same = secrets.update(tenant("acme", same)).await.unwrap().into_inner();
+    let same = node.update(password_request("db", "pw")).await.unwrap();
     assert!(!same.changed);
     assert_eq!(same.secret.as_ref(), Some(&first));
 
     let labels = Some(StringMap { entries: map(&[("team", "a")]) });
     let update = UpdateRequest { payload: Some(payload("pw")), labels, ..update_request("db") };
-    let labelled = secrets.update(tenant("acme", update)).await.unwrap().into_inner();
+    let labelled = node.update(update).await.unwrap();
     let secret = labelled.secret.unwrap();
     assert!(labelled.changed && secret.revision > first.revision);
     assert_eq!((secret.generation, &secret.labels), (1, &map(&[("team", "a")])));
@@ -87,35 +62,29 @@ async fn only_a_new_payload_increases_the_generation() {
 async fn concurrent_updates_each_get_one_generation() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    let updates = (0..16).map(|i| {
-        let mut secrets = node.secrets();
-        let update = UpdateRequest { payload: Some(payload(&format!("pw{i}"))), ..update_request("db") };
-        async move { secrets.update(tenant("acme", update)).await.map(|r| r.into_inner().changed) }
-    });
+    let updates = (0..16).map(|i| node.update(password_request("db", &format!("pw{i}"))));
     for result in futures::future::join_all(updates).await {
-        assert!(result.unwrap(), "re-sealed and proposed again until it fits");
+        assert!(result.unwrap().changed, "re-sealed and proposed again until it fits");
     }
-    let got = node.secrets().get(tenant("acme", get_request("db"))).await.unwrap().into_inner();
+    let got = node.get("db").await.unwrap();
     assert_eq!(got.secret.unwrap().generation, 17);
 }
 
 #[tokio::test]
 async fn validate_only_answers_as_the_real_call_would_and_changes_nothing() {
     let node = Harness::start().await;
-    let mut secrets = node.secrets();
     let dry = CreateRequest { validate_only: true, ..create_request("db") };
-    let answer = secrets.create(tenant("acme", dry.clone())).await.unwrap().into_inner();
+    let answer = node.create_with(dry.clone()).await.unwrap();
     assert_eq!((answer.quota_used, answer.quota_limit), (0, 8));
     assert_eq!(answer.secret.unwrap().uid, "");
-    let missing = refusal(secrets.get(tenant("acme", get_request("db"))).await);
-    assert_eq!(missing.reason.as_deref(), Some("SECRET_NOT_FOUND"));
+    assert_eq!(reason(node.get("db").await), "SECRET_NOT_FOUND");
 
     node.create("db").await.unwrap();
-    assert_eq!(refusal(secrets.create(tenant("acme", dry)).await).reason.as_deref(), Some("SECRET_EXISTS"));
+    assert_eq!(reason(node.create_with(dry).await), "SECRET_EXISTS");
     let update = UpdateRequest { payload: Some(payload("new")), validate_only: true, ..update_request("db") };
-    let answer = secrets.update(tenant("acme", update)).await.unwrap().into_inner();
+    let answer = node.update(update).await.unwrap();
     assert!(answer.changed);
-    let accessed = secrets.access(tenant("acme", access_request("db"))).await.unwrap().into_inner();
+    let accessed = node.access("db").await.unwrap();
     assert_eq!(accessed.payload, payload("pw"));
 }
 
@@ -124,7 +93,7 @@ async fn a_key_that_never_matches_is_stored_with_a_warning() {
     let node = Harness::start().await;
     let odd = br#"{"auths":{"https://index.docker.io/v1":{"auth":"Ym9iOnB3"}}}"#.to_vec();
     let request = CreateRequest { payload: odd, ..create_request("db") };
-    let created = node.secrets().create(tenant("acme", request)).await.unwrap().into_inner();
+    let created = node.create_with(request).await.unwrap();
     assert_eq!(created.warnings.len(), 1, "{:?}", created.warnings);
 }
 
@@ -132,12 +101,10 @@ async fn a_key_that_never_matches_is_stored_with_a_warning() {
 async fn stale_reads_are_marked_and_tenants_are_isolated() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
-    let mut secrets = node.secrets();
     let stale = GetRequest { consistency: Consistency::Stale.into(), ..get_request("db") };
-    assert!(secrets.get(tenant("acme", stale)).await.unwrap().into_inner().stale);
-    let other = refusal(secrets.get(tenant("other", get_request("db"))).await);
-    assert_eq!(other.reason.as_deref(), Some("SECRET_NOT_FOUND"));
-    let list = secrets.list(tenant("other", list_request())).await.unwrap().into_inner();
+    assert!(node.secrets().get(tenant("acme", stale)).await.unwrap().into_inner().stale);
+    assert_eq!(reason(node.secrets().get(tenant("other", get_request("db"))).await), "SECRET_NOT_FOUND");
+    let list = node.secrets().list(tenant("other", list_request())).await.unwrap().into_inner();
     assert!(list.secrets.is_empty());
 }
 
@@ -154,21 +121,16 @@ async fn regions_routing_quota_and_status_answer() {
     assert_eq!((region.tenant.as_str(), region.cluster.as_str(), region.healthy), ("acme", "pi", true));
     assert!(region.nodes[0].voter && region.nodes[0].leader && region.nodes[0].address.is_empty());
 
-    let request = GetMembersRequest { region: REGION.into(), ..Default::default() };
-    let mut routing = RoutingClient::new(node.channel.clone());
-    let members = routing.get_members(request).await.unwrap().into_inner();
+    let members = node.membership(REGION).await.unwrap();
     assert_eq!((members.leader_id, members.nodes.len()), (1, 1));
     assert_eq!(members.nodes[0].client_address, node.member.client_address);
 
-    let request = quota_request(0);
-    let set = node.admin().set_quota(operator(request)).await.unwrap().into_inner();
+    let set = node.admin().set_quota(operator(quota_request(0))).await.unwrap().into_inner();
     assert_eq!((set.secrets_used, set.secrets_max), (1, 0));
-    let full = refusal(node.create("more").await);
-    assert_eq!(full.reason.as_deref(), Some("QUOTA_EXCEEDED"), "lowered below use: creates are refused");
-    assert!(node.secrets().get(tenant("acme", get_request("db"))).await.is_ok(), "and nothing is deleted");
+    assert_eq!(reason(node.create("more").await), "QUOTA_EXCEEDED", "lowered below use: creates are refused");
+    assert!(node.get("db").await.is_ok(), "and nothing is deleted");
 
-    let status = node.admin().status(operator(StatusRequest { region: REGION.into() })).await.unwrap();
-    let status = status.into_inner();
+    let status = node.status().await;
     assert_eq!((status.role.as_str(), status.leader_id, status.node_id), ("leader", 1, 1));
     assert_eq!((status.voters.len(), status.state_digest.len()), (1, 32));
     assert!(status.applied_index > 0 && status.revision > 0);

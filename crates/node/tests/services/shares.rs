@@ -10,19 +10,14 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use pi_node::config::Limits;
 use pi_proto::admin::v1::Role;
-use pi_proto::pods::v1::{self as pods, pods_client::PodsClient};
-use pi_proto::secrets::v1::{
-    AccessImageRequest, AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest,
-};
+use pi_proto::pods::v1 as pods;
+use pi_proto::secrets::v1::{AccessRequest, CreateRequest, ListRequest};
 use pi_raft::store::Store as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::audit::{complete_lines, trail};
-use crate::group::take_leader;
 use crate::harness::*;
-use crate::restrictions::{limited, stored};
 
 const MEMBER: &[Role] = &[Role::Writer, Role::MetadataReader];
 
@@ -33,9 +28,7 @@ async fn dev_and_prod(node: &Harness) -> (Holder, Holder) {
 
 /// Stops the node, which writes all records and counts, and returns them.
 async fn final_records(node: Harness) -> Vec<Value> {
-    let node = node.restart().await;
-    let text = complete_lines(&trail(&node));
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    records(&node.restart().await)
 }
 
 /// How many of a principal's refusals with this outcome have a record, and how many are counted.
@@ -49,41 +42,34 @@ fn recorded_and_counted(records: &[Value], principal: &str, outcome: &str) -> (u
 async fn a_caller_with_all_watches_loses_one_to_each_newcomer() {
     let node = Harness::start_with(Limits { watches_max: 64, ..Limits::default() }).await;
     let (dev, prod) = dev_and_prod(&node).await;
-    let watch = || WatchRequest { region: REGION.into(), ..Default::default() };
 
     let mut flood = Vec::new();
     for _ in 0..64 {
-        flood.push(node.secrets().watch(dev.sign(watch())).await.unwrap().into_inner());
+        flood.push(node.secrets().watch(dev.sign(watch_request())).await.unwrap().into_inner());
     }
-    assert_eq!(refusal(node.secrets().watch(dev.sign(watch())).await).code, Code::ResourceExhausted);
+    assert_eq!(refusal(node.secrets().watch(dev.sign(watch_request())).await).code, Code::ResourceExhausted);
 
-    let _of_prod = node.secrets().watch(prod.sign(watch())).await.unwrap();
+    let _of_prod = node.secrets().watch(prod.sign(watch_request())).await.unwrap();
     assert_eq!(final_status(&mut flood[0]).await.code(), Code::ResourceExhausted);
-    let _of_zeta = node.secrets().watch(tenant("zeta", watch())).await.unwrap();
+    let _of_zeta = node.secrets().watch(tenant("zeta", watch_request())).await.unwrap();
     assert_eq!(final_status(&mut flood[1]).await.code(), Code::Unavailable);
-    assert_eq!(refusal(node.secrets().watch(dev.sign(watch())).await).code, Code::Unavailable);
+    assert_eq!(refusal(node.secrets().watch(dev.sign(watch_request())).await).code, Code::Unavailable);
 }
 
 /// A leader without a majority, so that changes stay open, and credentials for dev and prod.
 async fn stalled_leader(requests_max: usize) -> (Harness, Holder, Holder) {
-    let mut nodes = Vec::new();
-    for id in 1..=3 {
-        let limit = |config: &mut pi_node::config::Config, _: &_| {
-            config.limits.requests_max = requests_max;
-            config.limits.deadline_default_ms = 60_000;
-            // The leader accepts changes for this long after it has lost its majority.
-            (config.raft.election_min_ms, config.raft.election_max_ms) = (30_000, 60_000);
-        };
-        nodes.push(Harness::pristine_steady(id).await.restart_after(limit).await);
-    }
-    let mut nodes = formed(nodes).await;
+    let mut nodes = three_configured(|config| {
+        config.limits.requests_max = requests_max;
+        config.limits.deadline_default_ms = 60_000;
+        // The leader accepts changes for this long after it has lost its majority.
+        (config.raft.election_min_ms, config.raft.election_max_ms) = (30_000, 60_000);
+    })
+    .await;
     let leader = take_leader(&mut nodes).await;
     leader.create("first").await.unwrap();
     let (dev, prod) = dev_and_prod(&leader).await;
 
-    for node in nodes {
-        node.stop().await.unwrap();
-    }
+    stop_all(nodes).await;
     (leader, dev, prod)
 }
 
@@ -102,9 +88,8 @@ async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
     let refused = refusal(flood.next().await.unwrap());
     assert_eq!((refused.reason.as_deref(), refused.not_proposed), (Some("OVERLOADED"), true));
 
-    let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
-    leader.secrets().list(prod.sign(stale())).await.unwrap();
-    leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+    leader.secrets().list(prod.sign(stale_list_request())).await.unwrap();
+    leader.secrets().list(tenant("zeta", stale_list_request())).await.unwrap();
 }
 
 #[tokio::test]
@@ -120,11 +105,8 @@ async fn requests_that_wait_for_a_majority_do_not_hold_up_the_others_of_their_ca
         async move { secrets.create(request).await }
     };
     let _burst: JoinSet<_> = (0..BURST).map(create).collect();
-    retry("append the whole burst", || async {
-        let appended = last_index() - before;
-        if appended >= BURST { Ok(()) } else { Err(appended) }
-    })
-    .await;
+    let appended = || async { last_index() - before };
+    wait_for("append the whole burst", appended, |appended| *appended >= BURST).await;
 }
 
 /// A refusal waits for the majority to confirm the credential.
@@ -145,13 +127,12 @@ async fn refusals_that_fill_the_node_do_not_block_other_callers() {
         for _ in 0..3 {
             flood.extend((0..=REQUESTS_MAX).map(list));
             while flood.len() > REQUESTS_MAX {
-                assert_eq!(refusal(flood.next().await.unwrap()).reason.as_deref(), Some("OVERLOADED"));
+                assert_eq!(reason(flood.next().await.unwrap()), "OVERLOADED");
             }
         }
 
-        let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
-        leader.secrets().list(prod.sign(stale())).await.unwrap();
-        leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+        leader.secrets().list(prod.sign(stale_list_request())).await.unwrap();
+        leader.secrets().list(tenant("zeta", stale_list_request())).await.unwrap();
     }
 
     let (_, counted) = recorded_and_counted(&final_records(leader).await, "system", "OVERLOADED");
@@ -168,19 +149,18 @@ async fn a_caller_with_many_large_changes_leaves_space_for_those_of_others() {
         pods::CreateRequest { region: REGION.into(), namespace, manifest, ..Default::default() }
     };
     let create = |request| {
-        let mut pods = PodsClient::new(leader.channel.clone());
+        let mut pods = leader.pods();
         async move { pods.create(request).await }
     };
     let _flood: JoinSet<_> = (0..64).map(|_| create(dev.sign(large("Pod", "dev")))).collect();
 
     // An invalid manifest needs no majority, so its refusal shows that it got a turn.
-    retry("refuse a large change of dev", || async {
+    let probe = || async {
         let mut probe = dev.sign(large("Invalid", "dev"));
         probe.set_timeout(Duration::from_secs(1));
-        let reason = refusal(create(probe).await).reason;
-        if reason.as_deref() == Some("OVERLOADED") { Ok(()) } else { Err(reason) }
-    })
-    .await;
+        refusal(create(probe).await).reason
+    };
+    wait_for("refuse a large change of dev", probe, |reason| reason.as_deref() == Some("OVERLOADED")).await;
     for probe in [prod.sign(large("Invalid", "prod")), tenant("zeta", large("Invalid", "dev"))] {
         assert_eq!(refusal(create(probe).await).code, Code::InvalidArgument);
     }
@@ -188,18 +168,16 @@ async fn a_caller_with_many_large_changes_leaves_space_for_those_of_others() {
 
 #[tokio::test]
 async fn a_flood_of_denials_is_counted_under_its_name_and_hides_no_other_denial() {
-    let node =
-        Harness::start().await.restart_after(|config, _| config.audit.denials_per_second_max = 8).await;
+    let node = Harness::start_configured(|config| config.audit.denials_per_second_max = 8).await;
     let (dev, prod) = dev_and_prod(&node).await;
-    let access =
-        |name: &str| AccessRequest { region: REGION.into(), name: name.into(), ..Default::default() };
 
     for _ in 0..200 {
-        node.secrets().access(dev.sign(access("flood"))).await.unwrap_err();
+        node.secrets().access(dev.sign(access_request("flood"))).await.unwrap_err();
     }
     let (id_of_prod, id_of_zeta) = (new_id(), new_id());
-    node.secrets().access(with_id(&id_of_prod, prod.sign(access("db")))).await.unwrap_err();
-    node.secrets().access(with_id(&id_of_zeta, tenant("zeta", access("Not a name")))).await.unwrap_err();
+    node.secrets().access(with_id(&id_of_prod, prod.sign(access_request("db")))).await.unwrap_err();
+    let invalid = with_id(&id_of_zeta, tenant("zeta", access_request("Not a name")));
+    node.secrets().access(invalid).await.unwrap_err();
 
     let records = final_records(node).await;
     for id in [id_of_prod, id_of_zeta] {
@@ -217,12 +195,7 @@ async fn invalid_and_rate_limited_requests_are_audited_under_their_callers_name(
     let user = stored(&node, &[Role::Admin], None).await;
 
     let too_large = CreateRequest { payload: payload_of(5_000), ..create_request("db") };
-    let of_zeta = AccessRequest {
-        region: REGION.into(),
-        name: "db".into(),
-        tenant: "zeta".into(),
-        ..Default::default()
-    };
+    let of_zeta = AccessRequest { tenant: "zeta".into(), ..access_request("db") };
     node.secrets().create(user.sign(too_large)).await.unwrap_err();
     node.secrets().access(user.sign(of_zeta)).await.unwrap_err();
     node.secrets().list(with_id("not an id", user.sign(list_request()))).await.unwrap_err();
@@ -261,12 +234,7 @@ async fn the_reason_for_a_login_names_only_secrets_that_the_caller_may_list_or_h
         (&[Role::Accessor], &["chosen", "partner"], "secret \"partner\""),
         (&[Role::Accessor], &[], "another secret"),
     ] {
-        let request = AccessImageRequest {
-            region: REGION.into(),
-            image: "alpine".into(),
-            secrets: secrets.iter().map(|name| (*name).to_owned()).collect(),
-            ..Default::default()
-        };
+        let request = image_request("alpine", secrets);
         let caller = stored(&node, roles, None).await;
         let answer = node.secrets().access_image(caller.sign(request)).await.unwrap().into_inner();
         assert_eq!(answer.reason, format!("it is older than {other}"));

@@ -6,12 +6,14 @@ use std::time::SystemTime;
 use pi_auth::pki::{self, Ca, Validity};
 use pi_net::config::Files;
 use pi_net::{Expected, Pair, Paths, Security, ServerAuth};
-use pi_node::config::{Config, Limits};
+use pi_node::config::Config;
 use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::{StatusRequest, StatusResponse};
-use pi_proto::{metadata, reason, status};
+use pi_proto::{metadata, status};
+use pi_runtime::shutdown::Shutdown;
 use pi_storage::memory::MemoryStore;
 use tempfile::TempDir;
+use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -48,12 +50,12 @@ impl Issuer {
     fn config(&self, uri: &str) -> Config {
         let Pair { certificate, key } = self.pair(uri);
         let files = Files { ca: self.ca.certificate_path().to_owned(), certificate, key };
-        Config {
-            insecure_plaintext: false,
-            tls: Some(files),
-            ..config(self.dir.path(), 1, Limits::default())
-        }
+        Config { insecure_plaintext: false, tls: Some(files), ..config(self.dir.path(), 1) }
     }
+}
+
+fn start(config: Config) -> (JoinHandle<anyhow::Result<()>>, Shutdown) {
+    run(config.check().unwrap(), Arc::new(MemoryStore::new()))
 }
 
 /// A channel with these certificates that accepts any node of the test region as the server.
@@ -77,7 +79,7 @@ async fn only_a_gateway_of_the_cluster_can_connect() {
     let issuer = Issuer::of("pi");
     let node = issuer.config(NODE);
     let address = node.client_listen.clone();
-    let (task, shutdown) = run(node, store());
+    let (task, shutdown) = start(node);
     let gateway = issuer.security(GATEWAY);
     let answer = retry("answer", || get_status(channel(&gateway, &address), None)).await;
     assert_eq!(answer.node_id, 1);
@@ -125,17 +127,13 @@ async fn unsigned_tokens_over_tls_are_accepted_only_from_loopback() {
     let issuer = Issuer::of("pi");
     let node = issuer.config(NODE);
     let address = node.client_listen.clone();
-    let (task, shutdown) = run(node, store());
+    let (task, shutdown) = start(node);
     let gateway = channel(&issuer.security(GATEWAY), &address);
     retry("answer", || get_status(gateway.clone(), None)).await;
     get_status(gateway.clone(), Some("127.0.0.1")).await.unwrap();
     for elsewhere in ["192.0.2.9", "2001:db8::9", "unknown"] {
-        let refused = get_status(gateway.clone(), Some(elsewhere)).await.unwrap_err();
-        let details = status::decode(&refused);
-        assert_eq!(
-            (details.code, details.reason.as_deref()),
-            (Code::Unauthenticated, Some(reason::UNAUTHENTICATED))
-        );
+        let refused = get_status(gateway.clone(), Some(elsewhere)).await;
+        assert_refused(refused, Code::Unauthenticated, "UNAUTHENTICATED");
     }
     shutdown.trigger();
     task.await.unwrap().unwrap();
@@ -145,7 +143,7 @@ async fn unsigned_tokens_over_tls_are_accepted_only_from_loopback() {
 async fn a_node_does_not_start_with_the_certificate_of_another() {
     let issuer = Issuer::of("pi");
     for uri in ["pi://pi/region/us-central1/node/2", "pi://pi/region/eu-west1/node/1", GATEWAY] {
-        let (task, _shutdown) = run(issuer.config(uri), store());
+        let (task, _shutdown) = start(issuer.config(uri));
         let message = format!("{:#}", task.await.unwrap().unwrap_err());
         assert!(
             message.contains(uri) && message.contains(NODE) && message.contains("tls.certificate"),
@@ -155,10 +153,6 @@ async fn a_node_does_not_start_with_the_certificate_of_another() {
     let config = issuer.config(NODE);
     let files = config.tls.clone().unwrap();
     std::fs::remove_file(&files.key).unwrap();
-    let message = format!("{:#}", run(config, store()).0.await.unwrap().unwrap_err());
+    let message = format!("{:#}", start(config).0.await.unwrap().unwrap_err());
     assert!(message.contains(files.key.to_str().unwrap()), "{message}");
-}
-
-fn store() -> Arc<MemoryStore> {
-    Arc::new(MemoryStore::new())
 }

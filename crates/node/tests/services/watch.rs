@@ -6,41 +6,21 @@ use futures::future::try_join_all;
 use futures::stream::{StreamExt as _, select_all};
 use pi_node::config::Limits;
 use pi_proto::secrets::v1::watch_response::Kind;
-use pi_proto::secrets::v1::{DeleteRequest, StringMap, UpdateRequest, WatchRequest, WatchResponse};
-use tonic::{Code, Status, Streaming};
+use pi_proto::secrets::v1::{WatchRequest, WatchResponse};
+use tonic::{Code, Streaming};
 
 use crate::harness::*;
 use crate::pauses::ignore_pauses;
 
-fn watch_request() -> WatchRequest {
-    WatchRequest { region: REGION.into(), ..Default::default() }
-}
-
-async fn watch(node: &Harness, request: WatchRequest) -> Streaming<WatchResponse> {
-    node.secrets().watch(tenant("acme", request)).await.unwrap().into_inner()
-}
-
-async fn next(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
-    let message = tokio::time::timeout(PATIENCE, stream.message());
-    message.await.expect("a message within 10 s").map(|message| message.expect("the stream stays open"))
-}
-
 /// The kind and secret name of the next event.
 async fn event(stream: &mut Streaming<WatchResponse>) -> (Kind, String) {
-    let message = next(stream).await.unwrap();
+    let message = next_message(stream).await;
     let name = message.secret.as_ref().map(|secret| secret.name.clone()).unwrap_or_default();
     (message.kind(), name)
 }
 
 async fn label(node: &Harness, name: &str, labels: &[(&str, &str)]) {
-    let labels = Some(StringMap { entries: map(labels) });
-    let update = UpdateRequest { region: REGION.into(), name: name.into(), labels, ..Default::default() };
-    node.secrets().update(tenant("acme", update)).await.unwrap();
-}
-
-async fn delete(node: &Harness, name: &str) {
-    let delete = DeleteRequest { region: REGION.into(), name: name.into(), ..Default::default() };
-    node.secrets().delete(tenant("acme", delete)).await.unwrap();
+    node.update(labels_request(name, labels)).await.unwrap();
 }
 
 #[tokio::test]
@@ -48,19 +28,19 @@ async fn the_initial_state_comes_first_then_every_change_in_order() {
     let node = Harness::start().await;
     node.create("a").await.unwrap();
     node.create("b").await.unwrap();
-    let mut stream = watch(&node, watch_request()).await;
+    let mut stream = node.watch(watch_request()).await.unwrap();
     assert_eq!(event(&mut stream).await, (Kind::Existing, "a".into()));
     assert_eq!(event(&mut stream).await, (Kind::Existing, "b".into()));
-    let synced = next(&mut stream).await.unwrap();
+    let synced = next_message(&mut stream).await;
     assert_eq!(synced.kind(), Kind::Synced);
     assert!(!synced.resume_token.is_empty() && synced.secret.is_none());
 
     node.create("c").await.unwrap();
     label(&node, "a", &[("x", "y")]).await;
-    delete(&node, "b").await;
+    node.delete("b").await;
     let mut last = synced.revision;
     for expected in [(Kind::Created, "c"), (Kind::Updated, "a"), (Kind::Deleted, "b")] {
-        let message = next(&mut stream).await.unwrap();
+        let message = next_message(&mut stream).await;
         assert_eq!((message.kind(), message.secret.unwrap().name.as_str()), expected);
         assert!(message.revision > last, "by revision");
         last = message.revision;
@@ -70,20 +50,20 @@ async fn the_initial_state_comes_first_then_every_change_in_order() {
 #[tokio::test]
 async fn a_resumed_watch_misses_nothing_and_repeats_nothing() {
     let node = Harness::start().await;
-    let mut stream = watch(&node, watch_request()).await;
-    assert_eq!(next(&mut stream).await.unwrap().kind(), Kind::Synced);
+    let mut stream = node.watch(watch_request()).await.unwrap();
+    assert_eq!(next_message(&mut stream).await.kind(), Kind::Synced);
     node.create("a").await.unwrap();
-    let token = next(&mut stream).await.unwrap().resume_token;
+    let token = next_message(&mut stream).await.resume_token;
     drop(stream);
     node.create("b").await.unwrap();
-    delete(&node, "a").await;
+    node.delete("a").await;
     let resumed = WatchRequest { resume_token: token, ..watch_request() };
-    let mut stream = watch(&node, resumed.clone()).await;
+    let mut stream = node.watch(resumed.clone()).await.unwrap();
     assert_eq!(event(&mut stream).await, (Kind::Created, "b".into()));
     assert_eq!(event(&mut stream).await, (Kind::Deleted, "a".into()));
 
     let other = WatchRequest { name: "b".into(), ..resumed };
-    let details = refusal(node.secrets().watch(tenant("acme", other)).await);
+    let details = refusal(node.watch(other).await);
     assert_eq!(details.violations[0].field, "resume_token", "bound to its arguments");
 }
 
@@ -92,29 +72,28 @@ async fn a_resumed_watch_misses_nothing_and_repeats_nothing() {
 async fn a_resumed_watch_sends_progress_immediately() {
     let node = Harness::start_with(Limits { watch_progress_ms: 600_000, ..Limits::default() }).await;
     node.create("a").await.unwrap();
-    let mut stream = watch(&node, watch_request()).await;
+    let mut stream = node.watch(watch_request()).await.unwrap();
     assert_eq!(event(&mut stream).await.0, Kind::Existing);
-    let resume_token = next(&mut stream).await.unwrap().resume_token;
+    let resume_token = next_message(&mut stream).await.resume_token;
     let mut stream =
-        watch(&node, WatchRequest { resume_token: resume_token.clone(), ..watch_request() }).await;
-    let first = next(&mut stream).await.unwrap();
+        node.watch(WatchRequest { resume_token: resume_token.clone(), ..watch_request() }).await.unwrap();
+    let first = next_message(&mut stream).await;
     assert_eq!((first.kind(), first.resume_token), (Kind::Progress, resume_token));
 }
 
 #[tokio::test]
 async fn a_token_older_than_the_history_is_out_of_range() {
     let node = Harness::start().await;
-    let mut stream = watch(&node, watch_request()).await;
-    let token = next(&mut stream).await.unwrap().resume_token;
+    let mut stream = node.watch(watch_request()).await.unwrap();
+    let token = next_message(&mut stream).await.resume_token;
     drop(stream);
     node.create("a").await.unwrap();
     for i in 0..140 {
         label(&node, "a", &[("i", &i.to_string())]).await;
     }
     let request = WatchRequest { resume_token: token, ..watch_request() };
-    let details = refusal(node.secrets().watch(tenant("acme", request)).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::OutOfRange, Some("WATCH_TOO_OLD")));
-    let mut stream = watch(&node, watch_request()).await;
+    assert_refused(node.watch(request).await, Code::OutOfRange, "WATCH_TOO_OLD");
+    let mut stream = node.watch(watch_request()).await.unwrap();
     assert_eq!(event(&mut stream).await, (Kind::Existing, "a".into()), "a fresh watch works");
 }
 
@@ -124,7 +103,7 @@ async fn a_selector_shows_the_selected_set() {
     node.create_labelled("in", &[("team", "a")]).await;
     node.create_labelled("out", &[("team", "b")]).await;
     let request = WatchRequest { label_selector: "team=a".into(), ..watch_request() };
-    let mut stream = watch(&node, request).await;
+    let mut stream = node.watch(request).await.unwrap();
     assert_eq!(event(&mut stream).await, (Kind::Existing, "in".into()));
     assert_eq!(event(&mut stream).await.0, Kind::Synced);
     label(&node, "out", &[("team", "b"), ("more", "x")]).await;
@@ -132,8 +111,8 @@ async fn a_selector_shows_the_selected_set() {
     assert_eq!(event(&mut stream).await, (Kind::Created, "out".into()), "it starts to match");
     label(&node, "in", &[("team", "b")]).await;
     assert_eq!(event(&mut stream).await, (Kind::Deleted, "in".into()), "it stops matching");
-    delete(&node, "in").await;
-    delete(&node, "out").await;
+    node.delete("in").await;
+    node.delete("out").await;
     assert_eq!(
         event(&mut stream).await,
         (Kind::Deleted, "out".into()),
@@ -145,7 +124,7 @@ async fn a_selector_shows_the_selected_set() {
 async fn a_name_filter_shows_one_secret_and_other_tenants_show_nothing() {
     let node = Harness::start().await;
     node.create("b").await.unwrap();
-    let mut stream = watch(&node, WatchRequest { name: "a".into(), ..watch_request() }).await;
+    let mut stream = node.watch(WatchRequest { name: "a".into(), ..watch_request() }).await.unwrap();
     assert_eq!(event(&mut stream).await.0, Kind::Synced);
     node.secrets().create(tenant("other", create_request("a"))).await.unwrap();
     node.create("c").await.unwrap();
@@ -156,11 +135,11 @@ async fn a_name_filter_shows_one_secret_and_other_tenants_show_nothing() {
 #[tokio::test]
 async fn a_quiet_watch_gets_fresh_tokens() {
     let node = Harness::start_with(Limits { watch_progress_ms: 100, ..Limits::default() }).await;
-    let mut stream = watch(&node, watch_request()).await;
-    let synced = next(&mut stream).await.unwrap();
+    let mut stream = node.watch(watch_request()).await.unwrap();
+    let synced = next_message(&mut stream).await;
     node.secrets().create(tenant("other", create_request("a"))).await.unwrap();
     loop {
-        let message = next(&mut stream).await.unwrap();
+        let message = next_message(&mut stream).await;
         assert_eq!(message.kind(), Kind::Progress);
         if message.revision > synced.revision {
             assert_ne!(message.resume_token, synced.resume_token);
@@ -173,16 +152,15 @@ async fn a_quiet_watch_gets_fresh_tokens() {
 async fn watches_are_limited_per_tenant_and_per_node() {
     let node =
         Harness::start_with(Limits { watches_per_tenant_max: 1, watches_max: 2, ..Limits::default() }).await;
-    let stream = watch(&node, watch_request()).await;
-    let details = refusal(node.secrets().watch(tenant("acme", watch_request())).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::ResourceExhausted, Some("OVERLOADED")));
+    let stream = node.watch(watch_request()).await.unwrap();
+    assert_refused(node.watch(watch_request()).await, Code::ResourceExhausted, "OVERLOADED");
     let _other = node.secrets().watch(tenant("other", watch_request())).await.unwrap();
 
-    let details = refusal(node.secrets().watch(tenant("third", watch_request())).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("OVERLOADED")));
+    let refused = node.secrets().watch(tenant("third", watch_request())).await;
+    let details = assert_refused(refused, Code::Unavailable, "OVERLOADED");
     assert_eq!((details.not_proposed, details.leader), (true, Some(1)), "a full node names the leader");
     drop(stream);
-    retry("free the slot", || async { node.secrets().watch(tenant("acme", watch_request())).await }).await;
+    retry("free the slot", || node.watch(watch_request())).await;
 }
 
 #[tokio::test]
@@ -219,7 +197,7 @@ async fn bad_arguments_and_tokens_are_refused_before_the_stream() {
         ("label_selector", WatchRequest { label_selector: "==".into(), ..watch_request() }),
         ("resume_token", WatchRequest { resume_token: "nonsense".into(), ..watch_request() }),
     ] {
-        let details = refusal(node.secrets().watch(tenant("acme", request)).await);
+        let details = refusal(node.watch(request).await);
         assert_eq!((details.code, details.violations[0].field.as_str()), (Code::InvalidArgument, field));
     }
 }
@@ -229,14 +207,14 @@ async fn a_watch_ends_only_at_the_callers_deadline() {
     // Just below the watch's deadline, because the other requests must succeed within these limits.
     let limits = Limits { deadline_default_ms: 1_800, deadline_max_ms: 1_800, ..Limits::default() };
     let node = Harness::start_with(limits).await;
-    let mut unlimited = watch(&node, watch_request()).await;
-    assert_eq!(next(&mut unlimited).await.unwrap().kind(), Kind::Synced);
+    let mut unlimited = node.watch(watch_request()).await.unwrap();
+    assert_eq!(next_message(&mut unlimited).await.kind(), Kind::Synced);
     let mut request = tenant("acme", watch_request());
     request.metadata_mut().insert("grpc-timeout", "2S".parse().unwrap());
     let begun = std::time::Instant::now();
     let mut stream = node.secrets().watch(request).await.unwrap().into_inner();
-    assert_eq!(next(&mut stream).await.unwrap().kind(), Kind::Synced);
-    assert_eq!(next(&mut stream).await.unwrap_err().code(), Code::DeadlineExceeded);
+    assert_eq!(next_message(&mut stream).await.kind(), Kind::Synced);
+    assert_eq!(stream.message().await.unwrap_err().code(), Code::DeadlineExceeded);
     assert!(begun.elapsed() > Duration::from_millis(1_900), "ended after {:?}", begun.elapsed());
     node.create("a").await.unwrap();
     assert_eq!(event(&mut unlimited).await, (Kind::Created, "a".into()));
@@ -245,7 +223,7 @@ async fn a_watch_ends_only_at_the_callers_deadline() {
 #[tokio::test]
 async fn a_slow_watcher_reads_later_and_still_gets_everything() {
     let node = Harness::start().await;
-    let mut stream = watch(&node, watch_request()).await;
+    let mut stream = node.watch(watch_request()).await.unwrap();
     assert_eq!(event(&mut stream).await.0, Kind::Synced);
     node.create("a").await.unwrap();
     for i in 0..60 {
@@ -253,7 +231,7 @@ async fn a_slow_watcher_reads_later_and_still_gets_everything() {
     }
     assert_eq!(event(&mut stream).await.0, Kind::Created);
     for i in 0..60 {
-        let message = next(&mut stream).await.unwrap();
+        let message = next_message(&mut stream).await;
         assert_eq!(message.secret.unwrap().labels, map(&[("i", &i.to_string())]));
     }
 }
