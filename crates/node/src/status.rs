@@ -311,5 +311,4 @@ fn or_unknown(name: &Option<impl ToString>) -> String {
 }
 
 #[cfg(test)]
-#[path = "status_tests.rs"]
 mod tests;

@@ -1,7 +1,6 @@
 //! `cargo xtask package` with the programs that are built for the tests: what the packages contain,
 //! and that they work in an empty Debian (`deploy/debian/check.sh`).
 
-#[path = "package/release.rs"]
 mod release;
 
 use std::collections::BTreeSet;
