@@ -94,7 +94,7 @@ impl TestCluster {
         let mut up = Command::new(pi_dev);
         up.args(["up", "--detach", "--region", US, "--dir"]).arg(&dir).env("PI_BIN_DIR", programs);
         up.arg(format!("--gateways={gateways}")).arg(format!("--port={}", spec.base_port));
-        let ran = crate::pi::output_of(up).await?;
+        let ran = crate::command::output_of(up).await?;
         if ran.code != 0 {
             std::fs::write(dir.join("keep"), "")?;
             anyhow::bail!("{name}: the cluster did not come up; see {}: {}", dir.display(), ran.err);
@@ -219,6 +219,12 @@ fn watch_over(dir: &Path) -> Result<Child> {
 /// Limits the cluster to one region.
 pub fn one_region(spec: &mut Spec) {
     spec.regions.truncate(1);
+}
+
+/// Limits the cluster to one region of one node.
+pub fn one_node(spec: &mut Spec) {
+    one_region(spec);
+    spec.nodes = 1;
 }
 
 /// Makes snapshots so frequent that a short test sees several.

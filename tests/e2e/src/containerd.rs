@@ -5,10 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use pi_dev::{Registry, eventually};
 
 use crate::Supervised;
+use crate::command::run;
 use crate::disk::may_not_mount;
 
 /// The namespace that the Container Runtime Interface keeps its images in.
@@ -140,8 +141,6 @@ impl Containerd {
     fn ctr(&self, arguments: &[&str]) -> Result<String> {
         let mut ctr = Command::new("ctr");
         ctr.arg("--address").arg(self.socket()).args(["--namespace", NAMESPACE]).args(arguments);
-        let output = ctr.output().context("cannot start ctr")?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(String::from_utf8(output.stdout)?)
+        run(&mut ctr)
     }
 }

@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 pub use self::node::{CredentialProvider, KubeNode};
 pub use self::sandbox::{Sandbox, in_sandbox};
 pub use self::workloads::KubeCluster;
-use crate::pi::output_of;
+use crate::command::{output_of, run};
 use crate::{CommandOutput, Supervised, eventually};
 
 /// Where `cargo xtask setup` installs the programs, below the user's cache directory.
@@ -426,13 +426,6 @@ fn program(name: &str) -> PathBuf {
 /// Starts an installed program, with its log in `dir`.
 fn launch(dir: &Path, name: &str, flags: &[String]) -> Result<Supervised> {
     Supervised::start(&dir.join(format!("{name}.log")), &program(name), flags)
-}
-
-/// Runs a short command that must succeed.
-fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("cannot start {:?}", command.get_program()))?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use pi_dev::{bin_dir, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::pi::output_of;
+use crate::command::{output_of, program};
 use crate::{CommandOutput, Pi, Supervised, US};
 
 /// The machine of the gateway.
@@ -136,8 +135,8 @@ impl Generated {
     /// # Errors
     /// The program cannot be started.
     pub async fn pi_region(&self, args: &[&str]) -> Result<CommandOutput> {
-        let mut command = Command::new(bin_dir()?.join("pi-region"));
-        command.args(args).current_dir(self.path("")).stdin(Stdio::null());
+        let mut command = program("pi-region");
+        command.args(args).current_dir(self.path(""));
         output_of(command).await
     }
 
@@ -224,6 +223,12 @@ impl Generated {
         SERVERS.iter().filter_map(|(program, ..)| of(program).ok()).collect()
     }
 
+    /// Waits until a machine's log contains `text`.
+    pub async fn await_logged(&self, machine: u8, text: &str) {
+        let is_logged = || async { self.log(machine).contains(text).then_some(()) };
+        eventually(&format!("machine {machine} logs {text}"), is_logged).await.unwrap();
+    }
+
     /// `pi` with the generated configuration.
     #[must_use]
     pub fn operator(&self) -> Pi {
@@ -235,10 +240,8 @@ impl Generated {
     /// # Panics
     /// The command fails.
     pub async fn tenant(&self, name: &str) -> Pi {
-        let file = self.dir.path().join(format!("{name}.yaml")).display().to_string();
-        let create = ["credential", "create", name, "--tenant", name, "--role", "admin", "-r", US];
-        self.operator().ok(&[&create[..], &["--output", &file]].concat()).await;
-        Pi::with_config(file)
+        let file = self.dir.path().join(format!("{name}.yaml"));
+        self.operator().create_credential(name, name, "admin", &file).await
     }
 }
 

@@ -1,9 +1,13 @@
 //! Fixtures for tests with real binaries, sockets and RocksDB. The tests are in `tests/e2e`.
 //!
-//! - Clusters: [`TestCluster`], [`shared`], and [`Generated`] from a cluster file.
-//! - Clients: [`Load`], [`Pi`], and [`raw`] for malformed requests.
+//! - Clusters: [`TestCluster`], [`shared`], [`Generated`] from a cluster file, and those of
+//!   [`kubelet`], [`tokens`] and [`released`].
+//! - Clients: [`Load`], [`Pi`], [`shell`], [`request`], and [`raw`] for malformed requests.
+//! - Observing servers: [`status`], [`monitoring`], [`process`].
 //! - Environment: [`SmallDisk`], [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
 //! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
+//!
+//! A function that returns no `Result` panics if it fails or times out.
 //!
 //! Binaries come from `PI_BIN_DIR` or the test's target directory, so run
 //! `cargo build --workspace --bins` first.
@@ -11,17 +15,30 @@
 pub mod canary;
 mod certificates;
 mod cluster;
+pub mod command;
 mod containerd;
 mod control_plane;
 mod disk;
+pub mod files;
 pub mod generated;
 mod issuer;
+pub mod kubelet;
 mod load;
+pub mod mask;
+pub mod monitoring;
 mod pi;
+pub mod process;
 mod prometheus;
+pub mod python;
 pub mod raw;
+pub mod released;
 mod replicas;
+pub mod request;
+pub mod shell;
+pub mod status;
 mod supervised;
+pub mod sync_pod;
+pub mod tokens;
 mod wiretap;
 
 use anyhow::Result;
@@ -30,7 +47,8 @@ use pi_net::{Connector, Paths, Security, ServerAuth};
 use tonic::transport::{Channel, Endpoint};
 
 pub use certificates::replace_certificates;
-pub use cluster::{EU, Reservation, Shared, TestCluster, US, one_region, shared, small_snapshots};
+pub use cluster::{EU, Reservation, Shared, TestCluster, US, one_node, one_region, shared, small_snapshots};
+pub use command::{CommandOutput, assert_has};
 pub use containerd::Containerd;
 pub use control_plane::{
     ApiRequest, ControlPlane, CredentialProvider, KubeCluster, KubeNode, Sandbox, in_sandbox,
@@ -38,10 +56,10 @@ pub use control_plane::{
 pub use disk::SmallDisk;
 pub use generated::Generated;
 pub use issuer::Issuer;
-pub use load::{History, Load};
-pub use pi::{CommandOutput, Pi, pi_region};
+pub use load::{History, Load, raise_quota};
+pub use pi::{Pi, pi_region};
 pub use pi_dev::{PATIENCE, Registry, eventually};
-pub use prometheus::{Prometheus, Series, get};
+pub use prometheus::{Prometheus, Series};
 pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small};
 pub use supervised::Supervised;
 pub use wiretap::{Link, Traffic, Wiretap};
@@ -63,7 +81,8 @@ pub fn connector(cluster: &Cluster) -> Result<Connector> {
 ///
 /// # Errors
 /// The connection or the handshake fails.
-pub async fn channel(connector: Connector, address: &str) -> Result<Channel> {
+pub async fn channel(cluster: &Cluster, address: &str) -> Result<Channel> {
+    let connector = connector(cluster)?;
     let scheme = if connector.is_tls() { "https" } else { "http" };
     Ok(Endpoint::from_shared(format!("{scheme}://{address}"))?.connect_with_connector(connector).await?)
 }

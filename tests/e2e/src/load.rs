@@ -5,6 +5,7 @@
 //! duplicated write then shows as an unexpected refusal or as a difference from the model.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -14,13 +15,22 @@ use pi_client::{CallOptions, Client, Error, admin, new_request_id, reason, regio
 use pi_dev::Cluster;
 use tokio::task::JoinSet;
 
-use crate::{eventually, payload, tenant};
+use crate::request::{self, patient};
+use crate::{await_equal_replicas, eventually, payload, tenant};
 
 /// Time limit for retrying one write; longer than any outage in the tests.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(60);
 
 /// Pause between retries while disks are full.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Gives a tenant a quota of secrets that no test reaches.
+pub async fn raise_quota(cluster: &Cluster, region: &str, tenant: &str) -> Result<()> {
+    let (tenant, secrets_max) = (tenant.to_owned(), Some(1_000_000));
+    let request = admin::SetQuotaRequest { tenant, secrets_max, ..Default::default() };
+    cluster.operator(region)?.set_quota(request, patient()).await?;
+    Ok(())
+}
 
 /// The running writers.
 pub struct Load {
@@ -51,10 +61,8 @@ struct Writer {
     model: BTreeMap<String, Expected>,
     /// When each write was acknowledged, and its revision.
     acknowledged: Vec<(Instant, u64)>,
-    /// Calls that ended with an unknown outcome.
-    unknown: u64,
-    /// Calls that timed out without changing anything.
-    unavailable: u64,
+    /// Calls that timed out, with an unknown outcome or without changing anything.
+    failed: u64,
     /// Reads that timed out.
     failed_reads: u64,
     /// Calls that were refused because disks were full.
@@ -71,16 +79,9 @@ impl Load {
     /// The quotas cannot be raised.
     pub async fn start(cluster: &Cluster, region: &str, writers: usize) -> Result<Self> {
         let mut load = Self::without_writers(region);
-        let operator = cluster.operator(region)?;
         for _ in 0..writers {
             let tenant = tenant("load");
-            let request = admin::SetQuotaRequest {
-                region: region.to_owned(),
-                tenant: tenant.clone(),
-                secrets_max: Some(1_000_000),
-                pods_max: None,
-            };
-            operator.set_quota(request, CallOptions::default()).await?;
+            raise_quota(cluster, region, &tenant).await?;
             load.add_writer(cluster.client(&tenant, region).await?, tenant, Duration::ZERO);
         }
         Ok(load)
@@ -101,8 +102,7 @@ impl Load {
             tenant,
             model: BTreeMap::new(),
             acknowledged: Vec::new(),
-            unknown: 0,
-            unavailable: 0,
+            failed: 0,
             failed_reads: 0,
             full: 0,
             total: Arc::clone(&self.acknowledged),
@@ -154,6 +154,23 @@ impl Load {
         }
         Ok(History { region: self.region, writers })
     }
+
+    /// Stops the load, checks that no write is lost and that replicas agree, and prints figures.
+    pub async fn verified(self, cluster: &Cluster) -> History {
+        let history = self.stop().await.unwrap();
+        history.verify().await.unwrap();
+        await_equal_replicas(cluster, &history.region).await.unwrap();
+        println!("{history}");
+        history
+    }
+
+    /// Checks that writes continue after `operation` and that none is lost, and prints figures.
+    pub async fn finish(self, operation: &str) {
+        self.progress(20).await.unwrap();
+        let history = self.stop().await.unwrap();
+        history.verify().await.unwrap();
+        println!("{operation}: {history}");
+    }
 }
 
 impl Writer {
@@ -177,11 +194,7 @@ impl Writer {
 
     async fn create(&mut self, name: &str) -> Result<()> {
         let payload = payload(&format!("{name}-created"));
-        let request = secrets::CreateRequest {
-            name: name.to_owned(),
-            payload: payload.clone(),
-            ..secrets::CreateRequest::default()
-        };
+        let request = request::create(name, payload.clone());
         let client = self.client.clone();
         let answer = self.outcome(|options| client.create(request.clone(), options)).await?;
         let secret = answer.secret.context("a creation is answered with the secret")?;
@@ -194,11 +207,7 @@ impl Writer {
 
     async fn update(&mut self, name: &str, number: u64) -> Result<()> {
         let payload = payload(&format!("{name}-updated-{number}"));
-        let request = secrets::UpdateRequest {
-            name: name.to_owned(),
-            payload: Some(payload.clone()),
-            ..secrets::UpdateRequest::default()
-        };
+        let request = request::update(name, payload.clone());
         let client = self.client.clone();
         let answer = self.outcome(|options| client.update(request.clone(), options)).await?;
         let secret = answer.secret.context("an update is answered with the secret")?;
@@ -214,8 +223,7 @@ impl Writer {
     }
 
     async fn read_back(&mut self, name: &str) -> Result<()> {
-        let request = secrets::AccessRequest { name: name.to_owned(), ..secrets::AccessRequest::default() };
-        match self.client.access(request, CallOptions::default()).await {
+        match self.client.access(request::access(name), CallOptions::default()).await {
             Ok(answer) => {
                 let expected = &self.model[name];
                 ensure!(answer.payload == expected.payload, "read another payload than was written last");
@@ -234,7 +242,7 @@ impl Writer {
     }
 
     async fn delete(&mut self, name: &str) -> Result<()> {
-        let request = secrets::DeleteRequest { name: name.to_owned(), ..secrets::DeleteRequest::default() };
+        let request = request::delete(name);
         let client = self.client.clone();
         let answer = self.outcome(|options| client.delete(request.clone(), options)).await?;
         self.acknowledge(answer.revision)?;
@@ -257,8 +265,7 @@ impl Writer {
                     until = Instant::now() + RESOLVE_WITHIN;
                     tokio::time::sleep(FULL_PAUSE).await;
                 }
-                Err(Error::Unknown { .. }) => self.unknown += 1,
-                Err(Error::Unavailable { .. }) => self.unavailable += 1,
+                Err(Error::Unknown { .. } | Error::Unavailable { .. }) => self.failed += 1,
                 Err(error) => return Err(error.into()),
             }
             ensure!(Instant::now() < until, "no outcome within {RESOLVE_WITHIN:?}");
@@ -282,16 +289,10 @@ impl History {
         self.writers.iter().map(|w| w.acknowledged.len()).sum()
     }
 
-    /// Calls that ended with an unknown outcome and were retried.
-    #[must_use]
-    pub fn unknown(&self) -> u64 {
-        self.writers.iter().map(|w| w.unknown).sum()
-    }
-
     /// Calls that ended as unknown or unavailable and were retried.
     #[must_use]
     pub fn failed(&self) -> u64 {
-        self.writers.iter().map(|w| w.unknown + w.unavailable).sum()
+        self.writers.iter().map(|w| w.failed).sum()
     }
 
     /// Reads that timed out. They are not retried.
@@ -344,12 +345,19 @@ impl History {
     }
 }
 
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (writes, failed, gap) = (self.acknowledged(), self.failed(), self.longest_gap());
+        write!(f, "{writes} writes acknowledged, {failed} failed calls; longest write gap {gap:.0?}")
+    }
+}
+
 impl Writer {
     async fn verify(&self, region: &str) -> Result<()> {
         let mut listed = BTreeMap::new();
         let mut request = secrets::ListRequest { page_size: 500, ..secrets::ListRequest::default() };
         loop {
-            let page = self.client.list(request.clone(), CallOptions::default()).await?;
+            let page = self.client.list(request.clone(), patient()).await?;
             for secret in page.secrets {
                 ensure!(listed.insert(secret.name.clone(), secret).is_none(), "a name is listed twice");
             }
@@ -365,8 +373,7 @@ impl Writer {
             let Some(secret) = listed.get(name) else {
                 bail!("{name} was acknowledged and is lost: {expected:?}")
             };
-            let request = secrets::AccessRequest { name: name.clone(), ..secrets::AccessRequest::default() };
-            let payload = self.client.access(request, CallOptions::default()).await?.payload.to_vec();
+            let payload = self.client.access(request::access(name), patient()).await?.payload.to_vec();
             let found = Expected {
                 uid: secret.uid.clone(),
                 revision: secret.revision,
@@ -376,7 +383,7 @@ impl Writer {
             ensure!(found == *expected, "{name}: expected {expected:?}, found {found:?}");
         }
         let request = regions::GetRegionRequest { region: region.to_owned(), ..Default::default() };
-        let used = self.client.get_region(request, CallOptions::default()).await?.secrets_used;
+        let used = self.client.get_region(request, patient()).await?.secrets_used;
         ensure!(used as usize == self.model.len(), "{used} are counted, {} are there", self.model.len());
         Ok(())
     }

@@ -1,13 +1,14 @@
 //! Runs `pi`, the credential plugins and `pi-region` commands as child processes.
 
-use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use pi_dev::{Cluster, Keys, Process, bin_dir, eventually};
+use serde_json::Value;
 
-use crate::US;
+use crate::command::{execute, output_of, program, with_input};
+use crate::{CommandOutput, US};
 
 /// Runs `pi` for one tenant against one cluster; requests are signed.
 pub struct Pi {
@@ -16,17 +17,6 @@ pub struct Pi {
     keys: Option<Keys>,
     /// The directory of the programs; `None` uses [`bin_dir`].
     programs: Option<PathBuf>,
-}
-
-/// The result of a finished command.
-#[derive(Debug)]
-pub struct CommandOutput {
-    /// The exit code; -1 after a signal.
-    pub code: i32,
-    /// Standard output.
-    pub out: String,
-    /// Standard error.
-    pub err: String,
 }
 
 impl Pi {
@@ -42,7 +32,7 @@ impl Pi {
     /// Acts as the tenant or operator of the configuration file in the cluster directory `dir`.
     #[must_use]
     pub fn configured(dir: &Path) -> Self {
-        Self::with_config(config(dir))
+        Self::with_config(dir.join("config"))
     }
 
     /// Uses this configuration or credential file, which need not exist yet.
@@ -96,15 +86,9 @@ impl Pi {
     /// Runs a credential plugin with the same configuration, and `input` as its standard input.
     ///
     /// # Errors
-    /// The plugin cannot be started.
+    /// The directory of the binaries is unknown.
     pub async fn run_plugin(&self, plugin: &str, args: &[&str], input: &str) -> Result<CommandOutput> {
-        let mut stdin = tempfile::tempfile()?;
-        stdin.write_all(input.as_bytes())?;
-        stdin.rewind()?;
-
-        let mut command = self.command_of(plugin, args)?;
-        command.stdin(stdin);
-        output_of(command).await
+        Ok(with_input(self.command_of(plugin, args)?, input).await)
     }
 
     /// Runs `pi` and expects success.
@@ -115,19 +99,39 @@ impl Pi {
         self.ends(args, 0).await
     }
 
-    /// Makes a node of [`US`] the leader. A node that has just started is refused until the
-    /// gateways reach it again, so this repeats the command.
-    ///
-    /// # Panics
-    /// The command keeps failing.
-    pub async fn transfer_leader(&self, to: u64) {
-        let to = to.to_string();
-        let accepted = || async {
-            let ran = self.run(&["cluster", "transfer-leader", "--to", &to, "-r", US]).await.ok()?;
+    /// Runs a line whose words contain no spaces, expects an exit code, and returns both outputs.
+    pub async fn line(&self, line: &str, code: i32) -> String {
+        self.ends(&Vec::from_iter(line.split(' ')), code).await.printed()
+    }
+
+    /// Runs `pi` with `-o json`, expects success, and parses the output.
+    pub async fn json(&self, args: &[&str]) -> Value {
+        let ran = self.ok(&[args, &["-o", "json"]].concat()).await;
+        serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("pi {args:?}: {error}: {ran:#?}"))
+    }
+
+    /// Repeats a command until it succeeds.
+    pub async fn eventually_ok(&self, args: &[&str]) {
+        let succeeds = || async {
+            let ran = self.run(args).await.expect("pi runs");
             eprint!("{}", ran.err);
             (ran.code == 0).then_some(())
         };
-        eventually(&format!("node {to} takes over"), accepted).await.expect("the node can lead");
+        eventually(&format!("`pi {}` succeeds", args.join(" ")), succeeds).await.unwrap();
+    }
+
+    /// Makes a node of [`US`] the leader. A node that has just started is refused until the
+    /// gateways reach it again, so this repeats the command.
+    pub async fn transfer_leader(&self, to: u64) {
+        self.eventually_ok(&["cluster", "transfer-leader", "--to", &to.to_string(), "-r", US]).await;
+    }
+
+    /// Creates a tenant's credential in [`US`], and saves it in `file`. Returns its holder's `pi`.
+    pub async fn create_credential(&self, name: &str, tenant: &str, roles: &str, file: &Path) -> Self {
+        let output = format!("--output={}", file.display());
+        self.ok(&["credential", "create", name, "--tenant", tenant, "--role", roles, "-r", US, &output])
+            .await;
+        Self { programs: self.programs.clone(), ..Self::with_config(file) }
     }
 
     /// Runs `pi` and expects an exit code.
@@ -141,38 +145,8 @@ impl Pi {
     }
 }
 
-/// Runs a command to completion on a blocking thread.
-pub(crate) async fn output_of(mut command: Command) -> Result<CommandOutput> {
-    let program = command.get_program().to_owned();
-    let output = tokio::task::spawn_blocking(move || command.output())
-        .await?
-        .with_context(|| format!("cannot run {program:?}; build it with: cargo xtask dev"))?;
-    Ok(CommandOutput {
-        code: output.status.code().unwrap_or(-1),
-        out: String::from_utf8(output.stdout)?,
-        err: String::from_utf8(output.stderr)?,
-    })
-}
-
 /// Runs a `pi-region` command, such as `init`, to completion with a node's configuration.
-///
-/// # Panics
-/// The program cannot be started, or its output is not UTF-8.
 #[must_use]
 pub fn pi_region(node: &Process, args: &[&str]) -> CommandOutput {
-    let program = bin_dir().expect("the directory of the binaries is known").join("pi-region");
-    let mut command = Command::new(program);
-    let output = command.args(args).arg("--config").arg(node.config()).stdin(Stdio::null()).output();
-    let output = output.expect("pi-region runs; build it with: cargo build --workspace --bins");
-    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
-    CommandOutput {
-        code: output.status.code().unwrap_or(-1),
-        out: text(output.stdout),
-        err: text(output.stderr),
-    }
-}
-
-/// The client configuration that `pi-dev` wrote.
-fn config(dir: &Path) -> PathBuf {
-    dir.join("config")
+    execute(program("pi-region").args(args).arg("--config").arg(node.config()))
 }

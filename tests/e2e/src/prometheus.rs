@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use pi_dev::{Process, Role, eventually};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 use crate::Supervised;
+use crate::monitoring::get;
 
 /// The log text that precedes the listen address.
 const LISTENS: &str = "msg=\"Listening on\" address=";
@@ -131,15 +130,4 @@ fn replace(text: &str, from: &str, to: &str) -> Result<String> {
 
 fn encoded(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
-}
-
-/// Sends a plain HTTP GET. Returns status and body, or `None` if there is no response.
-pub async fn get(address: &str, path: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(address).await.ok()?;
-    // With HTTP/1.0 the body is not chunked and ends with the connection.
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).await.ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }

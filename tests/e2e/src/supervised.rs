@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use pi_dev::eventually;
 
 /// Runs the command `$2 ...` with its output in the file `$1`, and kills it when stdin closes. A
 /// line on stdin names a signal to send instead.
@@ -44,6 +45,17 @@ impl Supervised {
     #[must_use]
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    /// Waits until the process has logged `text`.
+    pub async fn await_logged(&self, text: &str) {
+        self.await_logged_times(text, 1).await;
+    }
+
+    /// Waits until the process has logged `text` at least `times` times.
+    pub async fn await_logged_times(&self, text: &str, times: usize) {
+        let look = || async { (self.output().matches(text).count() >= times).then_some(()) };
+        assert!(eventually(text, look).await.is_ok(), "expected {times} times {text:?}:\n{}", self.output());
     }
 
     /// Sends SIGTERM and returns the exit code, which is 128 or more if a signal killed the

@@ -11,7 +11,8 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::sandbox::NODE_ADDRESS;
-use super::{ControlPlane, NODE_TOKEN, Sandbox, launch, run};
+use super::{ControlPlane, NODE_TOKEN, Sandbox, launch};
+use crate::command::run;
 use crate::containerd::Runtime;
 use crate::{Containerd, Supervised};
 

@@ -12,7 +12,7 @@ use anyhow::{Result, bail};
 
 use super::ControlPlane;
 use crate::Containerd;
-use crate::pi::output_of;
+use crate::command::output_of;
 
 /// Set inside the namespaces, to the name of the cgroup for pods.
 const INSIDE: &str = "PI_TEST_SANDBOX";

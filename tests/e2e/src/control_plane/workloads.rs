@@ -13,7 +13,8 @@ use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use super::sandbox::NODE_ADDRESS;
-use super::{CONTROLLERS, ControlPlane, KubeNode, Sandbox, launch, program, run};
+use super::{CONTROLLERS, ControlPlane, KubeNode, Sandbox, launch, program};
+use crate::command::run;
 use crate::containerd::Runtime;
 use crate::{Supervised, eventually};
 

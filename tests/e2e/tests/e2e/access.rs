@@ -1,15 +1,13 @@
 //! Credentials and quotas as manifests, with two regions and the tokens of a local issuer.
 
-use std::path::PathBuf;
-
-use pi_auth::Token;
 use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::WatchRequest;
-use pi_client::{CallOptions, Client, Credential};
-use pi_e2e::{EU, Issuer, PATIENCE, Pi, TestCluster, US};
+use pi_client::{CallOptions, Client};
+use pi_e2e::command::execute;
+use pi_e2e::files::write_in;
+use pi_e2e::tokens::token_client;
+use pi_e2e::{EU, Issuer, PATIENCE, Pi, TestCluster, US, assert_has};
 use serde_json::{Value, json};
-
-use super::restricted::run;
 
 const ACCESS: &str = "\
 apiVersion: secrets.pi/v1
@@ -45,19 +43,17 @@ impl Site {
         Some(Self { issuer, operator: Pi::configured(cluster.dir()), cluster })
     }
 
-    fn file(&self, name: &str, text: &str) -> PathBuf {
-        let file = self.cluster.dir().join(name);
-        std::fs::write(&file, text).unwrap();
-        file
+    fn file(&self, name: &str, text: &str) -> String {
+        write_in(self.cluster.dir(), name, text)
     }
 
     async fn run(&self, line: &str, code: i32) -> String {
-        run(&self.operator, line, code).await
+        self.operator.line(line, code).await
     }
 
     /// Runs a command with `-f` and a file that has `text`.
     async fn with(&self, line: &str, text: &str, code: i32) -> String {
-        self.run(&format!("{line} -f {}", self.file("access.yaml", text).display()), code).await
+        self.run(&format!("{line} -f {}", self.file("access.yaml", text)), code).await
     }
 
     async fn stdout(&self, line: &str) -> String {
@@ -69,8 +65,7 @@ impl Site {
     }
 
     fn job(&self, region: &str, audience: &str, repository: &str) -> Client {
-        let token = Token::new(self.token(audience, repository)).unwrap();
-        self.cluster.operator(region).unwrap().with_credential(Credential::Token(token))
+        token_client(&self.cluster, region, &self.token(audience, repository))
     }
 
     /// The name under which a job logs in, or the refusal.
@@ -80,13 +75,6 @@ impl Site {
             Ok(caller) => caller.credential.unwrap().principal,
             Err(error) => error.to_string(),
         }
-    }
-}
-
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "no {part:?} in:\n{text}");
     }
 }
 
@@ -146,19 +134,11 @@ async fn a_manifest_is_compared_applied_exported_and_deleted() {
     // The exported credential file is a complete configuration.
     let job =
         Pi::with_config(site.file("pi.yaml", &site.stdout(&format!("credential export ci -r {US}")).await));
-    let whoami = job
-        .command(&["auth", "whoami"])
-        .unwrap()
-        .env("PI_TOKEN", site.token(AUDIENCE, "1"))
-        .output()
-        .unwrap();
-    assert_has(&String::from_utf8_lossy(&whoami.stdout), &["tenant/zeta"]);
+    let whoami = |token: &str| execute(job.command(&["auth", "whoami"]).unwrap().env("PI_TOKEN", token));
+    assert_has(&whoami(&site.token(AUDIENCE, "1")).out, &["tenant/zeta"]);
 
     // A refusal names the readable audience, and shows that of the token.
-    let failure = |token: &str| {
-        let ran = job.command(&["auth", "whoami"]).unwrap().env("PI_TOKEN", token).output().unwrap();
-        String::from_utf8(ran.stderr).unwrap()
-    };
+    let failure = |token: &str| whoami(token).err;
     assert_has(&failure(&site.token("other", "1")), &[&format!("expected {regional}.")]);
     assert_has(&failure(&site.token("pi-dev/zeta:cj", "1")), &["no credential", "is \"pi-dev/zeta:cj\""]);
 
@@ -238,18 +218,18 @@ async fn a_manager_applies_manifests_but_cannot_plant_a_key_under_a_declared_nam
     let (manager, viewer) = (Pi::with_config(path("boss")), Pi::with_config(path("viewer")));
 
     let own = site.file("own.yaml", &ACCESS.replace("name: ci", "name: web"));
-    run(&viewer, &format!("diff -f {}", own.display()), 7).await;
+    viewer.line(&format!("diff -f {own}"), 7).await;
     assert_has(
-        &run(&manager, &format!("apply -f {}", own.display()), 3).await,
+        &manager.line(&format!("apply -f {own}"), 3).await,
         &["zeta:web created", "cannot set quotas"],
     );
-    assert_eq!(run(&manager, "get tenants -o name", 0).await, "tenant/zeta\n");
+    assert_eq!(manager.line("get tenants -o name", 0).await, "tenant/zeta\n");
 
-    run(&manager, &create("ci", "--role pull --offline"), 0).await;
+    manager.line(&create("ci", "--role pull --offline"), 0).await;
     let mut planted = pi_client::KeyFile::read(path("ci").as_ref()).unwrap();
     planted.access_key = pi_auth::declared::access_key("zeta:ci").unwrap();
     planted.write(path("planted").as_ref()).unwrap();
-    run(&manager, &format!("credential create --resume {} -r {US}", path("planted")), 0).await;
+    manager.line(&format!("credential create --resume {} -r {US}", path("planted")), 0).await;
 
     let before = site.stdout("credential list -o json").await;
     for command in ["apply", "apply --force", "diff", "delete"] {
@@ -266,12 +246,11 @@ async fn a_printed_token_logs_in_to_its_region_only() {
     assert!(printed.err.is_empty() && printed.out.lines().count() == 1);
 
     for (region, is_accepted) in [(US, true), (EU, false)] {
-        let token = Token::new(printed.out.trim_end().to_owned()).unwrap();
-        let client = cluster.operator(region).unwrap().with_credential(Credential::Token(token));
+        let client = token_client(&cluster, region, printed.out.trim_end());
         let info = client.get_region(Default::default(), CallOptions::default()).await;
         assert_eq!(info.ok().map(|info| info.tenant), is_accepted.then(|| of.clone()));
     }
-    assert_has(&run(&pi, "auth token --all-regions", 2).await, &["one region"]);
+    assert_has(&pi.line("auth token --all-regions", 2).await, &["one region"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -294,17 +273,18 @@ async fn a_diff_and_a_dry_run_refuse_what_the_real_command_refuses() {
     ] {
         let file = site.file("beyond.yaml", text);
         for command in ["diff", "apply --dry-run=server", "create --dry-run=server", "apply"] {
-            assert_has(&run(&manager, &format!("{command} -f {}", file.display()), 1).await, &[cause]);
+            assert_has(&manager.line(&format!("{command} -f {file}"), 1).await, &[cause]);
         }
     }
 
     site.with("apply", credential, 0).await;
-    let delete = format!("delete --dry-run=server -f {}", site.file("ci.yaml", credential).display());
-    run(&viewer, &delete, 1).await;
-    run(&manager, &delete, 0).await;
+    let delete = format!("delete --dry-run=server -f {}", site.file("ci.yaml", credential));
+    viewer.line(&delete, 1).await;
+    manager.line(&delete, 0).await;
     assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
 
-    run(&viewer, "secret create db --docker-server=127.0.0.1:1 --docker-username=u --docker-password=p", 0)
+    viewer
+        .line("secret create db --docker-server=127.0.0.1:1 --docker-username=u --docker-password=p", 0)
         .await;
-    assert_has(&run(&manager, "secret delete db --dry-run=server", 1).await, &["permission denied"]);
+    assert_has(&manager.line("secret delete db --dry-run=server", 1).await, &["permission denied"]);
 }

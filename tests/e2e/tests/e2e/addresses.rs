@@ -1,14 +1,14 @@
 //! Addresses that change under load: one node moves, all move, a new node takes the address of an
 //! old one, and a gateway's seeds become outdated.
 
-use pi_dev::{Process, Role};
-use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region, pi_region};
-use tokio::process::Command;
+use std::process::Command;
 
-use super::monitoring::answers;
-use super::readiness::alarm;
-use super::scale::{finish, healthy, status};
-use super::signals::{edit, reload};
+use pi_dev::{Process, Role};
+use pi_e2e::command::{program, succeed};
+use pi_e2e::monitoring::answers;
+use pi_e2e::process::{edit, reload};
+use pi_e2e::status::{alarm, healthy, status};
+use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region, pi_region};
 
 /// The same port on another loopback address.
 fn elsewhere(address: &str) -> String {
@@ -37,9 +37,7 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
         edit(cluster.process(Role::Region, US, node), elsewhere);
         cluster.start(Role::Region, US, node).unwrap();
         let check = [&command[..], &["--dry-run"]].concat();
-        eventually("the node runs", || async { pi.run(&check).await.ok().filter(|ran| ran.code == 0) })
-            .await
-            .unwrap();
+        pi.eventually_ok(&check).await;
         alarm(&pi, "NODE_SILENT", node).await;
         let other = (node % 3 + 1).to_string();
         pi.ends(&["cluster", "move-node", &other, "--address", &address, "-r", US], 1).await;
@@ -51,7 +49,7 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
         eventually("the region has no failure", back).await.unwrap();
         load.progress(50).await.unwrap();
     }
-    finish("move three nodes, one by one", load).await;
+    load.finish("move three nodes, one by one").await;
 
     let outdated = format!("pi_gateway_region_seeds_outdated{{region=\"{US}\"}}");
     answers(gateway(&cluster), "/metrics", 200, &format!("{outdated} 3\n")).await;
@@ -75,21 +73,12 @@ async fn a_node_does_not_move_to_a_copy_of_itself_while_it_runs() {
     let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 2).clone());
     cluster.stop(Role::Region, US, 2).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .arg(node.dir.join("data"))
-            .arg(dir.path())
-            .status()
-            .await
-            .unwrap()
-            .success()
-    );
+    succeed(Command::new("cp").arg("-a").arg(node.dir.join("data")).arg(dir.path()));
     let config = dir.path().join("config.toml");
     std::fs::write(&config, elsewhere(&std::fs::read_to_string(node.config()).unwrap())).unwrap();
     cluster.start(Role::Region, US, 2).unwrap();
     healthy(&pi, &[1, 2, 3]).await;
-    let mut copy = Command::new(pi_dev::bin_dir().unwrap().join("pi-region"));
+    let mut copy = tokio::process::Command::from(program("pi-region"));
     copy.args(["serve", "--set=monitor_listen=", "--config"])
         .arg(config)
         .env("PI_REGION_DATA_DIR", dir.path().join("data"));
@@ -136,7 +125,7 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
         (status(&pi).await.0.to_string().matches("Address\":\"127.0.0.2").count() == 6).then_some(())
     };
     eventually("all addresses are recorded", recorded).await.unwrap();
-    finish("move all nodes together", load).await;
+    load.finish("move all nodes together").await;
 
     // `raft.moved` can be removed once the new addresses are recorded.
     for node in 1..=3 {
@@ -172,5 +161,5 @@ async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
     healthy(&pi, &[1, 3, 4]).await;
     pi.transfer_leader(4).await;
     load.progress(100).await.unwrap();
-    finish("replace a disk", load).await;
+    load.finish("replace a disk").await;
 }

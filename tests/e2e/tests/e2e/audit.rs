@@ -4,26 +4,23 @@ use std::path::Path;
 use std::process::Command;
 
 use pi_dev::{Process, Role};
-use pi_e2e::{Pi, TestCluster, US, eventually, one_region, pi_region, tenant};
+use pi_e2e::command::succeed;
+use pi_e2e::process::{audit_trail, log_of};
+use pi_e2e::{Pi, TestCluster, US, assert_has, eventually, one_node, one_region, pi_region, tenant};
 use serde_json::{Value, json};
 
 /// Runs `pi-region audit`. Returns whether it succeeded, and its stdout and stderr.
 fn audit(node: &Process, args: &[&str]) -> (bool, String) {
     let ran = pi_region(node, &[&["audit"], args].concat());
-    (ran.code == 0, ran.out + &ran.err)
+    (ran.code == 0, ran.printed())
 }
 
 /// The matching audit records of all nodes, sorted by time.
 fn records(cluster: &TestCluster, matches: impl Fn(&Value) -> bool) -> Vec<Value> {
-    let mut found = Vec::new();
-    for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
-        for entry in std::fs::read_dir(node.dir.join("data/audit")).unwrap() {
-            let path = entry.unwrap().path();
-            if path.extension().is_some_and(|extension| extension == "jsonl") {
-                let text = std::fs::read_to_string(path).unwrap();
-                found.extend(text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
-            }
-        }
+    let nodes = cluster.processes().iter().filter(|process| process.role == Role::Region);
+    let mut found: Vec<Value> = Vec::new();
+    for trail in nodes.map(|node| audit_trail(&node.dir)) {
+        found.extend(trail.lines().filter_map(|line| serde_json::from_str(line).ok()));
     }
     found.retain(matches);
     found.sort_by_key(|record| record["time"].as_str().unwrap().to_owned());
@@ -32,9 +29,7 @@ fn records(cluster: &TestCluster, matches: impl Fn(&Value) -> bool) -> Vec<Value
 
 /// The path, size and modification time of every file under `dir`.
 fn listing(dir: &Path) -> String {
-    let output = Command::new("find").arg(dir).args(["-printf", "%p %s %T@\n"]).output().unwrap();
-    assert!(output.status.success());
-    String::from_utf8(output.stdout).unwrap()
+    succeed(Command::new("find").arg(dir).args(["-printf", "%p %s %T@\n"]))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,21 +71,13 @@ async fn audit_verify_works_on_running_and_stopped_nodes_without_writing() {
     let (db, hidden) = (nodes[0].dir.join("data/db"), nodes[0].dir.join("db"));
     std::fs::rename(&db, &hidden).unwrap();
     let (good, printed) = audit(&nodes[0], &["verify"]);
-    assert!(
-        !good
-            && printed.contains("cannot read the audit trail's expected hashes")
-            && printed.contains("--heads"),
-        "{printed}"
-    );
+    assert!(!good, "{printed}");
+    assert_has(&printed, &["cannot read the audit trail's expected hashes", "--heads"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn credential_changes_and_refusals_are_audited() {
-    let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    };
-    let cluster = TestCluster::start("on-record", shape).await.unwrap();
+    let cluster = TestCluster::start("on-record", one_node).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let made = pi.ok(&["credential", "create", "alice", "--tenant=acme", "--role=write", "-r", US]).await;
     let key = made.out.lines().find_map(|line| line.strip_prefix("access-key: ")).unwrap();
@@ -135,15 +122,14 @@ async fn credential_changes_and_refusals_are_audited() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_forwards_its_whole_trail_to_stdout() {
     let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
+        one_node(spec);
         spec.region_settings.push(("audit.forward_to".to_owned(), "\"stdout\"".to_owned()));
     };
     let mut cluster = TestCluster::start("forward", shape).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     pi.ok(&["credential", "create", "alice", "--tenant=acme", "--role=write", "-r", US]).await;
     cluster.stop(Role::Region, US, 1).await.unwrap();
-    let output = std::fs::read_to_string(cluster.process(Role::Region, US, 1).log()).unwrap();
+    let output = log_of(cluster.process(Role::Region, US, 1));
     let printed = output.lines().filter(|line| line.starts_with("{\"seq\":"));
     let printed: Vec<Value> = printed.map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut stored = records(&cluster, |_| true);

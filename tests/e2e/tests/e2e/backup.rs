@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, reason, secrets};
 use pi_dev::{Process, Role};
+use pi_e2e::command::{program, succeed};
+use pi_e2e::process::{await_logged, log_of};
+use pi_e2e::request::store;
+use pi_e2e::status::{alarm, status};
 use pi_e2e::{
-    Load, Pi, TestCluster, US, await_equal_replicas, eventually, one_region, payload, pi_region, tenant,
+    Load, Pi, TestCluster, US, assert_has, await_equal_replicas, channel, eventually, one_region, payload,
+    pi_region, request, tenant,
 };
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
-
-use super::readiness::alarm;
-use super::scale::status;
 
 fn wipe(node: &Process) {
     std::fs::remove_dir_all(node.dir.join("data")).unwrap();
@@ -27,23 +29,15 @@ fn set_aside(node: &Process) {
 }
 
 fn done(node: &Process, args: &[&str]) -> String {
-    let ran = pi_region(node, args);
-    assert_eq!(ran.code, 0, "{args:?}: {ran:?}");
-    ran.out
+    pi_region(node, args).succeeded()
 }
 
 async fn create(client: &pi_client::Client, name: &str) -> u64 {
-    let request = secrets::CreateRequest {
-        name: name.to_owned(),
-        payload: payload(name),
-        ..secrets::CreateRequest::default()
-    };
-    client.create(request, CallOptions::default()).await.unwrap().secret.unwrap().revision
+    store(client, name, payload(name)).await.revision
 }
 
 async fn get(client: &pi_client::Client, name: &str) -> secrets::Secret {
-    let request = secrets::GetRequest { name: name.to_owned(), ..secrets::GetRequest::default() };
-    client.get(request, CallOptions::default()).await.unwrap().secret.unwrap()
+    client.get(request::get(name), CallOptions::default()).await.unwrap().secret.unwrap()
 }
 
 /// Returns the resume token that follows a watch's initial state.
@@ -75,11 +69,7 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let first = get(&client, "first").await;
     assert_eq!(first.registries.len(), 1, "{first:?}");
     let undone = create(&client, "undone").await;
-    let wrong = secrets::UpdateRequest {
-        name: "undone".into(),
-        payload: Some(payload("wrong")),
-        ..Default::default()
-    };
+    let wrong = request::update("undone", payload("wrong"));
     client.update(wrong, CallOptions::default()).await.unwrap();
     let token = watched(&client).await;
 
@@ -94,12 +84,7 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     print!("{}", taken.out);
     let late = create(&client, "behind-the-backup").await;
 
-    let good = std::process::Command::new(pi_dev::bin_dir().unwrap().join("pi-region"))
-        .args(["backup", "verify", path])
-        .output()
-        .unwrap();
-    assert!(good.status.success(), "{good:?}");
-    print!("{}", String::from_utf8_lossy(&good.stdout));
+    print!("{}", succeed(program("pi-region").args(["backup", "verify", path])));
     let bad = cluster.dir().join("bad.pibackup");
     flip(&file, &bad);
 
@@ -120,11 +105,10 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let refused = pi_region(one, &["restore", bad.to_str().unwrap()]);
     assert!(refused.code == 1 && refused.err.contains("damaged"), "{refused:?}");
     let restored = done(one, &["restore", path]);
-    for listed in
-        [": operator\n", ": tenant restore", ": 2 secret(s), 1 earlier payload(s)\n", "History is on"]
-    {
-        assert!(restored.contains(listed), "{listed}: {restored}");
-    }
+    assert_has(
+        &restored,
+        &[": operator\n", ": tenant restore", ": 2 secret(s), 1 earlier payload(s)\n", "History is on"],
+    );
     let again = pi_region(one, &["restore", path]);
     assert!(again.code == 1 && again.err.contains("not empty"), "{again:?}");
     done(cluster.process(Role::Region, US, 2), &["init"]);
@@ -141,7 +125,7 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
         during.longest_gap()
     );
     assert_eq!(get(&client, "first").await, first);
-    let access = secrets::AccessRequest { name: "behind-the-backup".into(), ..Default::default() };
+    let access = request::access("behind-the-backup");
     let gone = client.access(access, CallOptions::default()).await.unwrap_err();
     assert_eq!(gone.reason(), Some(reason::SECRET_NOT_FOUND));
     let next = create(&client, "second").await;
@@ -151,7 +135,7 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let rollback =
         secrets::RollbackRequest { name: "undone".into(), to_revision: undone, ..Default::default() };
     client.rollback(rollback, CallOptions::default()).await.unwrap();
-    let access = secrets::AccessRequest { name: "undone".into(), ..Default::default() };
+    let access = request::access("undone");
     assert!(client.access(access, CallOptions::default()).await.unwrap().payload == payload("undone"));
 
     // A resume token from before the restore is invalid, so the watcher must list again.
@@ -179,7 +163,7 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
 
     // Once the leader has recorded a follower's store id, it detects another wiped disk.
     let recorded = || async {
-        let log = |node| std::fs::read_to_string(cluster.process(Role::Region, US, node).log()).unwrap();
+        let log = |node| log_of(cluster.process(Role::Region, US, node));
         (1..=3).find(|node| log(*node).contains("recorded the ID of node 2's data directory"))
     };
     eventually("node 2's store id is recorded", recorded).await.unwrap();
@@ -262,15 +246,11 @@ async fn a_node_that_is_wiped_again_after_a_restore_elects_no_outdated_leader() 
     done(one, &["restore", file.to_str().unwrap()]);
     done(two, &["init"]);
     done(three, &["init"]);
-    let logged = async |node: &Process, line: &str| {
-        let found = || async { std::fs::read_to_string(node.log()).unwrap().find(line) };
-        eventually(line, found).await.unwrap();
-    };
 
     // Alone, the restored node would keep a write on one disk only.
     cluster.start(Role::Region, US, 1).unwrap();
     assert!(alarm(&pi, "NO_QUORUM", 0).await["remedy"].as_str().unwrap().contains("just restored"));
-    let to_one = pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &one.address).await.unwrap();
+    let to_one = channel(&cluster, &one.address).await.unwrap();
     let refuses = || async {
         let mut request = tonic::Request::new(secrets::CreateRequest {
             region: US.to_owned(),
@@ -286,10 +266,10 @@ async fn a_node_that_is_wiped_again_after_a_restore_elects_no_outdated_leader() 
 
     // Node 3 is down when the store of node 2 is recorded, and misses a write.
     cluster.start(Role::Region, US, 3).unwrap();
-    logged(one, "recorded the ID of node 3's data directory").await;
+    await_logged(one, "recorded the ID of node 3's data directory", 1).await;
     cluster.kill(Role::Region, US, 3).await.unwrap();
     cluster.start(Role::Region, US, 2).unwrap();
-    logged(one, "recorded the ID of node 2's data directory").await;
+    await_logged(one, "recorded the ID of node 2's data directory", 1).await;
     create(&client, "acknowledged").await;
 
     cluster.kill(Role::Region, US, 1).await.unwrap();

@@ -5,14 +5,16 @@ use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, Client, Error, reason, secrets};
 use pi_dev::{Process, Role};
+use pi_e2e::command::execute;
+use pi_e2e::monitoring::scrape;
+use pi_e2e::process::{await_exit, log_of};
+use pi_e2e::request::store;
+use pi_e2e::status::{alarm, is_from_load, status};
 use pi_e2e::{
-    History, Load, Pi, SmallDisk, TestCluster, US, await_caught_up, await_equal_replicas, eventually,
-    one_region, payload, tenant,
+    Load, Pi, SmallDisk, TestCluster, US, await_caught_up, await_equal_replicas, eventually, one_node,
+    one_region, payload, request, tenant,
 };
 use rustix::process::Signal;
-use serde_json::Value;
-
-use crate::monitoring::get;
 
 /// Disk size per node. It covers `pi-dev`'s 64 MiB floor, 40 MiB of records and logs, and a reserve
 /// of up to 32 MiB.
@@ -36,24 +38,16 @@ async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, Te
     Some((disks, cluster))
 }
 
-fn create(name: &str) -> secrets::CreateRequest {
-    secrets::CreateRequest {
-        name: name.to_owned(),
-        payload: payload("x"),
-        ..secrets::CreateRequest::default()
-    }
-}
-
 /// Waits until a create is refused because disks are full, and returns the message.
 async fn refused(client: &Client) -> String {
     let attempt = || async {
-        match client.create(create("one-more"), CallOptions::default()).await {
+        match client.create(request::create("one-more", payload("x")), CallOptions::default()).await {
             // Until the leader has noticed the released reserve, it refuses deletes too.
             Err(Error::Refused(why)) if why.reason.as_deref() == Some(reason::STORAGE_FULL) => {
                 (!why.message.contains("refuses all changes")).then_some(why.message)
             }
             _ => {
-                let request = secrets::DeleteRequest { name: "one-more".to_owned(), ..Default::default() };
+                let request = request::delete("one-more");
                 drop(client.delete(request, CallOptions::default()).await);
                 None
             }
@@ -64,32 +58,11 @@ async fn refused(client: &Client) -> String {
 
 /// Checks the operations that must work while disks are full.
 async fn reads_and_deletes(client: &Client, name: &str) {
-    let name = name.to_owned();
-    let get = secrets::GetRequest { name: name.clone(), ..Default::default() };
-    client.get(get, CallOptions::default()).await.unwrap();
+    client.get(request::get(name), CallOptions::default()).await.unwrap();
     client.list(secrets::ListRequest::default(), CallOptions::default()).await.unwrap();
-    let access = secrets::AccessRequest { name: name.clone(), ..Default::default() };
-    assert_eq!(client.access(access, CallOptions::default()).await.unwrap().payload, payload("x"));
-    client
-        .delete(secrets::DeleteRequest { name, ..Default::default() }, CallOptions::default())
-        .await
-        .unwrap();
-}
-
-/// The region's alarms: name and node.
-async fn alarms(pi: &Pi) -> Vec<(String, u64)> {
-    let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
-    let status: Value = serde_json::from_str(&ran.out).unwrap_or_default();
-    let all = status.pointer("/regions/0/alarms").and_then(Value::as_array).cloned().unwrap_or_default();
-    let all = all.iter().filter(|alarm| !super::scale::is_from_load(alarm));
-    all.map(|a| (a["name"].as_str().unwrap().to_owned(), a["node"].as_u64().unwrap())).collect()
-}
-
-async fn verified(load: Load, cluster: &TestCluster) -> History {
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(cluster, US).await.unwrap();
-    history
+    let read = client.access(request::access(name), CallOptions::default()).await.unwrap();
+    assert_eq!(read.payload, payload("x"));
+    client.delete(request::delete(name), CallOptions::default()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,7 +72,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("full"), US).await.unwrap();
     for number in 0..5 {
-        client.create(create(&format!("s-{number}")), CallOptions::default()).await.unwrap();
+        store(&client, &format!("s-{number}"), payload("x")).await;
     }
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
@@ -112,7 +85,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     let second = eventually("a node with room leads", other).await.unwrap();
     println!("node {first}'s disk is full; node {second} leads after {:.1?}", filled.elapsed());
     load.progress(100).await.unwrap();
-    super::readiness::alarm(&pi, "DISK_FULL", first).await;
+    alarm(&pi, "DISK_FULL", first).await;
 
     // With two full disks, creates are refused.
     disk(second).fill().unwrap();
@@ -121,17 +94,17 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     assert!(message.contains("2 of its 3 nodes have less than 64 MiB of free disk space"), "{message}");
     reads_and_deletes(&client, "s-0").await;
     for node in [0, first, second] {
-        super::readiness::alarm(&pi, "DISK_FULL", node).await;
+        alarm(&pi, "DISK_FULL", node).await;
     }
     // Leadership may have moved since the refusal, and a new leader must poll its peers first.
     let reported = || async {
         let leader = cluster.leader(US).await?;
-        let (_, metrics) = get(cluster.process(Role::Region, US, leader), "/metrics").await?;
+        let (_, metrics) = scrape(cluster.process(Role::Region, US, leader), "/metrics").await?;
         let refuses = |line: &str| line.starts_with("pi_region_writes_refused{") && line.ends_with(" 1");
         metrics.lines().any(refuses).then_some(())
     };
     eventually("the leader's metrics show that it refuses writes", reported).await.unwrap();
-    let (code, ready) = get(cluster.process(Role::Region, US, first), "/readyz?verbose").await.unwrap();
+    let (code, ready) = scrape(cluster.process(Role::Region, US, first), "/readyz?verbose").await.unwrap();
     assert!(code == 200 && ready.contains("[!] disk: "), "{code} {ready}");
 
     // The nodes must restart with only their own reserve as free space.
@@ -151,15 +124,9 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
     let freed = Instant::now();
     load.progress(100).await.unwrap();
     println!("100 more writes {:.1?} after there was room again", freed.elapsed());
-    let well = || async { alarms(&pi).await.is_empty().then_some(()) };
+    let well = || async { status(&pi).await.0["alarms"].as_array()?.iter().all(is_from_load).then_some(()) };
     eventually("the alarms end", well).await.unwrap();
-    let history = verified(load, &cluster).await;
-    println!(
-        "{} writes acknowledged, 0 lost, {} refused because of full disks and retried, {} failed calls",
-        history.acknowledged(),
-        history.refused_as_full(),
-        history.failed()
-    );
+    let history = load.verified(&cluster).await;
     assert!(history.refused_as_full() > 0);
 }
 
@@ -170,8 +137,7 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
         return;
     }
     let production_defaults = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
+        one_node(spec);
         for (key, mib) in [("disk.floor_bytes", 512_u64), ("audit.segment_bytes", 64)] {
             spec.region_settings.push((key.to_owned(), (mib << 20).to_string()));
         }
@@ -185,11 +151,11 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
     cluster.await_leader(US).await.unwrap();
     let client = cluster.client(&tenant("small"), US).await.unwrap();
     for name in ["s-0", "s-1"] {
-        client.create(create(name), CallOptions::default()).await.unwrap();
+        store(&client, name, payload("x")).await;
     }
     let data = cluster.process(Role::Region, US, 1).dir.join("data");
-    let du = std::process::Command::new("du").arg("-sm").arg(data).output().unwrap().stdout;
-    let mib: u64 = String::from_utf8(du).unwrap().split('\t').next().unwrap().parse().unwrap();
+    let du = execute(std::process::Command::new("du").arg("-sm").arg(data)).out;
+    let mib: u64 = du.split('\t').next().unwrap().parse().unwrap();
     println!("an empty node takes {mib} MiB");
     assert!((104..140).contains(&mib), "{mib} MiB");
 
@@ -211,9 +177,8 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
 
 /// Waits until a node exits, and returns its last log lines.
 async fn ended(process: &Process) -> String {
-    eventually("the node ends", || async { (!process.alive()).then_some(()) }).await.unwrap();
-    let log = std::fs::read_to_string(process.log()).unwrap();
-    log.lines().rev().take(3).collect::<Vec<_>>().join("\n")
+    await_exit(process).await;
+    log_of(process).lines().rev().take(3).collect::<Vec<_>>().join("\n")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -240,20 +205,14 @@ async fn a_node_with_a_failed_disk_exits_and_the_others_continue() {
     disks[0].repair().unwrap();
     cluster.start(Role::Region, US, 1).unwrap();
     await_caught_up(&cluster, US, 1).await.unwrap();
-    let history = verified(load, &cluster).await;
-    println!(
-        "{} writes acknowledged, 0 lost, {} failed calls; longest write gap {:.2?}",
-        history.acknowledged(),
-        history.failed(),
-        history.longest_gap()
-    );
+    load.verified(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
     let mut cluster = TestCluster::start("damaged", one_region).await.unwrap();
     let client = cluster.client(&tenant("damaged"), US).await.unwrap();
-    client.create(create("kept"), CallOptions::default()).await.unwrap();
+    store(&client, "kept", payload("x")).await;
     let node = cluster.await_leader(US).await.unwrap() % 3 + 1;
     cluster.kill(Role::Region, US, node).await.unwrap();
     let process = cluster.process(Role::Region, US, node);
@@ -269,7 +228,7 @@ async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
     let message = ended(cluster.process(Role::Region, US, node)).await;
     println!("{message}");
     assert!(message.contains("damaged") && message.contains("pi cluster replace-node"), "{message}");
-    client.create(create("more"), CallOptions::default()).await.unwrap();
+    store(&client, "more", payload("x")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -284,9 +243,8 @@ async fn writes_do_not_wait_for_a_slow_follower() {
         slow.signal(Signal::STOP).unwrap();
         let pause = tokio::time::sleep(Duration::from_millis(190));
         for _ in 0..15 {
-            client.create(create("same"), CallOptions::default()).await.unwrap();
-            let delete = secrets::DeleteRequest { name: "same".to_owned(), ..Default::default() };
-            client.delete(delete, CallOptions::default()).await.unwrap();
+            store(&client, "same", payload("x")).await;
+            client.delete(request::delete("same"), CallOptions::default()).await.unwrap();
         }
         pause.await;
         slow.signal(Signal::CONT).unwrap();

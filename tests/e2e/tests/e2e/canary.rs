@@ -6,23 +6,26 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use parking_lot::Mutex;
 use pi_auth::Token;
-use pi_auth::jwt::{Audience, Signer};
-use pi_client::{CallOptions, Client, Credential, Error, admin, new_request_id, secrets};
+use pi_client::{CallOptions, Client, Error, admin, new_request_id, secrets};
 use pi_dev::{Cluster, Keys, Role, Spec};
 use pi_e2e::canary::{Canaries, Canary, Findings, PASSWORD};
+use pi_e2e::command::output_of;
+use pi_e2e::files::paths_below;
+use pi_e2e::monitoring::scrape;
+use pi_e2e::process::await_exit;
+use pi_e2e::request::store;
+use pi_e2e::tokens::{signed_token, token_client};
 use pi_e2e::{
     EU, Link, Load, Pi, TestCluster, Traffic, US, Wiretap, await_caught_up, await_equal_replicas, eventually,
-    one_region, payload, pi_region, small_snapshots, tenant,
+    one_node, one_region, payload, pi_region, request, small_snapshots, tenant,
 };
 use rustix::process::Signal;
-
-use crate::monitoring::get;
 
 /// The most verbose log filter, except for openraft's `trace` level, which would write gigabytes.
 const VERBOSE_LOG: &str = "trace,openraft=debug";
@@ -31,18 +34,8 @@ fn options() -> CallOptions {
     CallOptions::default()
 }
 
-fn create(name: &str, payload: Vec<u8>) -> secrets::CreateRequest {
-    secrets::CreateRequest { name: name.to_owned(), payload, ..secrets::CreateRequest::default() }
-}
-
-fn update(name: &str, password: &str) -> secrets::UpdateRequest {
-    let payload = Some(payload(password));
-    secrets::UpdateRequest { name: name.to_owned(), payload, ..secrets::UpdateRequest::default() }
-}
-
 async fn access(client: &Client, name: &str) -> Result<Vec<u8>, Error> {
-    let request = secrets::AccessRequest { name: name.to_owned(), ..secrets::AccessRequest::default() };
-    client.access(request, options()).await.map(|answer| answer.payload.to_vec())
+    client.access(request::access(name), options()).await.map(|answer| answer.payload.to_vec())
 }
 
 /// The expected result of a `pi` command.
@@ -73,15 +66,13 @@ impl Outputs {
         if let Some(stdin) = stdin {
             command.stdin(std::fs::File::open(stdin).unwrap());
         }
-        let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-        let printed =
-            format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let ran = output_of(command).await.unwrap();
         let expected = match expect {
-            Expected::Success => output.status.success(),
-            Expected::Refused => matches!(output.status.code(), Some(1 | 2)),
+            Expected::Success => ran.code == 0,
+            Expected::Refused => matches!(ran.code, 1 | 2),
         };
-        assert!(expected, "pi {}: {:?}: {printed}", args.join(" "), output.status);
-        self.record(&format!("pi {}", args.join(" ")), printed);
+        assert!(expected, "pi {}: {ran:#?}", args.join(" "));
+        self.record(&format!("pi {}", args.join(" ")), ran.printed());
     }
 
     fn scan(&self, canaries: &Canaries) -> Findings {
@@ -147,17 +138,10 @@ struct Holder {
     tokens: Vec<(&'static str, Token)>,
 }
 
-fn now_ms() -> i64 {
-    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
-}
-
 impl Holder {
     async fn new(cluster: &Cluster, tenant: &str) -> Self {
         let keys = cluster.tenant_keys(tenant).await.unwrap();
-        let sign = |region: &str, ahead_s: i64| {
-            let audience = Audience { cluster: "pi-dev".parse().unwrap(), region: region.parse().unwrap() };
-            Signer::new(keys.access_key_id, &keys.secret_key).sign(&audience, now_ms() + ahead_s * 1_000)
-        };
+        let sign = |region, ahead_s| signed_token(&keys, region, ahead_s);
         // The extra character makes the signature invalid.
         let malformed = Token::new(format!("{}x", sign(US, 0).expose())).unwrap();
         let tokens = vec![
@@ -170,8 +154,7 @@ impl Holder {
     }
 
     fn client(&self, cluster: &Cluster, token: usize) -> Client {
-        let credential = Credential::Token(Token::new(self.tokens[token].1.expose().to_owned()).unwrap());
-        cluster.client_with(cluster.gateways(), Some(credential), US).unwrap()
+        token_client(cluster, US, self.tokens[token].1.expose())
     }
 
     /// A canary for each token's signature, which is its unique part.
@@ -193,19 +176,13 @@ fn key_canaries(name: &str, keys: &Keys, allowed_in: &[PathBuf]) -> Vec<Canary> 
 /// A canary for each `.key` file under `dir`, allowed only in that file.
 fn file_canaries(dir: &Path) -> Vec<Canary> {
     let mut canaries = Vec::new();
-    let mut dirs = vec![dir.to_path_buf()];
-    while let Some(dir) = dirs.pop() {
-        for path in std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()) {
-            if path.is_dir() {
-                dirs.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "key") {
-                let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-                assert_eq!(mode & 0o077, 0, "{} is accessible to other users", path.display());
-                let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
-                let body =
-                    text.lines().filter(|line| !line.starts_with("-----")).max_by_key(|line| line.len());
-                canaries.push(Canary::new(path.display().to_string(), body.unwrap()).allowed_in(&path));
-            }
+    for path in paths_below(dir) {
+        if path.extension().is_some_and(|extension| extension == "key") {
+            let mode = std::fs::metadata(&path).unwrap().permissions().mode();
+            assert_eq!(mode & 0o077, 0, "{} is accessible to other users", path.display());
+            let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
+            let body = text.lines().filter(|line| !line.starts_with("-----")).max_by_key(|line| line.len());
+            canaries.push(Canary::new(path.display().to_string(), body.unwrap()).allowed_in(&path));
         }
     }
     canaries
@@ -246,27 +223,29 @@ async fn send_all_requests(cluster: &Cluster, holder: &Holder, outputs: &mut Out
     let mut watch = client.watch(secrets::WatchRequest::default(), options()).unwrap();
     let id = CallOptions { request_id: Some(new_request_id()), ..options() };
     for _ in 0..2 {
-        client.create(create("one", payload("first")), id.clone()).await.unwrap();
+        client.create(request::create("one", payload("first")), id.clone()).await.unwrap();
     }
-    client.update(update("one", "second"), options()).await.unwrap();
-    client.update(update("one", "second"), options()).await.unwrap();
+    client.update(request::update("one", payload("second")), options()).await.unwrap();
+    client.update(request::update("one", payload("second")), options()).await.unwrap();
     assert_eq!(access(&client, "one").await.unwrap(), payload("second"));
     for kind in ["created", "updated"] {
         let seen = watch.next().await.unwrap().unwrap();
         outputs.record("a watch", format!("{kind}: {seen:?}"));
     }
     outputs.record("a list", format!("{:?}", client.list(secrets::ListRequest::default(), options()).await));
-    let get = secrets::GetRequest { name: "one".to_owned(), ..secrets::GetRequest::default() };
+    let get = request::get("one");
     outputs.record("a get", format!("{:?}", client.get(get, options()).await.unwrap()));
 
-    outputs.refused("a name that is taken", client.create(create("one", payload("third")), options()).await);
-    let stale = secrets::UpdateRequest { expect_revision: 1, ..update("one", "third") };
+    let again = request::create("one", payload("third"));
+    outputs.refused("a name that is taken", client.create(again, options()).await);
+    let stale = secrets::UpdateRequest { expect_revision: 1, ..request::update("one", payload("third")) };
     outputs.refused("a precondition", client.update(stale, options()).await);
-    outputs.refused("what is not there", client.update(update("two", "third"), options()).await);
+    let missing = request::update("two", payload("third"));
+    outputs.refused("what is not there", client.update(missing, options()).await);
     let large = format!("{PASSWORD}{}", "x".repeat(4_096));
-    outputs.refused("too large", client.create(create("large", payload(&large)), options()).await);
+    outputs.refused("too large", client.create(request::create("large", payload(&large)), options()).await);
     let huge = format!("{PASSWORD}{}", "x".repeat(300_000)).into_bytes();
-    outputs.refused("too large for a message", client.create(create("huge", huge), options()).await);
+    outputs.refused("too large for a message", client.create(request::create("huge", huge), options()).await);
     for (what, text) in [
         ("no JSON", PASSWORD.to_owned()),
         ("half of it", format!(r#"{{"auths":{{"r.example.com":{{"username":"bob","password":"{PASSWORD}"#)),
@@ -283,9 +262,10 @@ async fn send_all_requests(cluster: &Cluster, holder: &Holder, outputs: &mut Out
         if what == "no UTF-8" {
             bytes.push(0xff);
         }
-        outputs.refused(what, client.create(create("malformed", bytes), options()).await);
+        outputs.refused(what, client.create(request::create("malformed", bytes), options()).await);
     }
-    let elsewhere = secrets::CreateRequest { region: "mars".to_owned(), ..create("x", payload("x")) };
+    let elsewhere =
+        secrets::CreateRequest { region: "mars".to_owned(), ..request::create("x", payload("x")) };
     outputs.refused("an unknown region", client.create(elsewhere, options()).await);
     let selector = secrets::ListRequest { label_selector: "a in (".to_owned(), ..Default::default() };
     outputs.refused("a bad selector", client.list(selector, options()).await);
@@ -415,8 +395,7 @@ async fn crash(cluster: &mut TestCluster, role: Role, region: &str, node: u64) {
     };
     let before = cores();
     process.signal(Signal::ABORT).unwrap();
-    let gone = || async { (!process.alive()).then_some(()) };
-    eventually("it aborts", gone).await.unwrap();
+    await_exit(&process).await;
     assert_eq!(cores(), before, "no core is dumped");
     cluster.start(role, region, node).unwrap();
 }
@@ -428,7 +407,7 @@ fn audit_verify(cluster: &Cluster, outputs: &mut Outputs) {
         for command in ["verify", "heads"] {
             let ran = pi_region(process, &["audit", command]);
             assert_eq!(ran.code, 0, "audit {command}: {ran:?}");
-            outputs.record(&format!("pi-region audit {command}"), ran.out + &ran.err);
+            outputs.record(&format!("pi-region audit {command}"), ran.printed());
         }
     }
 }
@@ -475,13 +454,13 @@ async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
     crash(&mut cluster, Role::Region, US, leader).await;
     crash(&mut cluster, Role::Gateway, "", 1).await;
     await_caught_up(&cluster, US, leader).await.unwrap();
-    load.stop().await.unwrap().verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
+    load.verified(&cluster).await;
     assert_eq!(access(&holder.client(&cluster, 0), "one").await.unwrap(), payload("second"));
     for node in 1..=3 {
         outputs.record("a status", format!("{:?}", cluster.node_status(US, node).await.unwrap()));
         for path in ["/metrics", "/readyz?verbose"] {
-            let (_, answer) = get(cluster.process(Role::Region, US, node), path).await.expect("it monitors");
+            let (_, answer) =
+                scrape(cluster.process(Role::Region, US, node), path).await.expect("it monitors");
             outputs.record(path, answer);
         }
     }
@@ -530,7 +509,7 @@ async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
     // Positive control: peers receive secret names in plaintext.
     let name = tenant("name-of-a-secret-that-is-none");
     let client = cluster.client(&tenant("beneath"), US).await.unwrap();
-    client.create(create(&name, payload("first")), options()).await.unwrap();
+    store(&client, &name, payload("first")).await;
     await_equal_replicas(&cluster, US).await.unwrap();
     let passed = tap.passed();
     let password = Canaries::new(vec![Canary::new("a password", PASSWORD)]);
@@ -544,8 +523,7 @@ async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_keys_of_a_new_credential_are_in_its_file_and_nowhere_else() {
     let cluster = TestCluster::start("keys", |spec: &mut Spec| {
-        one_region(spec);
-        spec.nodes = 1;
+        one_node(spec);
         spec.insecure_tokens = false;
         spec.log = VERBOSE_LOG.to_owned();
     })

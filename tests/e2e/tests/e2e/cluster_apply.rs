@@ -6,13 +6,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use pi_client::{CallOptions, Client, KeyFile, secrets};
+use pi_e2e::command::{execute, succeed};
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
-use pi_e2e::{CommandOutput, EU, Generated, PATIENCE, Pi, US, eventually, payload};
+use pi_e2e::request::{patient, store};
+use pi_e2e::status::{healthy, status};
+use pi_e2e::{CommandOutput, EU, Generated, Pi, US, assert_has, eventually, payload, request};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-
-use crate::scale::{healthy, status};
 
 const FIVE_NODES: &str = r#"nodes = { 1 = "@1", 2 = "@2", 3 = "@3", 4 = "@4", 5 = "@5" }"#;
 const SECOND_REGION: &str = "[regions.eu-west1]\nnodes = { 1 = \"@11\" }";
@@ -32,12 +33,6 @@ async fn formed(region: &str) -> Generated {
 async fn edit(cluster: &mut Generated, region: &str) {
     cluster.write_file(region).unwrap();
     cluster.roll_out(&[]).await.unwrap();
-}
-
-fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part}: {text}");
-    }
 }
 
 /// Runs the guide's three commands with the outdated file `region`, and checks that it is refused.
@@ -81,14 +76,13 @@ struct Writes {
 
 impl Writes {
     async fn start(cluster: &Generated) -> Self {
-        let (pi, file) = (cluster.operator(), cluster.path("acme.yaml").display().to_string());
-        let create = ["credential", "create", "ci", "--tenant", "acme", "--role", "admin", "-r", US];
-        pi.ok(&[&create[..], &["--output", &file]].concat()).await;
+        let (pi, file) = (cluster.operator(), cluster.path("acme.yaml"));
+        pi.create_credential("ci", "acme", "admin", &file).await;
         pi.ok(&["cluster", "set-quota", "acme", "--secrets", "100000", "-r", US]).await;
         let client = Client::builder()
             .endpoints(vec![format!("{}:7100", cluster.host(GATEWAY))])
             .ca(cluster.root(GATEWAY).join("etc/pi-gateway/ca.crt"))
-            .credential(KeyFile::read(file.as_ref()).unwrap().credential("pi".parse().unwrap()))
+            .credential(KeyFile::read(&file).unwrap().credential("pi".parse().unwrap()))
             .region(US.parse().unwrap())
             .connect_lazy()
             .unwrap();
@@ -99,12 +93,7 @@ impl Writes {
             let mut names = BTreeSet::new();
             loop {
                 let name = format!("s-{}", names.len());
-                let create = secrets::CreateRequest {
-                    name: name.clone(),
-                    payload: payload(&name),
-                    ..Default::default()
-                };
-                writer.create(create, patient()).await.unwrap();
+                store(&writer, &name, payload(&name)).await;
                 fetch(&writer, &name).await;
                 names.insert(name);
                 if tokio::time::timeout(Duration::from_millis(200), &mut stopped).await.is_ok() {
@@ -126,12 +115,8 @@ impl Writes {
     }
 }
 
-fn patient() -> CallOptions {
-    CallOptions { deadline: Some(PATIENCE), ..CallOptions::default() }
-}
-
 async fn fetch(client: &Client, name: &str) {
-    let request = secrets::AccessRequest { name: name.to_owned(), ..Default::default() };
+    let request = request::access(name);
     assert_eq!(client.access(request, patient()).await.unwrap().payload, payload(name));
 }
 
@@ -181,8 +166,7 @@ async fn apply_replaces_two_nodes_although_it_is_killed_after_each_step() {
     // The gateway reports a seed that is down, but not node 4, which waits to join.
     cluster.stop(6);
     let only_6 = format!("outdated=[\"{}:7101\"]", cluster.host(6));
-    let is_reported = || async { cluster.log(GATEWAY).contains(&only_6).then_some(()) };
-    eventually("the gateway reports only the seed of node 6", is_reported).await.unwrap();
+    cluster.await_logged(GATEWAY, &only_6).await;
     cluster.start(6).await.unwrap();
     healthy(&pi, &[1, 2, 3]).await;
 
@@ -274,8 +258,7 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
 async fn form_creates_a_tenants_administrator_whose_file_git_ignores() {
     let cluster = Generated::started("nodes = { 1 = '@1' }").await.unwrap();
     let form = ["cluster", "form", "-f", &cluster.file(), "--tenant", "acme"];
-    let formed = cluster.operator().command(&form).unwrap().current_dir(cluster.path("")).output().unwrap();
-    assert!(formed.status.success(), "{formed:?}");
+    succeed(cluster.operator().command(&form).unwrap().current_dir(cluster.path("")));
 
     Pi::with_config(cluster.path("acme.yaml")).ok(&["secret", "list"]).await;
     let ignored = std::fs::read_to_string(cluster.path(".gitignore")).unwrap();
@@ -294,9 +277,9 @@ async fn later_commands_notice_what_an_interrupted_form_left_undone() {
 
     let pi = |line: &str, code| {
         let args: Vec<_> = line.split(' ').collect();
-        let ran = cluster.operator().command(&args).unwrap().current_dir(cluster.path("")).output().unwrap();
-        assert_eq!(ran.status.code(), Some(code), "{ran:?}");
-        String::from_utf8(ran.stderr).unwrap()
+        let ran = execute(cluster.operator().command(&args).unwrap().current_dir(cluster.path("")));
+        assert_eq!(ran.code, code, "{ran:?}");
+        ran.err
     };
     let (form, resume) =
         ("cluster form -f cluster.toml --tenant acme", "credential create --resume acme.yaml");
@@ -333,13 +316,11 @@ async fn a_gateway_takes_a_second_region_at_a_reload_and_keeps_its_watches() {
 
     // A region that leaves the file is served until the gateway restarts.
     edit(&mut cluster, first).await;
-    let warned = || async { cluster.log(GATEWAY).contains("no longer configured").then_some(()) };
-    eventually("the gateway warns of the removed region", warned).await.unwrap();
+    cluster.await_logged(GATEWAY, "no longer configured").await;
     pi.ok(&["cluster", "set-quota", "acme", "--secrets", "6", "-r", EU]).await;
 
     // The watch delivers a secret that is created now, over its first connection.
-    let last = secrets::CreateRequest { name: "last".into(), payload: payload("last"), ..Default::default() };
-    writes.client.create(last, patient()).await.unwrap();
+    store(&writes.client, "last", payload("last")).await;
     while watch.next().await.unwrap().unwrap().secret.is_none_or(|secret| secret.name != "last") {}
     assert!(!link.has_changed().unwrap());
     writes.finish().await;

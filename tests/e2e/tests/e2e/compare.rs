@@ -2,10 +2,9 @@
 //! and the warnings of `pi apply`.
 
 use pi_dev::Role;
+use pi_e2e::files::write_in;
 use pi_e2e::{EU, Pi, TestCluster, US, eventually};
 use serde_json::{Value, json};
-
-use crate::restricted::run;
 
 const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password";
 
@@ -13,7 +12,7 @@ const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-
 async fn start(name: &str) -> (TestCluster, Pi) {
     let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    run(&pi, &format!("secret create db {LOGIN}=hidden-1 --all-regions"), 0).await;
+    pi.line(&format!("secret create db {LOGIN}=hidden-1 --all-regions"), 0).await;
     (cluster, pi)
 }
 
@@ -27,15 +26,9 @@ async fn letters(pi: &Pi, arguments: &str, code: i32) -> String {
     all["logins"].as_array().unwrap().iter().map(|row| row["login"].as_str().unwrap_or("-")).collect()
 }
 
-fn file(cluster: &TestCluster, content: &str) -> String {
-    let path = cluster.dir().join("input");
-    std::fs::write(&path, content).unwrap();
-    path.display().to_string()
-}
-
 /// Repeats a command until it prints `advice`. `pi` does not wait long for another region.
 async fn await_advice(pi: &Pi, line: &str, code: i32, advice: &str) {
-    let is_printed = || async { run(pi, line, code).await.contains(advice).then_some(()) };
+    let is_printed = || async { pi.line(line, code).await.contains(advice).then_some(()) };
     eventually(&format!("`pi {line}` prints {advice:?}"), is_printed).await.unwrap();
 }
 
@@ -43,7 +36,7 @@ async fn await_advice(pi: &Pi, line: &str, code: i32, advice: &str) {
 async fn equal_logins_have_equal_letters() {
     let (cluster, pi) = start("compare").await;
     assert_eq!(letters(&pi, "db", 0).await, "AA");
-    run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
+    pi.line(&format!("secret update db {LOGIN}=hidden-2"), 0).await;
     assert_eq!(letters(&pi, "db -n default", 7).await, "BA");
     assert_eq!(letters(&pi, &format!("db -r {EU}"), 0).await, "A");
 
@@ -53,16 +46,16 @@ async fn equal_logins_have_equal_letters() {
             "https://127.0.0.1:1/v1/": {"username": "bob", "password": "hidden-2", "email": region},
             "127.0.0.1:2": {"identitytoken": token},
         }});
-        let file = file(&cluster, &payload.to_string());
-        run(&pi, &format!("secret create web -n dev -r {region} --from-file={file}"), 0).await;
+        let file = write_in(cluster.dir(), "input", payload.to_string());
+        pi.line(&format!("secret create web -n dev -r {region} --from-file={file}"), 0).await;
     }
     assert_eq!(letters(&pi, "web", 7).await, "AAAB");
     assert_eq!(letters(&pi, "--registry=127.0.0.1:1", 7).await, "BAAA");
     assert_eq!(letters(&pi, "--registry=127.0.0.1:1 -n dev", 0).await, "AA");
 
-    run(&pi, "secret delete db", 0).await;
+    pi.line("secret delete db", 0).await;
     assert_eq!(letters(&pi, "db", 7).await, "A-");
-    run(&pi, "secret compare missing", 1).await;
+    pi.line("secret compare missing", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,13 +70,13 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
         ("secret verify db", 1),
     ] {
         await_advice(&pi, line, code, &format!("left out {EU}")).await;
-        assert!(!run(&pi, &format!("{line} -r {US}"), code).await.contains("left out"));
+        assert!(!pi.line(&format!("{line} -r {US}"), code).await.contains("left out"));
     }
 
     let key = cluster.dir().join("writer.yaml");
-    run(&pi, &format!("credential create writer --tenant=acme --role=write --output={}", key.display()), 0)
+    pi.line(&format!("credential create writer --tenant=acme --role=write --output={}", key.display()), 0)
         .await;
-    run(&pi, &format!("config set-credentials writer --from-file={}", key.display()), 0).await;
+    pi.line(&format!("config set-credentials writer --from-file={}", key.display()), 0).await;
     await_advice(&pi, &format!("{update} --user=writer"), 0, &format!("left out {EU}")).await;
 
     // With this timeout, a command that waited for the region would outlast the test.
@@ -98,19 +91,20 @@ async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
     let (cluster, pi) = start("outdated").await;
     let export =
         async |region| pi.ok(&["secret", "get", "db", "--reveal", "-o=yaml", "-r", region]).await.out;
-    let apply =
-        |text: &str, region| format!("apply -f {} -r {region} --dry-run=server", file(&cluster, text));
+    let apply = |text: &str, region| {
+        format!("apply -f {} -r {region} --dry-run=server", write_in(cluster.dir(), "input", text))
+    };
 
-    run(&pi, &format!("secret delete db --purge -r {EU}"), 0).await;
-    run(&pi, &format!("secret create db {LOGIN}=hidden-0 -r {EU}"), 0).await;
+    pi.line(&format!("secret delete db --purge -r {EU}"), 0).await;
+    pi.line(&format!("secret create db {LOGIN}=hidden-0 -r {EU}"), 0).await;
     let before = export(US).await;
-    assert!(!run(&pi, &apply(&before, EU), 0).await.contains(OUTDATED));
+    assert!(!pi.line(&apply(&before, EU), 0).await.contains(OUTDATED));
 
-    run(&pi, &format!("secret update db {LOGIN}=hidden-2"), 0).await;
-    assert!(run(&pi, &apply(&before, US), 0).await.contains(OUTDATED));
+    pi.line(&format!("secret update db {LOGIN}=hidden-2"), 0).await;
+    assert!(pi.line(&apply(&before, US), 0).await.contains(OUTDATED));
     await_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
-    assert!(!run(&pi, &apply(&export(US).await, EU), 0).await.contains(OUTDATED));
+    assert!(!pi.line(&apply(&export(US).await, EU), 0).await.contains(OUTDATED));
 
-    run(&pi, &format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), 0).await;
-    assert!(run(&pi, &apply(&before, US), 0).await.contains("the login for 127.0.0.1:2 was removed"));
+    pi.line(&format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), 0).await;
+    assert!(pi.line(&apply(&before, US), 0).await.contains("the login for 127.0.0.1:2 was removed"));
 }

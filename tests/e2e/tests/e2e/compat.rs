@@ -14,9 +14,8 @@ mod site;
 mod upgrade;
 mod users;
 
-use pi_dev::Role;
-
 use build::Build;
+use pi_dev::Role;
 use site::Site;
 
 /// Runs everything that the `pi` and the plugins of `clients` do against the site's servers.

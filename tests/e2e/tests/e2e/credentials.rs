@@ -2,15 +2,17 @@
 //! disabling, and creating a credential while one region is down.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pi_auth::Token;
-use pi_auth::jwt::{Audience, Signer};
 use pi_client::{CallOptions, Client, Credential, Error, admin, reason, secrets};
 use pi_dev::{Keys, Role, Spec};
-use pi_e2e::{EU, Pi, TestCluster, US, payload, tenant};
+use pi_e2e::command::with_input;
+use pi_e2e::request::store;
+use pi_e2e::tokens::signed_token;
+use pi_e2e::{EU, Pi, TestCluster, US, payload, request, tenant};
 use tonic::Code;
 
 /// Two single-node regions that accept only signed tokens.
@@ -23,25 +25,9 @@ fn options() -> CallOptions {
     CallOptions::default()
 }
 
-fn access(name: &str) -> secrets::AccessRequest {
-    secrets::AccessRequest { name: name.to_owned(), ..secrets::AccessRequest::default() }
-}
-
-fn create(name: &str) -> secrets::CreateRequest {
-    let payload = payload("x");
-    secrets::CreateRequest { name: name.to_owned(), payload, ..secrets::CreateRequest::default() }
-}
-
-/// Milliseconds since 1970, `ahead_s` from now.
-fn time_ms(ahead_s: i64) -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-    i64::try_from(now).unwrap() + ahead_s * 1_000
-}
-
 /// A token for `region`, signed `ahead_s` seconds from now.
 fn signed(keys: &Keys, region: &str, ahead_s: i64) -> Credential {
-    let audience = Audience { cluster: "pi-dev".parse().unwrap(), region: region.parse().unwrap() };
-    Credential::Token(Signer::new(keys.access_key_id, &keys.secret_key).sign(&audience, time_ms(ahead_s)))
+    Credential::Token(signed_token(keys, region, ahead_s))
 }
 
 /// Changes the algorithm in a token's header. Keeps the signature unless the algorithm is `none`.
@@ -108,7 +94,7 @@ fn failing_handshakes(cluster: &TestCluster, keys: &Keys) -> [(&'static str, Cli
 async fn answers(refused: Vec<(&str, Client)>) -> String {
     let mut table = String::new();
     for (who, client) in refused {
-        let error = client.access(access("one"), options()).await.unwrap_err();
+        let error = client.access(request::access("one"), options()).await.unwrap_err();
         let reason = error.reason().map(|reason| format!("`{reason}`"));
         let reason = reason.unwrap_or_else(|| "none: no request is read".to_owned());
         writeln!(table, "| {who} | `{}` | {reason} |", name(error.code())).unwrap();
@@ -141,10 +127,10 @@ async fn unauthenticated_and_unauthorized_callers_get_the_documented_codes() {
     set_disabled(&cluster, &disabled, true).await;
     let client =
         |credential: Option<Credential>| cluster.client_with(cluster.gateways(), credential, US).unwrap();
-    client(Some(alice.credential())).create(create("one"), options()).await.unwrap();
+    client(Some(alice.credential())).create(request::create("one", payload("x")), options()).await.unwrap();
     // Tokens are accepted slightly outside their validity, to allow for clock skew.
     for ahead_s in [-320, 0, 20] {
-        client(Some(signed(&alice, US, ahead_s))).access(access("one"), options()).await.unwrap();
+        client(Some(signed(&alice, US, ahead_s))).access(request::access("one"), options()).await.unwrap();
     }
 
     let operator = cluster.operator_keys().unwrap();
@@ -177,11 +163,12 @@ async fn unauthenticated_and_unauthorized_callers_get_the_documented_codes() {
         ("another's signature", Some(signed(&stranger, US, 0))),
         ("an unknown key", Some(signed(&Keys::generate().unwrap(), US, 0))),
     ] {
-        let found = refusal(who, client(credential).access(access("one"), options()).await);
+        let found = refusal(who, client(credential).access(request::access("one"), options()).await);
         assert_eq!(found, (Code::Unauthenticated, reason::UNAUTHENTICATED.to_owned()), "{who}");
     }
     let denied = (Code::PermissionDenied, reason::PERMISSION_DENIED.to_owned());
-    let found = refusal("a reader", client(Some(reader.credential())).access(access("one"), options()).await);
+    let reader = client(Some(reader.credential()));
+    let found = refusal("a reader", reader.access(request::access("one"), options()).await);
     assert_eq!(found, denied, "a reader of metadata");
     // A tenant's admin cannot call operator methods.
     let quota = admin::SetQuotaRequest { tenant: "acme".to_owned(), ..admin::SetQuotaRequest::default() };
@@ -203,14 +190,14 @@ async fn a_disabled_credential_is_refused_immediately_and_its_watches_end() {
     let keys = Keys::generate().unwrap();
     grant(&cluster, &keys, "acme", &[admin::Role::Admin]).await;
     let client: Client = cluster.client_with(cluster.gateways(), Some(keys.credential()), US).unwrap();
-    client.create(create("one"), options()).await.unwrap();
+    store(&client, "one", payload("x")).await;
     let mut watch = client.watch(secrets::WatchRequest::default(), options()).unwrap();
     while watch.next().await.unwrap().unwrap().kind() != secrets::watch_response::Kind::Synced {}
 
     set_disabled(&cluster, &keys, true).await;
     let answered = Instant::now();
     // This token is already in the node's verification cache.
-    let found = refusal("a disabled key", client.access(access("one"), options()).await);
+    let found = refusal("a disabled key", client.access(request::access("one"), options()).await);
     assert_eq!(found, (Code::Unauthenticated, reason::UNAUTHENTICATED.to_owned()));
     let ended = tokio::time::timeout(pi_e2e::PATIENCE, async {
         loop {
@@ -226,7 +213,7 @@ async fn a_disabled_credential_is_refused_immediately_and_its_watches_end() {
     assert_eq!(error.code(), Code::Unauthenticated, "{error}");
 
     set_disabled(&cluster, &keys, false).await;
-    client.access(access("one"), options()).await.unwrap();
+    client.access(request::access("one"), options()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,9 +223,7 @@ async fn credential_creation_resumes_in_a_region_that_was_down() {
     let pi = Pi::configured(&dir);
     // The current context is the tenant's. Operator commands use the operator's.
     let secret = ["secret", "create", "one", "--docker-username=bob", "--docker-password-stdin"];
-    let mut command = pi.command(&secret).unwrap();
-    command.stdin(std::fs::File::open(write(&dir, "password", "pw")).unwrap());
-    assert!(command.status().unwrap().success());
+    with_input(pi.command(&secret).unwrap(), "pw").await.succeeded();
     let list = pi.ok(&["credential", "list", "--no-headers"]).await;
     let line = list.out.lines().find(|it| it.contains(" tenant/acme ")).unwrap();
     let columns: Vec<&str> = line.split_whitespace().collect();
@@ -289,10 +274,4 @@ async fn credential_creation_resumes_in_a_region_that_was_down() {
     pi.ok(&["credential", "delete", key]).await;
     let gone = pi.ends(&["-u", "alice", "info"], 1).await;
     assert!(gone.err.contains("invalid credential"), "{gone:?}");
-}
-
-fn write(dir: &std::path::Path, name: &str, text: &str) -> std::path::PathBuf {
-    let path = dir.join(name);
-    std::fs::write(&path, text).unwrap();
-    path
 }

@@ -1,25 +1,17 @@
 //! Checks that the files in `deploy/` work with the binaries.
 
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use pi_e2e::command::{program, succeed};
+use pi_e2e::files::root;
 use pi_e2e::{ControlPlane, eventually};
-
-fn root() -> PathBuf {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    PathBuf::from(package).join("../..")
-}
 
 #[test]
 fn all_servers_accept_the_configuration_in_deploy() {
-    let root = root();
     for (binary, args) in [("pi-region", &["serve"][..]), ("pi-gateway", &[]), ("pi-kubelet", &[])] {
-        let file = root.join("deploy/config").join(format!("{binary}.toml"));
-        let mut command = Command::new(pi_dev::bin_dir().unwrap().join(binary));
-        let output = command.args(args).arg("--config").arg(&file).arg("--dump-config").output().unwrap();
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{} is refused: {printed}", file.display());
-        assert!(String::from_utf8_lossy(&output.stdout).contains("region"), "{binary} prints its settings");
+        let file = root().join("deploy/config").join(format!("{binary}.toml"));
+        let settings = succeed(program(binary).args(args).arg("--config").arg(&file).arg("--dump-config"));
+        assert!(settings.contains("region"), "{binary} prints its settings");
     }
 }
 
@@ -32,12 +24,9 @@ fn the_default_pull_timeout_is_30_minutes_with_a_runtime_and_24_hours_without() 
         ("--cri=unix:///runtime.sock --set=pull.timeout_ms=86400000", 86_400_000),
         ("--set=pull.timeout_ms=5000", 5_000),
     ] {
-        let mut command = Command::new(pi_dev::bin_dir().unwrap().join("pi-kubelet"));
+        let mut command = program("pi-kubelet");
         command.arg("--config").arg(root().join("deploy/config/pi-kubelet.toml")).arg("--dump-config");
-        let output = command.args(options.split_whitespace()).output().unwrap();
-        assert!(output.status.success(), "{options}: {output:?}");
-
-        let settings: toml::Table = String::from_utf8(output.stdout).unwrap().parse().unwrap();
+        let settings: toml::Table = succeed(command.args(options.split_whitespace())).parse().unwrap();
         assert_eq!(settings["pull"]["timeout_ms"].as_integer(), Some(expected_ms), "{options}");
     }
 }
@@ -47,7 +36,7 @@ fn the_default_pull_timeout_is_30_minutes_with_a_runtime_and_24_hours_without() 
 fn units_manifests_and_the_compose_stack_pass_their_checks() {
     let mut command = Command::new("sh");
     command.arg(root().join("deploy/check.sh")).env("PI_BIN_DIR", pi_dev::bin_dir().unwrap());
-    let output = command.stdin(Stdio::null()).output().unwrap();
+    let output = command.output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     println!("{printed}");
     pi_test_report::forward_skips(&printed);
@@ -58,10 +47,7 @@ fn units_manifests_and_the_compose_stack_pass_their_checks() {
 async fn neither_deleting_nor_pruning_the_manifests_deletes_the_namespace_with_the_data() {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };
     let manifests = root().join("deploy/kubernetes").display().to_string();
-    let succeeds = async |args: &[&str]| {
-        let ran = kube.kubectl(args).await.unwrap();
-        assert_eq!(ran.code, 0, "{ran:?}");
-    };
+    let succeeds = async |args: &[&str]| kube.kubectl(args).await.unwrap().succeeded();
     succeeds(&["apply", "-f", &format!("{manifests}/once/namespace.yaml")]).await;
     succeeds(&["apply", "-k", &manifests]).await;
 

@@ -3,15 +3,14 @@
 //! The commands come from the reference, which is generated from the program's tree of commands. A
 //! later command with `--dry-run` fails this test until it has a row in [`CHANGES`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
+use pi_e2e::files::files_below;
+use pi_e2e::request::secret_manifest;
 use pi_e2e::{Generated, Pi, US, eventually};
-use serde_json::{Value, json};
-
-use crate::restricted::run;
+use serde_json::json;
 
 const REFERENCE: &str = include_str!("../../../../docs/reference/cli.md");
 
@@ -63,7 +62,7 @@ async fn no_dry_run_changes_a_region_or_a_file() {
     let cluster = Generated::formed().await.unwrap();
     let (operator, user) = (cluster.operator(), cluster.tenant("acme").await);
     prepare(&cluster, &user).await;
-    let before = (revision(&user).await, files(&cluster.path("")));
+    let before = (revision(&user).await, files_below(&cluster.path("")));
 
     for (command, arguments) in CHANGES {
         let pi =
@@ -80,20 +79,15 @@ async fn no_dry_run_changes_a_region_or_a_file() {
             join_all((0..=words.len()).map(&run_at)).await;
         }
         assert_eq!(revision(&user).await, before.0, "a dry run of `pi {line}` changed the region");
-        assert!(files(&cluster.path("")) == before.1, "a dry run of `pi {line}` changed a file");
+        assert!(files_below(&cluster.path("")) == before.1, "a dry run of `pi {line}` changed a file");
 
         // A command that is always refused would prove nothing.
         let checked = if command.starts_with("cluster") { "--dry-run" } else { "--dry-run=server" };
-        let passes = || async {
-            let ran = pi.run(&[&words[..], &[checked]].concat()).await.unwrap();
-            eprint!("{}", ran.err);
-            (ran.code == 0).then_some(())
-        };
-        eventually(&format!("`pi {line} {checked}` succeeds"), passes).await.unwrap();
+        pi.eventually_ok(&[&words[..], &[checked]].concat()).await;
     }
 
     // A change of members or leader moves no revision, but is audited like this real change.
-    run(&operator, "cluster add-node", 0).await;
+    operator.line("cluster add-node", 0).await;
     let audited = || async { Some(changes_of_members(&cluster)).filter(|count| *count > 0) };
     assert_eq!(eventually("the real change is audited", audited).await.unwrap(), 1);
 }
@@ -101,15 +95,7 @@ async fn no_dry_run_changes_a_region_or_a_file() {
 /// Writes the files of [`CHANGES`], and creates the secret and the pod `old`.
 async fn prepare(cluster: &Generated, user: &Pi) {
     let payload = json!({"auths": {"127.0.0.1:1": {"username": "bob", "password": "second"}}});
-    let secret = |name| {
-        json!({
-            "apiVersion": "v1",
-            "kind": "Secret",
-            "metadata": {"name": name},
-            "type": "kubernetes.io/dockerconfigjson",
-            "stringData": {".dockerconfigjson": payload.to_string()},
-        })
-    };
+    let secret = |name| secret_manifest(name, payload.to_string().as_bytes());
     let quota = json!({
         "apiVersion": "secrets.pi/v1",
         "kind": "Quota",
@@ -127,37 +113,23 @@ async fn prepare(cluster: &Generated, user: &Pi) {
     cluster.write_file(r#"nodes = { 1 = "@1", 2 = "@2", 3 = "@3", 4 = "@4", 5 = "@5" }"#).unwrap();
 
     let login = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password=first";
-    run(user, &format!("secret create old {login} -r {US}"), 0).await;
-    run(user, "pod create old --image=127.0.0.1:1/app", 0).await;
+    user.line(&format!("secret create old {login} -r {US}"), 0).await;
+    user.line("pod create old --image=127.0.0.1:1/app", 0).await;
 
     // The scheduler's only change must come before the comparison.
     let is_settled =
-        || async { run(user, "pod get old -o json", 0).await.contains("Unschedulable").then_some(()) };
+        || async { user.line("pod get old -o json", 0).await.contains("Unschedulable").then_some(()) };
     eventually("the scheduler finds no machine", is_settled).await.unwrap();
 }
 
 async fn revision(user: &Pi) -> u64 {
-    let region: Value = serde_json::from_str(&user.ok(&["info", "-o=json"]).await.out).unwrap();
-    region["revision"].as_u64().unwrap()
+    user.json(&["info"]).await["revision"].as_u64().unwrap()
 }
 
 /// How many changes of members or of the leader the nodes' audit trails record.
 fn changes_of_members(cluster: &Generated) -> usize {
-    let all = (1..=3).flat_map(|node| files(&cluster.root(node)));
+    let all = (1..=3).flat_map(|node| files_below(&cluster.root(node)));
     let trails = all.filter(|(path, _)| path.to_string_lossy().contains("audit"));
     let text: String = trails.map(|(_, bytes)| String::from_utf8_lossy(&bytes).into_owned()).collect();
     text.lines().filter(|line| line.contains("change_membership") && line.contains(r#""OK""#)).count()
-}
-
-/// The content of every file below `dir`.
-fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut all = BTreeMap::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            all.extend(files(&path));
-        } else if let Ok(content) = fs::read(&path) {
-            all.insert(path, content);
-        }
-    }
-    all
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use pi_dev::bin_dir;
+use pi_e2e::command::succeed;
 use pi_e2e::{TestCluster, US, one_region};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,8 +28,7 @@ async fn commands_sync_the_directory_of_a_new_key_backup_or_configuration() {
         let mut traced = Command::new("strace");
         traced.args(["-fy", "-e", "trace=fsync", "-o", "trace"]).arg(bin_dir().unwrap().join(program));
         traced.args(args.split(' ')).current_dir(&out).env("PI_CONFIG", cluster.dir().join("config"));
-        let output = traced.output().unwrap();
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        succeed(&mut traced);
 
         let trace = fs::read_to_string(out.path().join("trace")).unwrap();
         let directory = format!("<{}>", out.path().canonicalize().unwrap().display());

@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Seek as _, Write as _};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::SystemTime;
 
 use pi_auth::pki::{Ca, Validity, issue};
 use pi_dev::{Role, bin_dir};
-use pi_e2e::{
-    CommandOutput, Registry, Supervised, TestCluster, US, canary, eventually, one_region, shared, tenant,
-};
+use pi_e2e::command::{succeed, with_input};
+use pi_e2e::request::provider_request;
+use pi_e2e::{CommandOutput, Registry, Supervised, TestCluster, US, canary, one_node, shared, tenant};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 const CLIENTS: [&str; 3] = ["pi", "docker-credential-pi", "pi-credential-provider"];
 const NAME_IN_HOSTS: &str = "hosts.pi.test";
@@ -33,7 +32,7 @@ struct Root {
 impl Root {
     /// Creates the root and its secret, or reports a skip.
     async fn create(cluster: &TestCluster) -> Option<Self> {
-        let can_chroot = Command::new("chroot").args(["/", "true"]).output().await;
+        let can_chroot = Command::new("chroot").args(["/", "true"]).output();
         if !can_chroot.is_ok_and(|output| output.status.success()) {
             pi_test_report::skip("chroot needs root");
             return None;
@@ -56,9 +55,9 @@ impl Root {
         ]);
         let registry = Registry::start(&[("bob", canary::PASSWORD)]).await.unwrap();
         let root = Self { dir: tempfile::tempdir().unwrap(), env, emulator: "", registry };
-        root.copy(&cluster.ca().unwrap(), "ca.crt").await;
+        root.copy(&cluster.ca().unwrap(), "ca.crt");
         for client in CLIENTS {
-            root.copy(&clients.join(client), client).await;
+            root.copy(&clients.join(client), client);
         }
 
         let payload = json!({"auths": {root.registry.address(): login()}});
@@ -72,25 +71,15 @@ impl Root {
 
     /// Uses `cp`. If this process wrote a program, another test's child could inherit the open
     /// file, and the program would not start (`ETXTBSY`).
-    async fn copy(&self, from: &Path, to: &str) {
-        let copied = Command::new("cp").arg(from).arg(self.at(to)).output().await.unwrap();
-        assert!(copied.status.success(), "{copied:?}");
+    fn copy(&self, from: &Path, to: &str) {
+        succeed(Command::new("cp").arg(from).arg(self.at(to)));
     }
 
     async fn run(&self, line: &str, input: &str) -> CommandOutput {
-        let mut stdin = tempfile::tempfile().unwrap();
-        stdin.write_all(input.as_bytes()).unwrap();
-        stdin.rewind().unwrap();
-
         let mut command = Command::new("chroot");
         command.arg(self.dir.path()).args(self.emulator.split_whitespace()).args(line.split_whitespace());
-        let output = command.env_clear().envs(&self.env).stdin(stdin).output().await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        CommandOutput {
-            code: output.status.code().unwrap_or(-1),
-            out: text(output.stdout),
-            err: text(output.stderr),
-        }
+        command.env_clear().envs(&self.env);
+        with_input(command, input).await
     }
 
     async fn ok(&self, line: &str, input: &str) -> String {
@@ -114,20 +103,15 @@ impl Root {
         let answer = parse(self.ok("/docker-credential-pi get", registry).await);
         assert_eq!(json!({"username": answer["Username"], "password": answer["Secret"]}), login());
 
-        let request = json!({
-            "kind": "CredentialProviderRequest",
-            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
-            "image": format!("{registry}/team/app"),
-        });
-        let answer = parse(self.ok("/pi-credential-provider", &request.to_string()).await);
+        let request = provider_request(&format!("{registry}/team/app"));
+        let answer = parse(self.ok("/pi-credential-provider", &request).await);
         assert_eq!(answer["auth"].as_object().unwrap().values().next(), Some(&login()));
     }
 
     /// Starts a server outside the root, and waits until it logs `ready`.
     async fn start_server(&self, program: &str, arguments: &[&str], ready: &str) -> Supervised {
         let server = Supervised::start(&self.at("server.log"), Path::new(program), arguments).unwrap();
-        let started = eventually(program, || async { server.output().find(ready) }).await;
-        assert!(started.is_ok(), "{program} did not start: {}", server.output());
+        server.await_logged(ready).await;
         server
     }
 }
@@ -144,11 +128,7 @@ fn own_address() -> Ipv4Addr {
 
 /// Starts a cluster whose gateway has a certificate for both test names.
 async fn cluster_with_names() -> TestCluster {
-    let started = TestCluster::start("names", |spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    });
-    let mut cluster = started.await.unwrap();
+    let mut cluster = TestCluster::start("names", one_node).await.unwrap();
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
 
     let pki = cluster.dir().join("pki");
@@ -217,7 +197,7 @@ async fn static_clients_run_on_a_cpu_without_sse_4_2() {
     let cluster = shared().await.unwrap();
     let Some(mut root) = Root::create(&cluster).await else { return };
 
-    root.copy(Path::new("/usr/bin/qemu-x86_64-static"), "qemu").await;
+    root.copy(Path::new("/usr/bin/qemu-x86_64-static"), "qemu");
     root.emulator = "/qemu -cpu qemu64";
     root.assert_all_clients_get_the_login().await;
 }
@@ -241,7 +221,7 @@ async fn static_clients_name_what_an_empty_root_lacks() {
     let Some(mut root) = Root::create(&cluster).await else { return };
 
     root.fails("/pi secret verify app", "", "ca-certificates, or set SSL_CERT_FILE").await;
-    root.copy(&root.registry.ca(), "registry.crt").await;
+    root.copy(&root.registry.ca(), "registry.crt");
     root.ok("/pi secret verify app --registry-ca /registry.crt", "").await;
     root.env.insert("SSL_CERT_FILE", "/registry.crt".to_owned());
     root.ok("/pi secret verify app", "").await;

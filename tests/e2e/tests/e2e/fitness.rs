@@ -1,15 +1,13 @@
 //! A healthy voter that cannot serve clients must give up leadership and raise an alarm.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use pi_dev::{Role, bin_dir};
+use pi_dev::Role;
+use pi_e2e::command::{program, succeed};
+use pi_e2e::process::edit;
+use pi_e2e::status::{alarm, healthy};
 use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region};
-
-use super::readiness::alarm;
-use super::scale::{finish, healthy};
-use super::signals::edit;
 
 /// A generous timeout; the expected time is a few seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -52,8 +50,7 @@ async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
     served_by_another(&cluster, 0, "first").await;
     let node = cluster.await_leader(US).await.unwrap();
     let wrong = cluster.dir().join("keys/another");
-    let mut make = Command::new(bin_dir().unwrap().join("pi-region"));
-    assert!(make.args(["seal", "key-file"]).arg(&wrong).output().unwrap().status.success());
+    succeed(program("pi-region").args(["seal", "key-file"]).arg(&wrong));
     // The short election timeout makes the node win every election.
     restart_with(&mut cluster, node, |config| {
         let right = cluster_key(config);
@@ -84,7 +81,7 @@ async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
     pi.ok(&["cluster", "rotate-key", "-r", US]).await;
-    finish("rotate the seed", load).await;
+    load.finish("rotate the seed").await;
 
     let keys = || async { pi.ok(&["cluster", "keys", "-r", US]).await.out };
     let old = keys().await.split_whitespace().last().unwrap().to_owned();
@@ -92,8 +89,7 @@ async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
     let file = cluster_key(&fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap());
     fs::remove_file(&file).unwrap();
     alarm(&pi, "SEAL_FAILS", 1).await;
-    let mut make = Command::new(bin_dir().unwrap().join("pi-region"));
-    assert!(make.args(["seal", "key-file", &file]).output().unwrap().status.success());
+    succeed(program("pi-region").args(["seal", "key-file", &file]));
     eventually("the seeds have the new key", || async { (!keys().await.contains(&old)).then_some(()) })
         .await
         .unwrap();
@@ -102,7 +98,7 @@ async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
         cluster.start(Role::Region, US, node).unwrap();
         healthy(&pi, &[1, 2, 3]).await;
     }
-    finish("replace a lost key file, and restart every node", load).await;
+    load.finish("replace a lost key file, and restart every node").await;
 }
 
 /// The path of the key file in a node's configuration.

@@ -9,6 +9,8 @@ mod rotate;
 use std::fs;
 use std::io::Write as _;
 
+use pi_e2e::command::{path_with_programs, succeed};
+use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::{CommandOutput, Generated, Pi, US, eventually};
 
@@ -17,6 +19,24 @@ const NODES: [u8; 3] = [1, 2, 3];
 #[track_caller]
 fn assert_ends(ran: &CommandOutput, code: i32, text: &str) {
     assert!(ran.code == code && (ran.out.contains(text) || ran.err.contains(text)), "{text}: {ran:#?}");
+}
+
+async fn generated(region: &str) -> Generated {
+    let cluster = Generated::empty().unwrap();
+    cluster.write_file(region).unwrap();
+    assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "Keep a copy of keys");
+    cluster
+}
+
+/// Expects a refusal that changes no file of the operator.
+async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
+    let before = files_below(&cluster.path(""));
+    assert_ends(&cluster.generate(options).await.unwrap(), 1, text);
+    assert!(files_below(&cluster.path("")) == before, "files changed: {text}");
+}
+
+async fn rotate(cluster: &Generated, line: &str) -> CommandOutput {
+    cluster.pi_region(&Vec::from_iter(format!("rotate {line} cluster.toml").split(' '))).await.unwrap()
 }
 
 /// Installs a machine's current file.
@@ -39,11 +59,6 @@ async fn await_readable(pi: &Pi, name: &str) {
         ran.out.contains("pw-of-test").then_some(())
     };
     eventually(&format!("{name} can be read"), reads).await.unwrap();
-}
-
-async fn await_logged(cluster: &Generated, machine: u8, text: &str) {
-    let is_logged = || async { cluster.log(machine).contains(text).then_some(()) };
-    eventually(&format!("machine {machine} logs {text}"), is_logged).await.unwrap();
 }
 
 fn marker(cluster: &Generated, machine: u8) -> Option<String> {
@@ -112,7 +127,7 @@ async fn a_node_that_is_formatted_again_on_its_first_day_never_counts_towards_a_
     cluster.start(3).await.unwrap();
     let reports_the_loss = || async {
         let status = cluster.operator().run(&["cluster", "status"]).await.unwrap();
-        (status.out + &status.err).contains("DATA_LOST").then_some(())
+        status.printed().contains("DATA_LOST").then_some(())
     };
     eventually("the status reports the lost data", reports_the_loss).await.unwrap();
     assert_ne!(try_create(&alice, "without-majority", "5s").await.code, 0);
@@ -217,15 +232,11 @@ pi config use-context operator --operator
 
 async fn set_up_by_hand() -> Generated {
     let mut cluster = Generated::empty().unwrap();
-    let path = format!("{}:{}", pi_dev::bin_dir().unwrap().display(), std::env::var("PATH").unwrap());
-    let ran = std::process::Command::new("sh")
+    let mut script = std::process::Command::new("sh");
+    script
         .args(["-ec", BY_HAND, "sh", cluster.host(1).strip_suffix(".1").unwrap()])
-        .arg(cluster.root(1).parent().unwrap())
-        .current_dir(cluster.path(""))
-        .env("PATH", path)
-        .output()
-        .unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+        .arg(cluster.root(1).parent().unwrap());
+    succeed(script.current_dir(cluster.path("")).env("PATH", path_with_programs()));
 
     for machine in [1, 2, 3, GATEWAY] {
         cluster.start(machine).await.unwrap();
@@ -262,8 +273,8 @@ async fn a_region_that_was_set_up_by_hand_moves_to_the_file_and_is_renewed_witho
     let key = fs::read(cluster.root(1).join("etc/pi-region/us-central1-1.key")).unwrap();
     cluster.roll_out(&["--renew"]).await.unwrap();
     for machine in [1, 2, 3, GATEWAY] {
-        await_logged(&cluster, machine, "reloaded the TLS certificates").await;
-        await_logged(&cluster, machine, "configuration reloaded").await;
+        cluster.await_logged(machine, "reloaded the TLS certificates").await;
+        cluster.await_logged(machine, "configuration reloaded").await;
         assert!(!cluster.log(machine).contains("only after a restart"), "{}", cluster.log(machine));
     }
     assert_eq!(fs::read(cluster.root(1).join("etc/pi-region/us-central1-1.key")).unwrap(), key);

@@ -17,14 +17,16 @@ mod manual;
 mod moving;
 mod output;
 mod page;
+mod runner;
 mod shell;
 
 use std::fs;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use pi_dev::{Cluster, bin_dir};
+use pi_e2e::files::root;
 use pi_e2e::{PATIENCE, Registry, Reservation, eventually};
 
 use self::page::Step;
@@ -148,9 +150,4 @@ fn run(step: &Step, shell: &mut Shell) -> Ran {
         }
         std::thread::sleep(Duration::from_millis(250));
     }
-}
-
-fn root() -> PathBuf {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    Path::new(&package).join("../..")
 }

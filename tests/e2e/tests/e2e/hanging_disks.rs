@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};
-use pi_e2e::{Pi, TestCluster, US, eventually, one_region, payload, tenant};
+use pi_e2e::monitoring::answers;
+use pi_e2e::process::await_exit;
+use pi_e2e::status::{alarm, healthy, status};
+use pi_e2e::{Pi, TestCluster, US, eventually, one_region, payload, request, tenant};
 use rustix::process::Signal;
-
-use super::monitoring::answers;
-use super::readiness::alarm;
-use super::scale::{healthy, status};
 
 /// Writes a script into `dir` that runs `pi-region` with `hang.c` preloaded, and returns its path.
 fn write_wrapper(dir: &Path) -> PathBuf {
@@ -48,10 +47,8 @@ fn hang(cluster: &TestCluster, node: u64, disk: &str) -> PathBuf {
 
 /// Creates a secret and reads its payload.
 async fn write_and_pull(client: &pi_client::Client, name: &str) {
-    let create = secrets::CreateRequest { name: name.into(), payload: payload(name), ..Default::default() };
-    client.create(create, CallOptions::default()).await.unwrap();
-    let access = secrets::AccessRequest { name: name.into(), ..Default::default() };
-    client.access(access, CallOptions::default()).await.unwrap();
+    client.create(request::create(name, payload(name)), CallOptions::default()).await.unwrap();
+    client.access(request::access(name), CallOptions::default()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +106,7 @@ async fn an_idle_follower_whose_disk_hangs_is_no_redundancy() {
     let accepts_nothing = || async {
         let before = log_end().await;
         for _ in 0..20 {
-            let delete = secrets::DeleteRequest { name: "brief".into(), ..Default::default() };
+            let delete = request::delete("brief");
             write_and_pull(&client, "brief").await;
             client.delete(delete, CallOptions::default()).await.unwrap();
         }
@@ -127,8 +124,7 @@ async fn terminate(cluster: &TestCluster, node: u64, when: &str) {
     let process = cluster.process(Role::Region, US, node);
     let began = Instant::now();
     process.signal(Signal::TERM).unwrap();
-    let has_exited = || async { (!process.alive()).then_some(()) };
-    eventually(&format!("the node exits {when}"), has_exited).await.unwrap();
+    await_exit(process).await;
     println!("exited after {:.1?} {when}", began.elapsed());
 }
 

@@ -3,13 +3,11 @@
 use pi_e2e::{Pi, US, shared, tenant};
 use serde_json::Value;
 
-use crate::restricted::run;
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("undo")).await.unwrap();
-    let secret = async |line: &str, code| run(&pi, &format!("secret {line} -r {US}"), code).await;
+    let secret = async |line: &str, code| pi.line(&format!("secret {line} -r {US}"), code).await;
     let login = "db --docker-server=r.example --docker-username=bob --docker-password";
     secret(&format!("create {login}=good"), 0).await;
     let good = secret("get db --reveal -o kubernetes", 0).await;
@@ -22,7 +20,7 @@ async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     assert_eq!(rows[0], ["REVISION", "GENERATION", "STATE", "TIME", "AUTHOR", "REGISTRIES"]);
     assert_eq!((rows[1][2], rows[2][2], rows[2][5]), ("replaced", "current", "r.example"));
 
-    assert!(run(&pi, "secret rollback db --all-regions", 2).await.contains("Specify one region"));
+    assert!(pi.line("secret rollback db --all-regions", 2).await.contains("Specify one region"));
     let undone = secret("rollback db", 0).await;
     assert!(undone.contains(&format!("secret/db rolled back to revision {first}\n")), "{undone}");
     assert!(undone.contains("A second rollback undoes this one"), "{undone}");
@@ -37,47 +35,43 @@ async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     secret("delete db --purge", 0).await;
     assert!(secret("history db", 1).await.contains("not found"));
     let operator = Pi::configured(cluster.dir());
-    assert_eq!(run(&operator, &format!("cluster history -r {US}"), 0).await, "history is on\n");
+    assert_eq!(operator.line(&format!("cluster history -r {US}"), 0).await, "history is on\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_password_does_not_follow_a_registry_that_another_credential_stored() {
     let (cluster, dir, of) = (shared().await.unwrap(), tempfile::tempdir().unwrap(), tenant("moved"));
-    let user = async |name: &str, roles: &str| {
-        let file = dir.path().join(name).display().to_string();
-        let line = format!("credential create {name} --tenant {of} --role {roles} -r {US} --output {file}");
-        run(&Pi::configured(cluster.dir()), &line, 0).await;
-        Pi::with_config(file)
-    };
+    let operator = Pi::configured(cluster.dir());
+    let user = async |name, roles| operator.create_credential(name, &of, roles, &dir.path().join(name)).await;
     let (alice, ci) = (user("alice", "write,access").await, user("ci", "write").await);
     let login = |server: &str| format!("--docker-server={server} --docker-username=bob --docker-password=pw");
-    let rotate = async |code| run(&alice, "secret update db --docker-password=new", code).await;
+    let rotate = async |code| alice.line("secret update db --docker-password=new", code).await;
 
     // Another credential may change the password, and the spelling of the registry.
-    run(&alice, &format!("secret create db {}", login("127.0.0.1:1")), 0).await;
-    run(&ci, &format!("secret update db {}", login("https://127.0.0.1:1/")), 0).await;
+    alice.line(&format!("secret create db {}", login("127.0.0.1:1")), 0).await;
+    ci.line(&format!("secret update db {}", login("https://127.0.0.1:1/")), 0).await;
     let note = "is for https://127.0.0.1:1/ (user bob), as in secret \"db\", last stored by ci";
     assert!(rotate(0).await.contains(note));
 
     // A later change that keeps the address does not hide the one that replaced it.
-    run(&ci, &format!("secret update db {}", login("127.0.0.1:2")), 0).await;
-    run(&ci, &format!("secret update db {}2", login("127.0.0.1:2")), 0).await;
-    run(&alice, "secret rollback db", 0).await;
+    ci.line(&format!("secret update db {}", login("127.0.0.1:2")), 0).await;
+    ci.line(&format!("secret update db {}2", login("127.0.0.1:2")), 0).await;
+    alice.line("secret rollback db", 0).await;
     for more in ["", " --verify", " --docker-username=al", " --docker-username=al --merge"] {
-        let refused = run(&alice, &format!("secret update db --docker-password=new{more}"), 2).await;
+        let refused = alice.line(&format!("secret update db --docker-password=new{more}"), 2).await;
         assert!(refused.contains("ci changed the registry of secret \"db\""), "{refused}");
         assert!(refused.contains("from https://127.0.0.1:1/ to 127.0.0.1:2"), "{refused}");
     }
-    run(&alice, &format!("secret update db {}", login("127.0.0.1:1")), 0).await;
+    alice.line(&format!("secret update db {}", login("127.0.0.1:1")), 0).await;
     rotate(0).await;
 
-    run(&ci, "secret delete db", 0).await;
-    run(&ci, &format!("secret create db {}", login("127.0.0.1:2")), 0).await;
+    ci.line("secret delete db", 0).await;
+    ci.line(&format!("secret create db {}", login("127.0.0.1:2")), 0).await;
     rotate(2).await;
 
     // Without the role "access", the default of Docker Hub must already be the secret's registry.
     let by_default = "secret update db --docker-username=al --docker-password=new";
-    assert!(run(&ci, by_default, 2).await.contains("--docker-server is required"));
-    run(&ci, &format!("secret update db {}", login("docker.io")), 0).await;
-    assert!(run(&ci, by_default, 0).await.contains("the login is for Docker Hub"));
+    assert!(ci.line(by_default, 2).await.contains("--docker-server is required"));
+    ci.line(&format!("secret update db {}", login("docker.io")), 0).await;
+    assert!(ci.line(by_default, 0).await.contains("the login is for Docker Hub"));
 }

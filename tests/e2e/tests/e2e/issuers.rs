@@ -3,28 +3,15 @@
 
 use std::time::Instant;
 
-use pi_auth::Token;
+use pi_client::admin::CreateCredentialRequest;
 use pi_client::admin::credential::Grant;
-use pi_client::admin::credentials_client::CredentialsClient;
-use pi_client::admin::{CreateCredentialRequest, GetCallerRequest};
 use pi_client::secrets::WatchRequest;
-use pi_client::{CallOptions, Credential, reason};
+use pi_client::{CallOptions, reason};
 use pi_dev::{Process, Role};
-use pi_e2e::{Issuer, PATIENCE, Pi, TestCluster, US, eventually, one_region};
+use pi_e2e::process::{edit, log_of, reload};
+use pi_e2e::tokens::{Job, cluster_with, log_in, send_once, token_client, trail};
+use pi_e2e::{Issuer, PATIENCE, Pi, TestCluster, US, eventually, one_node};
 use serde_json::{Value, json};
-
-use super::oidc::{Job, cluster_with, log_in, trail};
-use super::restricted::run;
-use super::signals::{edit, reload};
-
-/// A region of one node, whose issuers come from its configuration file.
-async fn cluster(name: &str) -> TestCluster {
-    let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    };
-    TestCluster::start(name, shape).await.unwrap()
-}
 
 fn node(cluster: &TestCluster) -> &Process {
     cluster.process(Role::Region, US, 1)
@@ -53,20 +40,12 @@ fn with(setting: &str, more: &str) -> String {
     format!("{}, {more}}}", setting.strip_suffix('}').unwrap())
 }
 
-/// Sends a token once, without the retries of a client.
-async fn send_once(cluster: &TestCluster, token: &str) -> Result<(), tonic::Status> {
-    let channel = pi_e2e::channel(pi_e2e::connector(cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
-    let mut request = tonic::Request::new(GetCallerRequest { region: US.to_owned() });
-    request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
-    CredentialsClient::new(channel).get_caller(request).await.map(drop)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gitlab_token_with_200_groups_and_claims_of_every_type_pulls() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
     let cluster = cluster_with("issuers-gitlab", &[issuer.setting("gitlab", "gitlab")]).await;
     let store = "secret create db --docker-server=r.example --docker-username=bob --docker-password=pw";
-    run(&Pi::of(&cluster, "acme").await.unwrap(), store, 0).await;
+    Pi::of(&cluster, "acme").await.unwrap().line(store, 0).await;
 
     let group = |number: u32| format!("{}/team-{number:03}", "g".repeat(100));
     let claims = "--claim project_id=20 --claim runner_id=12 --claim verified=true";
@@ -76,8 +55,7 @@ async fn a_gitlab_token_with_200_groups_and_claims_of_every_type_pulls() {
         let groups: Vec<_> = (0..groups).map(group).collect();
         let claims = json!({"project_id": "20", "runner_id": 12, "verified": true, "groups_direct": groups});
         let token = issuer.sign(&job.options(claims));
-        let ran = job.run("echo r.example | docker-credential-pi get", vec![("PI_TOKEN", token)]).await;
-        String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
+        job.run("echo r.example | docker-credential-pi get", vec![("PI_TOKEN", token)]).await.printed()
     };
 
     // The plugin's own deadline is too short to wait for the first fetch on a busy machine.
@@ -100,7 +78,7 @@ async fn an_operators_audience_and_a_spiffe_bundle_log_in() {
     let bundle = with(&spire.setting("spire", "other"), &format!(r#"keys_url="{}/keys""#, spire.url()));
     let bundle = bundle.replacen(spire.url(), "spiffe://example.org", 1);
 
-    let cluster = cluster("issuers-shapes").await;
+    let cluster = TestCluster::start("issuers-shapes", one_node).await.unwrap();
     configure(&cluster, &[by_groups.clone(), bundle.clone()], "configuration reloaded").await;
     await_settings(&cluster, "spiffe://").await;
 
@@ -120,7 +98,7 @@ async fn an_operators_audience_and_a_spiffe_bundle_log_in() {
     configure(&cluster, &[assigned, bundle], "configuration reloaded").await;
     await_settings(&cluster, "api://pi.acme").await;
     let whoami = people.run("pi auth whoami", vec![("PI_TOKEN", token(json!(["dev", "ops"])))]).await;
-    assert!(String::from_utf8_lossy(&whoami.stdout).contains("email=al@acme.test"), "{whoami:?}");
+    assert!(whoami.out.contains("email=al@acme.test"), "{whoami:?}");
 
     let refused = log_in(&cluster, token(json!(["dev"]))).await.unwrap_err().to_string();
     assert!(refused.contains(r#"`groups` is ["dev"]"#), "{refused}");
@@ -129,7 +107,7 @@ async fn an_operators_audience_and_a_spiffe_bundle_log_in() {
         trail(&cluster).lines().any(is_refusal).then_some(())
     };
     eventually("the trail names the credential", recorded).await.unwrap();
-    assert!(!std::fs::read_to_string(node(&cluster).log()).unwrap().contains("only after a restart"));
+    assert!(!log_of(node(&cluster)).contains("only after a restart"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,7 +157,7 @@ async fn a_new_key_works_during_a_flood_of_unknown_keys_and_after_a_failed_fetch
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_adds_changes_and_removes_issuers_and_a_bad_file_changes_nothing() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
-    let cluster = cluster("issuers-reload").await;
+    let cluster = TestCluster::start("issuers-reload", one_node).await.unwrap();
     let admin = Pi::of(&cluster, "acme").await.unwrap();
     let [ci, kept] = ["ci", "kept"].map(|name| issuer.setting(name, "other"));
     configure(&cluster, &[ci.clone(), kept.clone()], "configuration reloaded").await;
@@ -192,8 +170,7 @@ async fn a_reload_adds_changes_and_removes_issuers_and_a_bad_file_changes_nothin
     ];
     let [token, other_token] = [&job, &other].map(|job| issuer.sign(&job.options(json!({"life": 900}))));
     let watch = async |token: &str| {
-        let credential = Credential::Token(Token::new(token.to_owned()).unwrap());
-        let client = cluster.operator(US).unwrap().with_credential(credential);
+        let client = token_client(&cluster, US, token);
         let mut watch = client.watch(WatchRequest::default(), CallOptions::default()).unwrap();
         watch.next().await.unwrap().unwrap();
         watch
@@ -230,7 +207,8 @@ async fn a_reload_adds_changes_and_removes_issuers_and_a_bad_file_changes_nothin
     assert!(end_of(second).await.contains("issuer ci is not configured"));
     assert!(send_once(&cluster, &shorter).await.unwrap_err().message().contains("not configured"));
 
-    run(&admin, "secret create db --docker-server=r.example --docker-username=bob --docker-password=pw", 0)
+    admin
+        .line("secret create db --docker-server=r.example --docker-username=bob --docker-password=pw", 0)
         .await;
     while unaffected.next().await.unwrap().unwrap().secret.is_none() {}
     assert!(!link.has_changed().unwrap() && matches!(*link.borrow(), pi_client::Link::Up));
@@ -249,7 +227,7 @@ async fn a_reload_adds_changes_and_removes_issuers_and_a_bad_file_changes_nothin
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_by_the_leaders_issuers_does_not_settle_a_lost_create() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
-    let cluster = cluster("issuers-retry").await;
+    let cluster = TestCluster::start("issuers-retry", one_node).await.unwrap();
     configure(&cluster, &[issuer.setting("ci", "other")], "configuration reloaded").await;
     await_settings(&cluster, issuer.url()).await;
     let job = Job::create(&cluster, "ci", "--role read --issuer ci --claim sub=job").await;

@@ -3,102 +3,16 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use pi_client::{CallOptions, Client, pods, reason, secrets};
+use pi_client::{CallOptions, pods, reason, secrets};
 use pi_dev::{Role, Spec};
-use pi_e2e::{Pi, Registry, TestCluster, US, canary, eventually, one_region, tenant};
-
-const USER: &str = "bob";
-
-/// A registry, a region with a kubelet that trusts it, and a tenant.
-pub struct Fixture {
-    pub registry: Registry,
-    pub cluster: TestCluster,
-    pub tenant: String,
-    pub client: Client,
-    pub pi: Pi,
-    pub password: String,
-}
-
-impl Fixture {
-    async fn start(name: &str) -> Self {
-        Self::start_with(name, |_| {}).await
-    }
-
-    pub async fn start_with(name: &str, shape: impl FnOnce(&mut Spec)) -> Self {
-        let password = format!("{}{name}", canary::PASSWORD);
-        let registry = Registry::start(&[(USER, &password)]).await.unwrap();
-        let ca = registry.ca().display().to_string();
-        let with_kubelet = |spec: &mut Spec| {
-            one_region(spec);
-            spec.kubelets = 1;
-            spec.kubelet_settings.push(("pull.registry_ca".to_owned(), ca));
-            shape(spec);
-        };
-        let cluster = TestCluster::start(name, with_kubelet).await.unwrap();
-        let tenant = tenant(name);
-        let client = cluster.client(&tenant, US).await.unwrap();
-        let pi = Pi::of(&cluster, &tenant).await.unwrap();
-        Self { registry, cluster, tenant, client, pi, password }
-    }
-
-    pub async fn create_secret(&self, name: &str, payload: Vec<u8>) {
-        let request =
-            secrets::CreateRequest { name: name.to_owned(), payload, ..secrets::CreateRequest::default() };
-        self.client.create(request, CallOptions::default()).await.unwrap();
-    }
-
-    /// A payload for the test registry with this password.
-    pub fn payload(&self, password: &str) -> Vec<u8> {
-        self.registry.payload(USER, password)
-    }
-
-    pub async fn create_pod(&self, name: &str, repository: &str, secrets: &[&str]) {
-        let names: Vec<_> = secrets.iter().map(|name| serde_json::json!({ "name": name })).collect();
-        let manifest = serde_json::json!({
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "metadata": { "name": name },
-            "spec": {
-                "containers": [{ "name": "app", "image": self.registry.reference(repository, "v1") }],
-                "imagePullSecrets": names,
-            },
-        });
-        let request =
-            pods::CreateRequest { manifest: manifest.to_string(), ..pods::CreateRequest::default() };
-        self.client.create_pod(request, CallOptions::default()).await.unwrap();
-    }
-
-    pub async fn pod(&self, name: &str) -> pods::Pod {
-        let request = pods::GetRequest { name: name.to_owned(), ..pods::GetRequest::default() };
-        self.client.get_pod(request, CallOptions::default()).await.unwrap().pod.unwrap()
-    }
-
-    /// Waits until a pod's status has this reason.
-    pub async fn becomes(&self, name: &str, reason: &str) -> pods::Pod {
-        let look = || async {
-            let pod = self.pod(name).await;
-            (pod.status.as_ref().unwrap().reason == reason).then_some(pod)
-        };
-        match eventually(&format!("pod {name} is {reason}"), look).await {
-            Ok(pod) => pod,
-            Err(error) => panic!("{error}: {:#?}", self.pod(name).await.status),
-        }
-    }
-
-    pub async fn is_pulled(&self, name: &str, digest: &str) -> pods::Pod {
-        let pod = self.becomes(name, "ImagesPulled").await;
-        assert_eq!(pod.status.as_ref().unwrap().containers[0].image_id, digest);
-        pod
-    }
-}
+use pi_e2e::kubelet::{EXAMPLE_POD, Fixture, USER, events};
+use pi_e2e::process::audit_trail;
+use pi_e2e::tokens::token_client;
+use pi_e2e::{Registry, US, assert_has, eventually, request, tenant};
 
 fn condition(pod: &pods::Pod) -> &pods::Condition {
     let conditions = &pod.status.as_ref().unwrap().conditions;
     conditions.iter().find(|it| it.r#type == "PullSecretsReady").unwrap()
-}
-
-fn events(pod: &pods::Pod) -> Vec<&str> {
-    pod.events.iter().map(|it| it.reason.as_str()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,9 +32,7 @@ async fn a_private_image_is_pulled_with_the_secret_and_reported() {
     );
     assert_eq!(events(&pod), ["Scheduled", "Pulling", "Pulled"]);
     let text = fixture.pi.ok(&["describe", "pods", "app"]).await.out;
-    for part in ["ImagesPulled", "Successfully pulled image", &digest, "PullSecretsReady"] {
-        assert!(text.contains(part), "{part}: {text}");
-    }
+    assert_has(&text, &["ImagesPulled", "Successfully pulled image", &digest, "PullSecretsReady"]);
     // The second pod finds the image on the machine.
     let requests_before = fixture.registry.requests().unwrap().len();
     fixture.pi.ok(&["pod", "create", "again", &image, "--image-pull-secrets=regcred"]).await;
@@ -193,11 +105,7 @@ async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
     let cause =
         format!("401 Unauthorized: {address} rejected the login in secret default/regcred (generation 1");
     assert!(message.contains(&cause), "{message}");
-    let request = secrets::UpdateRequest {
-        name: "regcred".to_owned(),
-        payload: Some(fixture.payload(&fixture.password)),
-        ..secrets::UpdateRequest::default()
-    };
+    let request = request::update("regcred", fixture.payload(&fixture.password));
     fixture.client.update(request, CallOptions::default()).await.unwrap();
     fixture.is_pulled("app", &digest).await;
 }
@@ -294,10 +202,10 @@ async fn a_kubelet_reads_only_its_pods_secrets_and_denials_are_audited() {
     // The kubelet may access the secret that its pod names, which does not exist.
     let error = kubelet.access(access("other"), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
-    let trail = |node: u64| fixture.cluster.process(Role::Region, US, node).dir.join("data");
+    let trail = |node| audit_trail(&fixture.cluster.process(Role::Region, US, node).dir);
+    let is_denial = |line: &&str| line.contains("access_secret") && line.contains("PERMISSION_DENIED");
     let denied = || async {
-        let lines: usize =
-            (1..=3).map(|node| lines_with(&trail(node), &["access_secret", "PERMISSION_DENIED"])).sum();
+        let lines: usize = (1..=3).map(|node| trail(node).lines().filter(is_denial).count()).sum();
         (lines >= 2).then_some(())
     };
     eventually("both refusals are on record", denied).await.unwrap();
@@ -310,7 +218,7 @@ async fn the_specifications_pod_waits_for_its_secret_and_then_pulls() {
     let file = dir.path().join("pod.yaml");
     // Tests must not contact Docker Hub.
     let image = fixture.registry.reference("janedoe/awesomeapp", "v1");
-    std::fs::write(&file, super::pods::EXAMPLE.replace("janedoe/awesomeapp:v1", &image)).unwrap();
+    std::fs::write(&file, EXAMPLE_POD.replace("janedoe/awesomeapp:v1", &image)).unwrap();
     fixture.pi.ok(&["create", "-f", file.to_str().unwrap()]).await;
     let status = |expected: &'static [&'static str]| {
         let pi = &fixture.pi;
@@ -337,21 +245,6 @@ async fn the_specifications_pod_waits_for_its_secret_and_then_pulls() {
     fixture.pi.ok(&create).await;
     let tries = status(&["ImagePullBackOff", "rejected the login in secret awesomeapps/myregistrykey"]);
     eventually("it tries", tries).await.unwrap();
-}
-
-/// Counts the lines under `dir` that contain all `words`.
-fn lines_with(dir: &std::path::Path, words: &[&str]) -> usize {
-    let mut count = 0;
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            count += lines_with(&path, words);
-        } else if let Ok(bytes) = std::fs::read(&path) {
-            let text = String::from_utf8_lossy(&bytes);
-            count += text.lines().filter(|line| words.iter().all(|word| line.contains(word))).count();
-        }
-    }
-    count
 }
 
 /// A process's write calls, written bytes and resident memory in KiB.
@@ -390,23 +283,12 @@ async fn idle_traffic_does_not_grow_with_the_number_of_waiting_pods() {
     let image = fixture.registry.reference("team/none", "v1");
     let mut clients = Vec::new();
     for _ in 0..pods.div_ceil(5) {
-        let token = pi_auth::Token::new(format!("insecure:{}", tenant("many"))).unwrap();
-        let credential = Some(pi_client::Credential::Token(token));
-        clients.push(fixture.cluster.client_with(fixture.cluster.gateways(), credential, US).unwrap());
+        clients.push(token_client(&fixture.cluster, US, &format!("insecure:{}", tenant("many"))));
     }
     for client in &clients {
         let create = |number: usize| {
-            let manifest = serde_json::json!({
-                "apiVersion": "v1",
-                "kind": "Pod",
-                "metadata": { "name": format!("waits-{number}") },
-                "spec": {
-                    "containers": [{ "name": "app", "image": image }],
-                    "imagePullSecrets": [{ "name": "regcred" }],
-                },
-            });
-            let request =
-                pods::CreateRequest { manifest: manifest.to_string(), ..pods::CreateRequest::default() };
+            let container = serde_json::json!({"name": "app", "image": image});
+            let request = request::create_pod(&format!("waits-{number}"), container, &["regcred"]);
             async move { client.create_pod(request, CallOptions::default()).await.unwrap() }
         };
         tokio::join!(create(1), create(2), create(3), create(4), create(5));

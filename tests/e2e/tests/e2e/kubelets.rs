@@ -1,11 +1,11 @@
 //! Two kubelets for one machine, operating machines, and pulling through a container runtime.
 
-use pi_client::{CallOptions, secrets};
+use pi_client::CallOptions;
 use pi_dev::{Role, Spec, bin_dir};
-use pi_e2e::{Containerd, Pi, Supervised, US, eventually};
+use pi_e2e::kubelet::Fixture;
+use pi_e2e::process::await_logged;
+use pi_e2e::{Containerd, Pi, Supervised, US, eventually, request};
 use rustix::process::Signal;
-
-use super::kubelet::Fixture;
 
 /// The log message of a kubelet whose machine is held by another kubelet.
 const TAKEN: &str = "another pi-kubelet is already active for machine us-central1-1 in region us-central1";
@@ -28,13 +28,6 @@ impl SecondKubelet {
         Self { process, dir }
     }
 
-    async fn is_refused(&self) {
-        let look = || async { self.process.output().contains(TAKEN).then_some(()) };
-        if let Err(error) = eventually("the second kubelet is refused", look).await {
-            panic!("{error}: {}", self.process.output());
-        }
-    }
-
     /// Whether this kubelet has pulled any image.
     fn pulled(&self) -> bool {
         let images = std::fs::read_dir(self.dir.path().join("data/images"));
@@ -51,7 +44,7 @@ fn grace(spec: &mut Spec, grace_ms: u64) {
 async fn a_second_kubelet_is_refused_and_the_first_resumes_after_a_kill() {
     let mut fixture = Fixture::start_with("two", |spec| grace(spec, 3_600_000)).await;
     let second = SecondKubelet::start(&fixture);
-    second.is_refused().await;
+    second.process.await_logged(TAKEN).await;
     fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
     let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
     fixture.create_pod("first", "team/app", &["regcred"]).await;
@@ -78,9 +71,7 @@ async fn a_second_kubelet_takes_over_after_the_heartbeat_timeout() {
     assert!(second.pulled(), "the second kubelet took over");
 
     first.signal(Signal::CONT).unwrap();
-    let log = first.log();
-    let gives_way = || async { std::fs::read_to_string(&log).ok()?.contains(TAKEN).then_some(()) };
-    eventually("the first one gives way", gives_way).await.unwrap();
+    await_logged(first, TAKEN, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,11 +140,7 @@ async fn a_container_runtime_pulls_a_private_image_with_the_pods_secret() {
     assert!(message.contains(&cause), "{message}");
     assert_eq!(runtime.images().unwrap(), [""; 0]);
 
-    let request = secrets::UpdateRequest {
-        name: "regcred".to_owned(),
-        payload: Some(fixture.payload(&fixture.password)),
-        ..secrets::UpdateRequest::default()
-    };
+    let request = request::update("regcred", fixture.payload(&fixture.password));
     fixture.client.update(request, CallOptions::default()).await.unwrap();
     let pod = fixture.becomes("app", "ImagesPulled").await;
     let id = &pod.status.as_ref().unwrap().containers[0].image_id;

@@ -5,27 +5,22 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use pi_client::{CallOptions, secrets};
+use pi_client::CallOptions;
 use pi_dev::{Process, Role, bin_dir};
+use pi_e2e::command::{execute, output_of, program};
+use pi_e2e::process::{await_exit, await_logged};
+use pi_e2e::request::store;
 use pi_e2e::{
-    Load, TestCluster, US, await_caught_up, await_equal_replicas, channel, connector, eventually, one_region,
-    payload, pi_region, shared, tenant,
+    Load, TestCluster, US, assert_has, await_caught_up, await_equal_replicas, channel, eventually,
+    one_region, payload, pi_region, request, shared, tenant,
 };
-use pi_net::Connector;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-
-fn create(name: &str) -> secrets::CreateRequest {
-    secrets::CreateRequest {
-        name: name.to_owned(),
-        payload: payload("x"),
-        ..secrets::CreateRequest::default()
-    }
-}
 
 /// A server that is a direct child of the test, so that its exit code is available.
 struct ChildServer(std::process::Child);
@@ -34,8 +29,7 @@ impl ChildServer {
     /// Starts a process of the cluster again, as `pi-dev` does.
     fn start(cluster: &TestCluster, role: Role, region: &str, node: u64) -> Self {
         let process = cluster.process(role, region, node);
-        let program = bin_dir().unwrap().join(role.program());
-        let mut command = Command::new(program);
+        let mut command = program(role.program());
         if role == Role::Region {
             command.arg("serve");
         }
@@ -72,8 +66,8 @@ impl Drop for ChildServer {
 }
 
 /// Collects a process's health statuses until the connection closes.
-async fn health(connector: Connector, address: String) -> Vec<ServingStatus> {
-    let mut client = HealthClient::new(channel(connector, &address).await.unwrap());
+async fn health(channel: Channel) -> Vec<ServingStatus> {
+    let mut client = HealthClient::new(channel);
     let mut reported = Vec::new();
     let request = HealthCheckRequest { service: String::new() };
     let mut stream = client.watch(request).await.unwrap().into_inner();
@@ -83,8 +77,8 @@ async fn health(connector: Connector, address: String) -> Vec<ServingStatus> {
     reported
 }
 
-async fn is_serving(connector: Connector, address: &str) -> Option<()> {
-    let channel = channel(connector, address).await.ok()?;
+async fn is_serving(cluster: &TestCluster, address: &str) -> Option<()> {
+    let channel = channel(cluster, address).await.ok()?;
     let request = HealthCheckRequest { service: String::new() };
     let status = HealthClient::new(channel).check(request).await.ok()?.into_inner().status();
     (status == ServingStatus::Serving).then_some(())
@@ -116,7 +110,7 @@ async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
     nodes.sort_by_key(|(node, _)| *node != leader);
     for (node, mut own) in nodes {
         let address = cluster.process(Role::Region, US, node).address.clone();
-        let status = tokio::spawn(health(connector(&cluster).unwrap(), address));
+        let status = tokio::spawn(health(channel(&cluster, &address).await.unwrap()));
         load.progress(50).await.unwrap();
         let started = Instant::now();
         own.terminate();
@@ -126,15 +120,7 @@ async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
         cluster.start(Role::Region, US, node).unwrap();
         await_caught_up(&cluster, US, node).await.unwrap();
     }
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
-    println!(
-        "{} writes acknowledged, {} unknown outcomes retried; longest write gap {:.2?}",
-        history.acknowledged(),
-        history.unknown(),
-        history.longest_gap()
-    );
+    let history = load.verified(&cluster).await;
     assert_eq!(history.failed(), 0, "the client's retries hide every restart");
 }
 
@@ -145,11 +131,10 @@ async fn on_sigterm_a_gateway_reports_not_serving_and_exits_with_0() {
     let mut own = ChildServer::start(&cluster, Role::Gateway, "", 1);
     cluster.ready().await.unwrap();
     let client = cluster.client(&tenant("gateway"), US).await.unwrap();
-    client.create(create("one"), CallOptions::default()).await.unwrap();
+    store(&client, "one", payload("x")).await;
     let address = cluster.gateways()[0].clone();
-    let connector = connector(&cluster).unwrap();
-    let status = tokio::spawn(health(connector.clone(), address.clone()));
-    let serving = || is_serving(connector.clone(), &address);
+    let status = tokio::spawn(health(channel(&cluster, &address).await.unwrap()));
+    let serving = || is_serving(&cluster, &address);
     eventually("the gateway reports SERVING", serving).await.unwrap();
     let started = Instant::now();
     own.terminate();
@@ -170,9 +155,7 @@ async fn a_node_with_missing_or_foreign_data_refuses_to_start() {
     let refused = |node: &Process, words: &[&str]| {
         let ran = pi_region(node, &["serve"]);
         assert_eq!(ran.code, 1, "{ran:?}");
-        for word in words {
-            assert!(ran.err.contains(word), "expected {word:?} in: {ran:?}");
-        }
+        assert_has(&ran.err, words);
     };
     let kept = process.dir.join("kept");
     std::fs::rename(&data, &kept).unwrap();
@@ -207,21 +190,18 @@ async fn a_wiped_member_cannot_form_a_majority_that_lost_a_write() {
 
     // Only the leader and the node that will be wiped store this write.
     cluster.stop(Role::Region, US, lagging).await.unwrap();
-    client.create(create("kept"), CallOptions::default()).await.unwrap();
+    store(&client, "kept", payload("x")).await;
     cluster.kill(Role::Region, US, wiped).await.unwrap();
     let process = cluster.process(Role::Region, US, wiped);
     std::fs::remove_dir_all(process.dir.join("data")).unwrap();
-    let log = process.log();
-    let init = pi_region(process, &["init"]);
-    assert_eq!(init.code, 0, "{init:?}");
+    pi_region(process, &["init"]).succeeded();
     cluster.kill(Role::Region, US, leader).await.unwrap();
 
     // A majority runs, but neither of its nodes has the write.
     cluster.start(Role::Region, US, lagging).unwrap();
     cluster.start(Role::Region, US, wiped).unwrap();
     let refused = format!("node {wiped} became a member with store");
-    let reported = || async { std::fs::read_to_string(&log).ok().filter(|text| text.contains(&refused)) };
-    eventually("the wiped node logs the cause", reported).await.unwrap();
+    await_logged(cluster.process(Role::Region, US, wiped), &refused, 1).await;
     let rounds = 20;
     for _ in 0..rounds {
         let led = cluster.leader(US).await;
@@ -233,9 +213,8 @@ async fn a_wiped_member_cannot_form_a_majority_that_lost_a_write() {
     // Once the node with the write returns, the region serves it.
     cluster.start(Role::Region, US, leader).unwrap();
     cluster.await_leader(US).await.unwrap();
-    let access = secrets::AccessRequest { name: "kept".into(), ..secrets::AccessRequest::default() };
-    client.access(access, CallOptions::default()).await.unwrap();
-    client.create(create("more"), CallOptions::default()).await.unwrap();
+    client.access(request::access("kept"), CallOptions::default()).await.unwrap();
+    store(&client, "more", payload("x")).await;
     assert_ne!(cluster.leader(US).await, Some(wiped));
 }
 
@@ -262,7 +241,7 @@ async fn a_second_up_restarts_only_dead_processes() {
     let cluster = TestCluster::start("resume", one_region).await.unwrap();
     let dir = cluster.dir();
     let client = cluster.client(&tenant("resume"), US).await.unwrap();
-    client.create(create("kept"), CallOptions::default()).await.unwrap();
+    store(&client, "kept", payload("x")).await;
 
     let settled = || async {
         let all = processes(dir).await;
@@ -285,7 +264,7 @@ async fn a_second_up_restarts_only_dead_processes() {
     let dead = ["us-central1/2", "gateway/1"];
     for process in cluster.processes().iter().filter(|process| dead.contains(&process.name().as_str())) {
         process.signal(Signal::KILL).unwrap();
-        eventually("it is gone", || async { (!process.alive()).then_some(()) }).await.unwrap();
+        await_exit(process).await;
     }
     let between = processes(dir).await;
     assert_eq!(between.iter().filter(|p| p["pid"].is_null()).count(), 2);
@@ -303,7 +282,7 @@ async fn a_second_up_restarts_only_dead_processes() {
         assert_eq!(old["pid"] != new["pid"], died, "{old} {new}");
         assert_eq!(old["address"], new["address"]);
     }
-    let access = secrets::AccessRequest { name: "kept".to_owned(), ..secrets::AccessRequest::default() };
+    let access = request::access("kept");
     let read = client.access(access.clone(), CallOptions::default()).await.unwrap();
     assert_eq!(read.payload, payload("x"));
 
@@ -326,10 +305,9 @@ async fn pi_dev_ignores_write_errors_on_stdout() {
     let cluster = shared().await.unwrap();
     // Every write to `/dev/full` fails.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-    let mut status = Command::new(bin_dir().unwrap().join("pi-dev"));
+    let mut status = program("pi-dev");
     status.arg("status").arg("--dir").arg(&cluster.spec().dir).stdin(Stdio::null()).stdout(full);
-    let ran = tokio::task::spawn_blocking(move || status.output()).await.unwrap().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    output_of(status).await.unwrap().succeeded();
 }
 
 #[tokio::test]
@@ -358,10 +336,9 @@ async fn up_names_what_it_waits_for_and_prints_commands_that_work_when_pasted() 
 fn up_names_all_missing_programs_before_it_writes_anything() {
     let empty = tempfile::tempdir().unwrap();
     let dir = empty.path().join("cluster");
-    let mut up = Command::new(bin_dir().unwrap().join("pi-dev"));
-    let ran = up.args(["up", "--dir"]).arg(&dir).env("PI_BIN_DIR", empty.path()).output().unwrap();
-    let error = String::from_utf8_lossy(&ran.stderr);
-    assert_eq!(ran.status.code(), Some(1));
-    assert!(error.contains("--git URL pi-region pi-gateway pi-kubelet"), "{error}");
+    let mut up = program("pi-dev");
+    let ran = execute(up.args(["up", "--dir"]).arg(&dir).env("PI_BIN_DIR", empty.path()));
+    assert_eq!(ran.code, 1);
+    assert!(ran.err.contains("--git URL pi-region pi-gateway pi-kubelet"), "{ran:?}");
     assert!(!dir.exists());
 }

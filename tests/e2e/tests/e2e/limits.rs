@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use pi_client::{CallOptions, Client, Error, admin, reason, secrets};
 use pi_dev::Cluster;
-use pi_e2e::{US, await_equal_replicas, payload, shared, tenant};
+use pi_e2e::request::store;
+use pi_e2e::{US, await_equal_replicas, payload, request, shared, tenant};
 use tokio::task::JoinSet;
 use tonic::Code;
-
-fn create(name: String) -> secrets::CreateRequest {
-    secrets::CreateRequest { name, payload: payload("x"), ..secrets::CreateRequest::default() }
-}
 
 async fn client(cluster: &Cluster, endpoint: &str, tenant: &str) -> Client {
     cluster.client_through(vec![endpoint.to_owned()], tenant, US).await.unwrap()
@@ -22,8 +19,9 @@ async fn create_concurrently(clients: &[Client], count: usize) -> BTreeMap<Strin
     let mut creating = JoinSet::new();
     for (number, client) in clients.iter().cycle().take(count).enumerate() {
         let client = client.clone();
-        creating
-            .spawn(async move { client.create(create(format!("s-{number}")), CallOptions::default()).await });
+        creating.spawn(async move {
+            client.create(request::create(&format!("s-{number}"), payload("x")), CallOptions::default()).await
+        });
     }
     let mut outcomes = BTreeMap::new();
     for outcome in creating.join_all().await {
@@ -80,18 +78,15 @@ async fn an_operator_changes_a_quota_and_lowering_it_deletes_nothing() {
     };
     set(10).await;
     for number in 0..10 {
-        client.create(create(format!("s-{number}")), CallOptions::default()).await.unwrap();
+        store(&client, &format!("s-{number}"), payload("x")).await;
     }
     let lowered = set(3).await;
     assert_eq!((lowered.secrets_used, lowered.secrets_max), (10, 3));
     assert_eq!(count(&client).await.unwrap(), 10);
-    let error = client.create(create("one-more".to_owned()), CallOptions::default()).await.unwrap_err();
+    let error =
+        client.create(request::create("one-more", payload("x")), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::QUOTA_EXCEEDED), "{error}");
     // The quota does not apply to updates.
-    let update = secrets::UpdateRequest {
-        name: "s-0".to_owned(),
-        payload: Some(payload("y")),
-        ..secrets::UpdateRequest::default()
-    };
+    let update = request::update("s-0", payload("y"));
     assert!(client.update(update, CallOptions::default()).await.unwrap().changed);
 }

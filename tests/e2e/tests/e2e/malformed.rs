@@ -2,9 +2,10 @@
 //! servers must keep running.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use pi_client::{CallOptions, secrets};
 use pi_dev::Role;
+use pi_e2e::process::log_of;
 use pi_e2e::raw::{Answer, Call, Connection, End, frame};
+use pi_e2e::request::store;
 use pi_e2e::{EU, Shared, US, payload, shared, tenant};
 use prost::Message;
 use rand::rngs::StdRng;
@@ -82,17 +83,12 @@ fn assert_refusal(answer: &Answer, what: &str) {
 async fn assert_healthy(cluster: &Shared) {
     for process in cluster.processes() {
         assert!(process.alive(), "{} died; see {}", process.name(), process.log().display());
-        let log = std::fs::read_to_string(process.log()).unwrap();
+        let log = log_of(process);
         assert!(!log.contains("panicked"), "{} panicked; see {}", process.name(), process.log().display());
     }
     for region in [US, EU] {
         let client = cluster.client(&tenant("well"), region).await.unwrap();
-        let request = secrets::CreateRequest {
-            name: "well".to_owned(),
-            payload: payload("x"),
-            ..secrets::CreateRequest::default()
-        };
-        client.create(request, CallOptions::default()).await.unwrap();
+        store(&client, "well", payload("x")).await;
     }
 }
 

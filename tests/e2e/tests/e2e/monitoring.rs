@@ -2,73 +2,13 @@
 //! and the dashboard.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use pi_client::{CallOptions, reason, secrets};
-use pi_dev::{Process, Role, bin_dir};
-use pi_e2e::{TestCluster, US, eventually, one_region, payload, tenant};
-
-/// Status and body of a monitoring endpoint; `None` if the process does not respond.
-pub async fn get(process: &Process, path: &str) -> Option<(u16, String)> {
-    pi_e2e::get(&process.monitor()?, path).await
-}
-
-/// Waits until a process answers with this status and these words.
-pub async fn answers(process: &Process, path: &str, status: u16, words: &str) -> String {
-    let what = format!("{} answers {path} with {status} and {words:?}", process.name());
-    let fits =
-        || async { get(process, path).await.filter(|(code, text)| *code == status && text.contains(words)) };
-    eventually(&what, fits).await.unwrap().1
-}
-
-pub fn root() -> PathBuf {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    Path::new(&package).join("../..")
-}
-
-/// Reads a file relative to the workspace root.
-pub fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
-
-/// The reference's rows for metrics that start with `prefix`.
-fn reference(prefix: &str) -> BTreeSet<String> {
-    let page = read("docs/reference/metrics.md");
-    page.lines().filter(|line| line.starts_with(&format!("| `{prefix}"))).map(str::to_owned).collect()
-}
-
-/// Converts `/metrics` output to rows in the reference's format.
-fn rows(metrics: &str) -> BTreeSet<String> {
-    let about = |what: &str, name: &str| {
-        let line = metrics.lines().find_map(|line| line.strip_prefix(&format!("# {what} {name} ")));
-        line.unwrap_or("–").to_owned()
-    };
-    let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let row = |name: &str| {
-        let kind = about("TYPE", name);
-        let suffix = match kind.as_str() {
-            "counter" => "_total",
-            "info" => "_info",
-            _ => "",
-        };
-        format!("| `{name}{suffix}` | {kind} | {} | {} |", about("UNIT", name), about("HELP", name))
-    };
-    names.map(row).collect()
-}
-
-pub fn assert_matches_reference(metrics: &str, prefix: &str) {
-    let (metrics, listed) = (rows(metrics), reference(prefix));
-    let only = |these: &BTreeSet<String>, those: &BTreeSet<String>| {
-        these.difference(those).cloned().collect::<Vec<_>>().join("\n")
-    };
-    assert!(
-        metrics == listed && !metrics.is_empty(),
-        "docs/reference/metrics.md lacks:\n{}\nand has too much:\n{}",
-        only(&metrics, &listed),
-        only(&listed, &metrics)
-    );
-}
+use pi_client::{CallOptions, reason};
+use pi_dev::Role;
+use pi_e2e::command::{execute, program};
+use pi_e2e::files::read;
+use pi_e2e::monitoring::{answers, assert_matches_reference, reference, scrape};
+use pi_e2e::{TestCluster, US, assert_has, channel, eventually, one_region, payload, request, tenant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exported_metrics_match_the_reference_and_name_no_tenant() {
@@ -81,9 +21,7 @@ async fn exported_metrics_match_the_reference_and_name_no_tenant() {
     let client = cluster.client(&tenant, US).await.unwrap();
     let mut refused = None;
     for number in 0..9 {
-        let name = format!("s-{number}");
-        let request =
-            secrets::CreateRequest { name, payload: payload("x"), ..secrets::CreateRequest::default() };
+        let request = request::create(&format!("s-{number}"), payload("x"));
         refused = client.create(request, CallOptions::default()).await.err();
     }
     assert_eq!(
@@ -95,7 +33,7 @@ async fn exported_metrics_match_the_reference_and_name_no_tenant() {
     // Only the node that led at the time has counted the refusal.
     let counted = || async {
         for node in 1..=3 {
-            let (_, metrics) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
+            let (_, metrics) = scrape(cluster.process(Role::Region, US, node), "/metrics").await?;
             if metrics.contains("reason=\"QUOTA_EXCEEDED\"} 1\n") {
                 return Some(metrics);
             }
@@ -140,15 +78,11 @@ async fn exported_metrics_match_the_reference_and_name_no_tenant() {
 async fn monitoring_in_plain_http_is_refused_beyond_loopback() {
     let cluster = pi_e2e::shared().await.unwrap();
     let process = cluster.process(Role::Gateway, "", 1);
-    let mut gateway = Command::new(bin_dir().unwrap().join("pi-gateway"));
+    let mut gateway = program("pi-gateway");
     gateway.arg("--config").arg(process.config()).args(["--set", "monitor_listen=0.0.0.0:7104"]);
-    let output = gateway.output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{printed}");
-    assert!(
-        printed.contains("key `monitor_listen`: found 0.0.0.0:7104") && printed.contains("loopback"),
-        "{printed}"
-    );
+    let ran = execute(&mut gateway);
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert_has(&ran.err, &["key `monitor_listen`: found 0.0.0.0:7104", "loopback"]);
 }
 
 #[tokio::test]
@@ -162,7 +96,7 @@ async fn gateways_and_nodes_report_the_health_of_every_public_service() {
     );
     let cluster = pi_e2e::shared().await.unwrap();
     for process in [cluster.process(Role::Gateway, "", 1), cluster.process(Role::Region, US, 1)] {
-        let channel = pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &process.address).await.unwrap();
+        let channel = channel(&cluster, &process.address).await.unwrap();
         let mut health = HealthClient::new(channel);
         for service in services {
             let known = health.check(HealthCheckRequest { service: (*service).to_owned() }).await;

@@ -41,7 +41,7 @@ impl NameServers {
         options
             .extend(MACHINES.map(|machine| format!("--host-record={},{}", name(machine), address(machine))));
         let working = Supervised::start(&dir.join("dnsmasq.log"), Path::new("dnsmasq"), &options).unwrap();
-        eventually("dnsmasq starts", || async { working.output().find("started") }).await.unwrap();
+        working.await_logged("started").await;
 
         // The path may be a link into `/run`, which is empty in the sandbox.
         let resolv_conf = dir.join("resolv.conf");
@@ -75,9 +75,9 @@ async fn form(cluster: &mut Generated, nodes: &[u8]) -> Pi {
     }
     fs::write(cluster.file(), file).unwrap();
 
-    succeeded(cluster.generate(&["--new"]).await.unwrap());
+    cluster.generate(&["--new"]).await.unwrap().succeeded();
     for &machine in nodes.iter().chain(&[GATEWAY]) {
-        succeeded(cluster.install(machine, &cluster.path("hosts").join(name(machine)), &[]).await.unwrap());
+        cluster.install(machine, &cluster.path("hosts").join(name(machine)), &[]).await.unwrap().succeeded();
         cluster.start(machine).await.unwrap();
     }
     cluster.operator().ok(&["cluster", "form", "-f", &cluster.file()]).await;
@@ -86,11 +86,6 @@ async fn form(cluster: &mut Generated, nodes: &[u8]) -> Pi {
     let server = format!("--docker-server={REGISTRY}");
     tenant.ok(&["secret", "create", "a", &server, "--docker-username=bob", "--docker-password=pw"]).await;
     tenant
-}
-
-#[track_caller]
-fn succeeded(output: CommandOutput) {
-    assert_eq!(output.code, 0, "{output:#?}");
 }
 
 async fn get_login(tenant: &Pi) -> CommandOutput {

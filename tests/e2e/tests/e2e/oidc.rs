@@ -1,89 +1,12 @@
 //! Login with the tokens of a local issuer, which stands in for GitHub, GitLab and others.
 
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
-use std::process::Output;
-
-use pi_auth::Token;
 use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::WatchRequest;
-use pi_client::{CallOptions, Client, Credential, Error, KeyFile, reason};
-use pi_dev::{Role, Spec};
-use pi_e2e::{Issuer, Pi, TestCluster, US, eventually, one_region};
+use pi_client::{CallOptions, KeyFile, reason};
+use pi_dev::Role;
+use pi_e2e::tokens::{Job, cluster_with, log_in, send_once, token_client, trail};
+use pi_e2e::{Issuer, Pi, TestCluster, US, eventually};
 use serde_json::{Value, json};
-
-use super::restricted::run;
-
-/// A region of one node that trusts these issuers.
-pub async fn cluster_with(name: &str, issuers: &[String]) -> TestCluster {
-    let shape = |spec: &mut Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-        spec.region_settings.push(("issuers".to_owned(), format!("[{}]", issuers.join(","))));
-    };
-    TestCluster::start(name, shape).await.unwrap()
-}
-
-/// The text of the node's audit trail.
-pub fn trail(cluster: &TestCluster) -> String {
-    let files = std::fs::read_dir(cluster.process(Role::Region, US, 1).dir.join("data/audit")).unwrap();
-    let files =
-        files.map(|it| it.unwrap().path()).filter(|it| it.extension().is_some_and(|it| it == "jsonl"));
-    files.map(|file| std::fs::read_to_string(file).unwrap()).collect()
-}
-
-/// A credential of tenant acme that names an issuer.
-pub struct Job {
-    pub file: PathBuf,
-    pub audience: String,
-}
-
-impl Job {
-    pub async fn create(cluster: &TestCluster, name: &str, options: &str) -> Self {
-        let file = cluster.dir().join(format!("{name}.yaml"));
-        let line = format!("credential create {name} --tenant acme --output {} {options}", file.display());
-        let printed = run(&Pi::configured(cluster.dir()), &line, 0).await;
-        let audience = printed.split("the audience ").nth(1).unwrap().lines().next().unwrap().to_owned();
-
-        // As after a checkout.
-        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o666)).unwrap();
-        assert!(!std::fs::read_to_string(&file).unwrap().contains("secret"));
-        Self { file, audience }
-    }
-
-    pub fn access_key(&self) -> &str {
-        self.audience.rsplit('/').next().unwrap()
-    }
-
-    /// Options for signing a token of repository 1. `changes` replaces options or claims.
-    pub fn options(&self, changes: Value) -> Value {
-        let mut options = json!({"claims": {"aud": self.audience, "sub": "repo:acme/app", "repository_id": "1",
-            "repository": "acme/app", "run_id": "77", "check_run_id": "88"}});
-        for (name, value) in changes.as_object().unwrap() {
-            let is_option = ["by", "alg", "kid", "age", "life", "hang_once"].contains(&name.as_str());
-            let place = if is_option { &mut options } else { &mut options["claims"] };
-            place[name] = value.clone();
-        }
-        options
-    }
-
-    /// Runs a program with this credential's file and these variables.
-    pub async fn run(&self, line: &'static str, variables: Vec<(&'static str, String)>) -> Output {
-        let mut command = std::process::Command::new("/bin/sh");
-        command.args(["-c", line]).env_clear().env("PATH", pi_dev::bin_dir().unwrap());
-        let mut command = tokio::process::Command::from(command);
-        command.env("PI_CONFIG", &self.file).envs(variables).output().await.unwrap()
-    }
-}
-
-fn client(cluster: &TestCluster, credential: Credential) -> Client {
-    cluster.operator(US).unwrap().with_credential(credential)
-}
-
-pub async fn log_in(cluster: &TestCluster, token: String) -> Result<(), Error> {
-    let client = client(cluster, Credential::Token(Token::new(token).unwrap()));
-    client.get_caller(GetCallerRequest::default(), CallOptions::default()).await.map(drop)
-}
 
 async fn alarms(cluster: &TestCluster) -> String {
     Pi::configured(cluster.dir()).run(&["cluster", "status"]).await.unwrap().out
@@ -103,11 +26,10 @@ async fn a_job_finds_and_renews_its_token() {
             "secret create {name} -n dev --docker-server=r.example --docker-username=bob --docker-password=pw"
         )
     };
-    run(&admin, &store("db"), 0).await;
+    admin.line(&store("db"), 0).await;
     let job = Job::create(&cluster, "ci", BOUND).await;
     let pull = async |job: &Job, variables| {
-        let ran = job.run("echo r.example | docker-credential-pi get", variables).await;
-        String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
+        job.run("echo r.example | docker-credential-pi get", variables).await.printed()
     };
 
     // GitHub's service hangs once.
@@ -118,7 +40,7 @@ async fn a_job_finds_and_renews_its_token() {
         ("SSL_CERT_FILE", issuer.ca().display().to_string()),
     ];
     let whoami = job.run("pi auth whoami --request-timeout 30s", github.clone()).await;
-    assert!(String::from_utf8_lossy(&whoami.stdout).contains("repository=acme/app"), "{whoami:?}");
+    assert!(whoami.out.contains("repository=acme/app"), "{whoami:?}");
     assert!(pull(&job, github).await.contains(r#""Username":"bob""#));
     let record = trail(&cluster).lines().find(|it| it.contains("access_image")).unwrap().to_owned();
     assert!(record.contains(r#""repository":"acme/app""#) && record.contains(r#""job":"88""#), "{record}");
@@ -137,7 +59,7 @@ async fn a_job_finds_and_renews_its_token() {
     let var = |name: &str| (name == "PI_TOKEN_FILE").then(|| file.display().to_string());
     let config = pi_client::ConfigFile::load(&job.file, |_| None).unwrap();
     let settings = config.settings(&Default::default(), &var, pi_client::settings::Side::Tenant).unwrap();
-    let client = client(&cluster, settings.credential("").unwrap());
+    let client = cluster.operator(US).unwrap().with_credential(settings.credential("").unwrap());
     let mut watch = client.watch(WatchRequest::default(), CallOptions::default()).unwrap();
     watch.next().await.unwrap().unwrap();
     std::fs::write(&file, issuer.sign(&job.options(json!({}))) + "\n").unwrap();
@@ -147,13 +69,13 @@ async fn a_job_finds_and_renews_its_token() {
         drop(
             link.wait_for(|it| matches!(it, pi_client::Link::Down(cause) if cause.contains("expired"))).await,
         );
-        run(&admin, &store("later"), 0).await;
+        admin.line(&store("later"), 0).await;
     };
     let see =
         async { while watch.next().await.unwrap().unwrap().secret.is_none_or(|it| it.name != "later") {} };
     tokio::time::timeout(pi_e2e::PATIENCE, async { tokio::join!(change, see) }).await.unwrap();
 
-    run(&Pi::configured(cluster.dir()), &format!("credential disable {}", job.access_key()), 0).await;
+    Pi::configured(cluster.dir()).line(&format!("credential disable {}", job.access_key()), 0).await;
     while watch.next().await.unwrap().map_err(|error| assert!(error.to_string().contains("disabled"))).is_ok()
     {
     }
@@ -217,21 +139,15 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
         (json!({"repository_id": "2"}), "`repository_id` is \"2\"".to_owned()),
     ] {
         for line in ["pi secret list", "echo r.example | docker-credential-pi get"] {
-            let ran = job.run(line, vec![("PI_TOKEN", issuer.sign(&job.options(changes.clone())))]).await;
-            let error = String::from_utf8(ran.stderr).unwrap();
+            let error =
+                job.run(line, vec![("PI_TOKEN", issuer.sign(&job.options(changes.clone())))]).await.err;
             assert!(error.contains(&cause) && !error.contains("--access-key"), "{line}: {error}");
         }
     }
 
     // `pi` refuses to send such a token.
     let oversized = issuer.sign(&job.options(json!({"padding": "x".repeat(25_000)})));
-    let channel =
-        pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
-    let mut request = tonic::Request::new(GetCallerRequest { region: US.to_owned() });
-    request.metadata_mut().insert("authorization", format!("Bearer {oversized}").parse().unwrap());
-    let refused =
-        pi_client::admin::credentials_client::CredentialsClient::new(channel).get_caller(request).await;
-    assert!(refused.unwrap_err().message().contains("longer than 32768"));
+    assert!(send_once(&cluster, &oversized).await.unwrap_err().message().contains("longer than 32768"));
 
     for (options, code, cause) in [
         ("--issuer github", 2, "names the owner"),
@@ -241,18 +157,18 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
         ("--issuer gitlab --claim project_id=1", 1, "configured issuers: github"),
     ] {
         let printed =
-            run(&operator, &format!("credential create x --tenant acme --role pull {options}"), code).await;
+            operator.line(&format!("credential create x --tenant acme --role pull {options}"), code).await;
         assert!(printed.contains(cause), "{options}: {printed}");
     }
 
     // A cached token is not accepted by a credential that returns with other claims.
     let token = issuer.sign(&job.options(json!({})));
     log_in(&cluster, token.clone()).await.unwrap();
-    run(&operator, &format!("credential delete {}", job.access_key()), 0).await;
+    operator.line(&format!("credential delete {}", job.access_key()), 0).await;
     let text = std::fs::read_to_string(&job.file).unwrap().replace("repository_id", "repository_owner_id");
     assert!(KeyFile::parse(&text).is_ok());
     std::fs::write(&job.file, text).unwrap();
-    run(&operator, &format!("credential create --resume {}", job.file.display()), 0).await;
+    operator.line(&format!("credential create --resume {}", job.file.display()), 0).await;
     assert!(log_in(&cluster, token).await.unwrap_err().to_string().contains("`repository_owner_id`"));
 }
 
@@ -303,7 +219,7 @@ async fn key_rotation_needs_no_action_and_an_outage_raises_only_an_alarm() {
 
     age(2);
     restart(&mut cluster).await;
-    let client = client(&cluster, Credential::Token(Token::new(token("rsa2")).unwrap()));
+    let client = token_client(&cluster, US, &token("rsa2"));
     let refused = || async {
         let briefly =
             CallOptions { deadline: Some(std::time::Duration::from_millis(400)), ..CallOptions::default() };

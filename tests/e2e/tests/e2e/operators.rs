@@ -1,9 +1,8 @@
 //! Removing a region's last operator requires `--force`, and the configuration can add a new one.
 
 use pi_dev::Role;
-use pi_e2e::{Pi, TestCluster, US, eventually, one_region};
-
-use super::signals::edit;
+use pi_e2e::process::edit;
+use pi_e2e::{Pi, TestCluster, US, one_region};
 
 #[tokio::test]
 async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
@@ -41,6 +40,5 @@ async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
         cluster.start(Role::Region, US, node).unwrap();
     }
     pi.ok(&["config", "set-credentials", "operator", "--from-file", &rescue]).await;
-    let enabled = || async { pi.run(&["credential", "enable", last]).await.ok().filter(|ran| ran.code == 0) };
-    eventually("the new operator enables the old one", enabled).await.unwrap();
+    pi.eventually_ok(&["credential", "enable", last]).await;
 }

@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use pi_dev::bin_dir;
+use pi_e2e::command::program;
+use pi_e2e::mask::replace_pattern;
 use tempfile::TempDir;
 
 use self::cases::{COMPANIONS, EXCUSED, FILES, LINES, VALUES};
 use self::recorder::{Recorder, identity};
-use crate::command_lines::mask::replace_pattern;
 
 #[test]
 fn every_option_takes_effect_is_refused_or_is_reported_as_unused() {
@@ -158,7 +158,7 @@ impl Bench {
             fs::set_permissions(home.join(name), fs::Permissions::from_mode(0o600)).unwrap();
         }
 
-        let mut pi = Command::new(bin_dir().unwrap().join("pi"));
+        let mut pi = program("pi");
         pi.args(self.filled(line).split_whitespace()).current_dir(&home).stdin(Stdio::null());
         pi.env_clear().env("HOME", &home).env("DOCKER_CONFIG", &home).env("PI_CONFIG", "config");
 

@@ -7,7 +7,6 @@ mod outages;
 mod stand_ins;
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,9 +14,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_client::{CallOptions, Client, secrets};
+use pi_client::{CallOptions, Client};
 use pi_dev::{Role, bin_dir};
-use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, shared, tenant};
+use pi_e2e::command::{path_with_programs, with_input};
+use pi_e2e::request::{provider_request, store};
+use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, request, shared, tenant};
 use pi_types::docker_config::Keyring;
 use pi_types::document::Node;
 use serde::Deserialize;
@@ -70,27 +71,10 @@ impl Machine {
 
     /// Runs a program in the machine's environment, on a blocking thread.
     async fn run(&self, words: &[&str], input: &str) -> CommandOutput {
-        let own = bin_dir().unwrap();
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let path = std::env::join_paths([own].into_iter().chain(std::env::split_paths(&path))).unwrap();
         let mut command = Command::new(words[0]);
-        command.args(&words[1..]).env_clear().env("PATH", path).env("HOME", self.home.path());
+        command.args(&words[1..]).env_clear().env("PATH", path_with_programs()).env("HOME", self.home.path());
         command.env("XDG_RUNTIME_DIR", self.home.path()).envs(self.env.clone()).current_dir(self.home.path());
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let input = input.to_owned();
-        let output = tokio::task::spawn_blocking(move || {
-            let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-            // A program that rejects its arguments exits without reading stdin.
-            _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-            child.wait_with_output().unwrap()
-        });
-        let output = output.await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        let ran = CommandOutput {
-            code: output.status.code().unwrap_or(-1),
-            out: text(output.stdout),
-            err: text(output.stderr),
-        };
+        let ran = with_input(command, input).await;
         assert!(!ran.err.contains(canary::PASSWORD), "{words:?} shows a password: {}", ran.err);
         ran
     }
@@ -115,13 +99,8 @@ impl Machine {
 
     async fn ask_provider(&self, args: &[&str], image: &str) -> Answer {
         let words = [&["pi-credential-provider"][..], args].concat();
-        Answer::decode(&self.ok(&words, &request(image)).await, image)
+        Answer::decode(&self.ok(&words, &provider_request(image)).await, image)
     }
-}
-
-fn request(image: &str) -> String {
-    json!({"kind": "CredentialProviderRequest", "apiVersion": "credentialprovider.kubelet.k8s.io/v1", "image": image})
-        .to_string()
 }
 
 /// A provider response, decoded as strictly as Kubernetes does: unknown or miscased fields fail.
@@ -189,17 +168,8 @@ fn payload(logins: &[(&str, &str)]) -> Vec<u8> {
     json!({ "auths": auths }).to_string().into_bytes()
 }
 
-async fn create(client: &Client, name: &str, payload: Vec<u8>) {
-    let request =
-        secrets::CreateRequest { name: name.to_owned(), payload, ..secrets::CreateRequest::default() };
-    client.create(request, CallOptions::default()).await.unwrap();
-}
-
 async fn update(client: &Client, name: &str, payload: Vec<u8>) {
-    let payload = Some(payload);
-    let request =
-        secrets::UpdateRequest { name: name.to_owned(), payload, ..secrets::UpdateRequest::default() };
-    client.update(request, CallOptions::default()).await.unwrap();
+    client.update(request::update(name, payload), CallOptions::default()).await.unwrap();
 }
 
 /// Whether a Docker engine is running. `cargo xtask setup` installs the other programs.
@@ -219,7 +189,7 @@ async fn skopeo_podman_and_docker_pull_with_the_current_password() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("plugins");
     let client = cluster.client(&tenant, US).await.unwrap();
-    create(&client, "regcred", registry.payload(USER, &first)).await;
+    store(&client, "regcred", registry.payload(USER, &first)).await;
 
     let machine = Machine::with(&cluster, &tenant, "pull").await;
     let pi = Pi::of(&cluster, &tenant).await.unwrap();
@@ -275,9 +245,9 @@ async fn docker_build_and_login_use_pi_as_their_store() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("build");
     let client = cluster.client(&tenant, US).await.unwrap();
-    create(&client, "regcred", payload(&[(registry.address(), &secret), ("*.example.com", "x")])).await;
-    create(&client, "one", payload(&[("two.example.net", "1")])).await;
-    create(&client, "other", payload(&[("two.example.net", "2")])).await;
+    store(&client, "regcred", payload(&[(registry.address(), &secret), ("*.example.com", "x")])).await;
+    store(&client, "one", payload(&[("two.example.net", "1")])).await;
+    store(&client, "other", payload(&[("two.example.net", "2")])).await;
 
     let mut machine = Machine::with(&cluster, &tenant, "read,write,access").await;
     machine.write(".docker/config.json", r#"{"credsStore": "pi"}"#);
@@ -333,7 +303,7 @@ async fn provider_responses_are_valid_and_never_cached_past_expiry() {
         ("ended.example.com:5000", &ended),
         ("lasting.example.com", &lasting),
     ];
-    create(&client, "all", payload(&logins)).await;
+    store(&client, "all", payload(&logins)).await;
     let machine = Machine::with(&cluster, &tenant, "pull").await;
     for (image, expected) in [
         ("r.example.com/other/app", &whole),
@@ -392,7 +362,7 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     let client = cluster.client(&tenant, US).await.unwrap();
     let secret = password("fault");
     for name in ["one", "two"] {
-        create(&client, name, payload(&[("r.example.com", &format!("{secret}{name}"))])).await;
+        store(&client, name, payload(&[("r.example.com", &format!("{secret}{name}"))])).await;
     }
     let mut machine = Machine::with(&cluster, &tenant, "pull").await;
     let get: &[&str] = &["docker-credential-pi", "get"];
@@ -414,8 +384,12 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
             "Set PI_LOGIN_SECRET",
         ),
         (provider, "", "expected a JSON CredentialProviderRequest"),
-        (provider, &request("r.example.com/a").replace("/v1\"", "/v1alpha1\""), "Set this apiVersion"),
-        (provider, &request("r.example.com/A B"), "must be an image name"),
+        (
+            provider,
+            &provider_request("r.example.com/a").replace("/v1\"", "/v1alpha1\""),
+            "Set this apiVersion",
+        ),
+        (provider, &provider_request("r.example.com/A B"), "must be an image name"),
         (&["pi-credential-provider", "--cash=1"], "", "unknown option --cash"),
     ];
     for (words, input, expected) in faults {
@@ -441,12 +415,13 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     assert_eq!(ended.status.code(), Some(1), "{ended:?}");
     assert!(String::from_utf8_lossy(&ended.stderr).contains("timed out after 4 s"), "{ended:?}");
 
+    let lookups = [(get, "r.example.com".to_owned()), (provider, provider_request("r.example.com/a"))];
     let credential = machine.at("credential.yaml");
     let key = &machine.access_key();
     let operator = Pi::configured(cluster.dir());
     operator.ok(&["credential", "disable", key]).await;
-    for (words, input) in [(get, "r.example.com".to_owned()), (provider, request("r.example.com/a"))] {
-        let printed = machine.fault(words, &input).await;
+    for (words, input) in &lookups {
+        let printed = machine.fault(words, input).await;
         assert!(printed.contains("this credential is disabled: use another one"), "{printed}");
     }
     operator.ok(&["credential", "enable", key]).await;
@@ -454,8 +429,8 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     for node in cluster.nodes(US) {
         cluster.kill(Role::Region, US, node).await.unwrap();
     }
-    for (words, input) in [(get, "r.example.com".to_owned()), (provider, request("r.example.com/a"))] {
-        let printed = machine.fault(words, &input).await;
+    for (words, input) in &lookups {
+        let printed = machine.fault(words, input).await;
         assert!(
             printed.contains("region us-central1 is down") && printed.contains("pi region list"),
             "{printed}"

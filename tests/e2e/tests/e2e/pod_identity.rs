@@ -1,9 +1,9 @@
 //! A real kubelet passes each pod's token, and Pi answers from that pod's namespace alone.
 
+use pi_e2e::command::execute;
+use pi_e2e::files::write_in;
+use pi_e2e::tokens::{Job, cluster_with, trail};
 use pi_e2e::{ControlPlane, CredentialProvider, KubeNode, Pi, Registry, eventually, in_sandbox};
-
-use super::oidc::{Job, cluster_with, trail};
-use super::restricted::run;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_pulls_with_the_secrets_of_its_own_namespace_only() {
@@ -12,10 +12,7 @@ async fn a_pod_pulls_with_the_secrets_of_its_own_namespace_only() {
         for namespace in ["dev", "other"] {
             kubernetes.create_namespace(namespace, &[]).await.unwrap();
         }
-        let write = |name: &str, text: &str| {
-            std::fs::write(dir.path().join(name), text).unwrap();
-            dir.path().join(name)
-        };
+        let write = |name: &str, text: &str| write_in(dir.path(), name, text);
 
         // The API server shows its keys only to its own accounts.
         let reader = write("reader", &kubernetes.token("default", "default", &[], 3_600).await.unwrap());
@@ -29,16 +26,16 @@ async fn a_pod_pulls_with_the_secrets_of_its_own_namespace_only() {
         let admin = Pi::of(&cluster, "acme").await.unwrap();
         let login =
             format!("--docker-server={} --docker-username=bob --docker-password=right", registry.address());
-        run(&admin, &format!("secret create regcred -n dev {login}"), 0).await;
+        admin.line(&format!("secret create regcred -n dev {login}"), 0).await;
         let pods = Job::create(&cluster, "pods", "--role pull --issuer k8s --namespace-from-token").await;
 
         let file = pods.file.to_str().unwrap();
         let rbac =
             write("rbac.yaml", &admin.ok(&["integrate", "kubelet", "--pods", file, "--rbac"]).await.out);
-        assert_eq!(kubernetes.kubectl(&["apply", "-f", rbac.to_str().unwrap()]).await.unwrap().code, 0);
+        assert_eq!(kubernetes.kubectl(&["apply", "-f", &rbac]).await.unwrap().code, 0);
         let printed = admin.ok(&["integrate", "kubelet", "--pods", file]).await.out;
         let config = write("provider.yaml", &printed.replace("/etc/pi/config", file));
-        let provider = CredentialProvider { config, bin_dir: pi_dev::bin_dir().unwrap() };
+        let provider = CredentialProvider { config: config.into(), bin_dir: pi_dev::bin_dir().unwrap() };
         let node = KubeNode::start(sandbox, &kubernetes, Some(&provider)).await.unwrap();
         node.containerd().trust(&registry).unwrap();
 
@@ -71,7 +68,7 @@ async fn a_pod_pulls_with_the_secrets_of_its_own_namespace_only() {
             .env("PATH", &provider.bin_dir)
             .env("PI_CONFIG", file)
             .env("PI_TOKEN_FILE", write("token", &token));
-        let denied = String::from_utf8(helper.output().unwrap().stderr).unwrap();
+        let denied = execute(&mut helper).err;
         assert!(
             denied.contains("cannot use namespace dev") && denied.contains("limited to other"),
             "{denied}"

@@ -2,22 +2,8 @@
 
 use pi_client::pods::watch_response::Kind;
 use pi_client::{CallOptions, Error, pods, reason};
-use pi_e2e::{Pi, US, shared, tenant};
-
-/// Word for word from the specification.
-pub const EXAMPLE: &str = "\
-apiVersion: v1
-kind: Pod
-metadata:
-  name: foo
-  namespace: awesomeapps
-spec:
-  containers:
-    - name: foo
-      image: janedoe/awesomeapp:v1
-  imagePullSecrets:
-    - name: myregistrykey
-";
+use pi_e2e::kubelet::EXAMPLE_POD;
+use pi_e2e::{Pi, US, assert_has, shared, tenant};
 
 #[tokio::test]
 async fn the_specifications_manifest_is_accepted_and_shown_in_every_format() {
@@ -25,7 +11,7 @@ async fn the_specifications_manifest_is_accepted_and_shown_in_every_format() {
     let pi = Pi::of(&cluster, &tenant("pods")).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pod.yaml");
-    std::fs::write(&file, EXAMPLE).unwrap();
+    std::fs::write(&file, EXAMPLE_POD).unwrap();
     let file = file.to_str().unwrap();
 
     assert_eq!(
@@ -47,18 +33,17 @@ async fn the_specifications_manifest_is_accepted_and_shown_in_every_format() {
     assert!(wide.contains("awesomeapps") && wide.contains("myregistrykey"), "{wide}");
     assert_eq!(pi.ok(&["pod", "get", "-n", "awesomeapps", "-o", "name"]).await.out, "pod/foo\n");
     let yaml = pi.ok(&["pod", "get", "foo", "-n", "awesomeapps", "-o", "yaml"]).await.out;
-    for line in [
-        "  namespace: awesomeapps\n",
-        "  - image: janedoe/awesomeapp:v1\n",
-        "  - name: myregistrykey\n",
-        "  phase: Pending\n",
-    ] {
-        assert!(yaml.contains(line), "{line}: {yaml}");
-    }
+    assert_has(
+        &yaml,
+        &[
+            "  namespace: awesomeapps\n",
+            "  - image: janedoe/awesomeapp:v1\n",
+            "  - name: myregistrykey\n",
+            "  phase: Pending\n",
+        ],
+    );
     let text = pi.ok(&["describe", "pods", "foo", "-n", "awesomeapps"]).await.out;
-    for part in ["Name:               foo\n", "Image Pull Secrets: myregistrykey\n", "PodScheduled"] {
-        assert!(text.contains(part), "{part}: {text}");
-    }
+    assert_has(&text, &["Name:               foo\n", "Image Pull Secrets: myregistrykey\n", "PodScheduled"]);
     let info = pi.ok(&["info"]).await.out;
     assert!(info.contains("Resources:  pod: 1/20, secret: 0/8"), "{info}");
     let watched = pi.ok(&["pod", "watch", "-A", "--once", "-o", "name"]).await.out;
@@ -87,8 +72,7 @@ async fn pods_are_created_from_options_and_deleted_together_with_secrets() {
         "x",
     ];
     assert_eq!(pi.ok(&create).await.out, "pod/job created\n");
-    let json = pi.ok(&["get", "pods", "job", "-o", "json"]).await.out;
-    let pod: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let pod = pi.json(&["get", "pods", "job"]).await;
     assert_eq!(pod["spec"]["imagePullSecrets"], serde_json::json!([{"name": "a"}, {"name": "b"}]));
     assert_eq!(pod["spec"]["containers"][0]["command"], serde_json::json!(["sh", "-c", "x"]));
     pi.ok(&["create", "pod", "second", "--image=b"]).await;

@@ -3,6 +3,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use pi_e2e::files::write_in;
+use pi_e2e::request::secret_manifest;
 use pi_e2e::{CommandOutput, EU, Pi, Registry, US, canary, shared, tenant};
 use serde_json::json;
 
@@ -23,16 +25,11 @@ impl Site {
     }
 
     fn file(&self, name: &str, content: impl AsRef<[u8]>) -> String {
-        let path = self.dir.path().join(name);
-        std::fs::write(&path, content).unwrap();
-        path.display().to_string()
+        write_in(self.dir.path(), name, content)
     }
 
     fn manifest(&self, name: &str, password: &str) -> String {
-        let data = STANDARD.encode(self.registry.payload("bob", password));
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
-            "type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": data}});
-        secret.to_string()
+        secret_manifest(name, &self.registry.payload("bob", password)).to_string()
     }
 
     /// Runs a command line with `--verify` in both regions.

@@ -1,12 +1,12 @@
 //! Checks the effects of `pi` commands on a real cluster. `crates/cli` tests output and options.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pi_client::{CallOptions, secrets};
-use pi_e2e::{EU, Pi, US, shared, tenant};
+use pi_client::CallOptions;
+use pi_e2e::files::read;
+use pi_e2e::{CommandOutput, EU, Pi, US, request, shared, tenant};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -24,9 +24,8 @@ fn stored_by(kubectl_json: &str) -> Vec<u8> {
 
 /// Runs kubectl and returns its output; `None` if it is not installed.
 fn kubectl(args: &[&str]) -> Option<String> {
-    let output = Command::new("/usr/bin/kubectl").args(args).stdin(Stdio::null()).output().ok()?;
-    assert!(output.status.success(), "kubectl: {}", String::from_utf8_lossy(&output.stderr));
-    Some(String::from_utf8(output.stdout).unwrap())
+    let output = Command::new("/usr/bin/kubectl").args(args).output().ok()?;
+    Some(CommandOutput::from(output).succeeded())
 }
 
 #[tokio::test]
@@ -39,18 +38,15 @@ async fn the_specified_command_stores_byte_for_byte_what_kubectl_stores() {
     assert_eq!(ran.out, "secret/my-secret created\n");
 
     let client = cluster.client(&tenant, US).await.unwrap();
-    let request =
-        secrets::AccessRequest { name: "my-secret".to_owned(), ..secrets::AccessRequest::default() };
-    let read = client.access(request, CallOptions::default()).await.unwrap().payload;
+    let request = request::access("my-secret");
+    let stored = client.access(request, CallOptions::default()).await.unwrap().payload;
 
-    let recorded = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))
-        .join("../../crates/cli/tests/cli/kubectl/specification_json.out");
-    assert_eq!(read, stored_by(&std::fs::read_to_string(recorded).unwrap()));
+    assert_eq!(stored, stored_by(&read("crates/cli/tests/cli/kubectl/specification_json.out")));
 
     let subcommand = ["create", "secret", "docker-registry"];
     let shown = ["--dry-run=client", "-o", "json"];
     match kubectl(&[&subcommand[..], &args[2..], &shown[..]].concat()) {
-        Some(printed) => assert_eq!(read, stored_by(&printed)),
+        Some(printed) => assert_eq!(stored, stored_by(&printed)),
         None => pi_test_report::skip("/usr/bin/kubectl is missing, so only its recorded output was compared"),
     }
 }
@@ -64,8 +60,7 @@ async fn pi_creates_gets_lists_describes_updates_and_deletes_in_both_spellings()
     let published = ["create", "secret", "docker-registry", "two", "-n", "prod", "-r", US];
     assert_eq!(pi.ok(&[&published[..], &credential].concat()).await.out, "secret/two created\n");
 
-    let listed = pi.ok(&["get", "secrets", "-A", "-o", "json"]).await.out;
-    let listed: Value = serde_json::from_str(&listed).unwrap();
+    let listed = pi.json(&["get", "secrets", "-A"]).await;
     let names: Vec<&str> =
         listed["items"].as_array().unwrap().iter().map(|s| s["metadata"]["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["one", "two"]);

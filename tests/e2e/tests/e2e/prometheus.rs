@@ -6,12 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use pi_client::{CallOptions, Client, secrets};
-use pi_dev::{Process, Role, Spec, bin_dir};
-use pi_e2e::{Prometheus, Series, TestCluster, US, eventually, one_region, payload};
+use pi_dev::{Process, Role, Spec};
+use pi_e2e::command::{program, succeed};
+use pi_e2e::files::{read, root};
+use pi_e2e::kubelet::Fixture;
+use pi_e2e::{Prometheus, Series, TestCluster, US, eventually, one_region, payload, request};
 use serde_json::Value;
-
-use super::kubelet::Fixture;
-use super::monitoring::{read, root};
 
 /// Values for Grafana's variables. The rate interval is longer than the test.
 const VARIABLES: [(&str, &str); 2] = [("$__rate_interval", "5m"), ("$region", ".*")];
@@ -61,11 +61,7 @@ fn panels() -> Vec<(String, String, String)> {
 /// Sends one valid and one invalid request.
 async fn send_requests(client: &Client) {
     for name in ["used", "Not A Name"] {
-        let request = secrets::CreateRequest {
-            name: name.to_owned(),
-            payload: payload("x"),
-            ..secrets::CreateRequest::default()
-        };
+        let request = request::create(name, payload("x"));
         // Any outcome produces metrics.
         _ = client.create(request, CallOptions::default()).await;
     }
@@ -99,14 +95,8 @@ fn make_certificates(dir: &Path) {
         "cert monitor --name m1 --ca . --out .",
         "cert scraper --name prometheus --ca . --out .",
     ] {
-        run(&bin_dir().unwrap().join("pi-region"), line, dir);
+        succeed(program("pi-region").args(line.split(' ')).current_dir(dir));
     }
-}
-
-fn run(program: &Path, line: &str, dir: &Path) {
-    let output = Command::new(program).args(line.split(' ')).current_dir(dir).output().unwrap();
-    let printed = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&printed));
 }
 
 /// The configuration of a central Prometheus whose certificates are in `dir`.
@@ -280,7 +270,7 @@ fn every_alert_fires_when_it_should_and_names_the_next_command() {
         "check config --syntax-only prometheus-central.yml",
         "test rules alerts.test.yml alerts-central.test.yml",
     ] {
-        run(Path::new("promtool"), line, &root().join("deploy/prometheus"));
+        succeed(Command::new("promtool").args(line.split(' ')).current_dir(root().join("deploy/prometheus")));
     }
     for stem in ["deploy/prometheus/alerts", "deploy/prometheus/alerts-central"] {
         let (alerts, tests) = (read(&format!("{stem}.yml")), read(&format!("{stem}.test.yml")));

@@ -11,13 +11,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt as _;
 use pi_e2e::Registry;
+use pi_e2e::kubelet::{Fixture, USER, events};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
 
-use super::kubelet::Fixture;
-
-const USER: &str = "bob";
 const TOKEN_LIFE: Duration = Duration::from_secs(2);
 /// The proxy closes the connection after this many bytes of a body.
 const CUT: usize = 60_000;
@@ -134,8 +132,7 @@ async fn short_tokens_broken_connections_and_a_busy_registry_fail_no_pull() {
         pod = pulls => pod,
         () = proxy.serve(listener) => panic!("the proxy stopped"),
     };
-    let events: Vec<&str> = pod.events.iter().map(|it| it.reason.as_str()).collect();
-    assert_eq!(events, ["Scheduled", "Pulling", "Pulled"]);
+    assert_eq!(events(&pod), ["Scheduled", "Pulling", "Pulled"]);
     let counts = [&proxy.tokens, &proxy.busy, &proxy.cuts].map(|it| it.load(Ordering::Relaxed));
     println!("{counts:?} tokens, answers of 503 and broken connections");
     assert!(counts[0] >= 2 && counts[1] >= 2 && counts[2] >= 4, "{counts:?}");

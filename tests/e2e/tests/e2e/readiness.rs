@@ -5,19 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use pi_auth::pki::{Ca, Validity, issue};
 use pi_dev::Role;
-use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region, pi_region};
-use serde_json::Value;
-
-use super::monitoring::answers;
-use super::scale::{finish, healthy, status};
-use super::signals::reload;
-
-/// Waits until `pi cluster status` shows this alarm of a node (0: of the region), and returns it.
-pub async fn alarm(pi: &Pi, name: &str, node: u64) -> Value {
-    let is_it = |alarm: &&Value| alarm["name"] == name && alarm["node"] == node;
-    let raised = || async { status(pi).await.0["alarms"].as_array()?.iter().find(is_it).cloned() };
-    eventually(&format!("the alarm {name} of node {node}"), raised).await.unwrap()
-}
+use pi_e2e::monitoring::answers;
+use pi_e2e::process::reload;
+use pi_e2e::status::{alarm, healthy};
+use pi_e2e::{Load, Pi, TestCluster, US, one_region, pi_region};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_removed_and_isolated_nodes_are_not_ready() {
@@ -32,7 +23,7 @@ async fn drained_removed_and_isolated_nodes_are_not_ready() {
     assert_eq!(pi.ok(&["cluster", "undrain", "1", "-r", US]).await.out, "node/1 undrained\n");
     answers(&one, "/readyz", 200, "ready").await;
     pi.transfer_leader(1).await;
-    finish("drain and undrain", load).await;
+    load.finish("drain and undrain").await;
 
     pi.ok(&["cluster", "remove-node", "3", "-r", US]).await;
     answers(&three, "/readyz", 503, "[-] member: the node was removed").await;

@@ -10,15 +10,14 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, eventually, tenant};
+use pi_e2e::command::{execute, program, succeed};
+use pi_e2e::files::root;
+use pi_e2e::released::Directories;
+use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, tenant};
 use serde_json::{Value, json};
 
-use crate::released::directories::Directories;
-
-/// Relative to this package, like [`BACKUP`].
-const CHART: &str = "../../deploy/helm/pi-secrets";
 /// A backup of region `us-central1` of the cluster `pi-dev`.
-const BACKUP: &str = "fixtures/0.3.0/us-central1.pibackup";
+const BACKUP: &str = "tests/e2e/fixtures/0.3.0/us-central1.pibackup";
 
 /// A generated region whose Secrets are in a namespace of its own.
 struct Release {
@@ -56,21 +55,20 @@ impl Release {
 
     async fn generate(&self, options: &[&str]) -> String {
         let generated =
-            pi_region().args(["generate", &self.path("cluster.toml")]).args(options).output().unwrap();
-        assert!(generated.status.success(), "{generated:?}");
+            succeed(program("pi-region").args(["generate", &self.path("cluster.toml")]).args(options));
         self.apply(&self.path("us-central1/secrets.yaml"), "--dry-run=none").await;
-        String::from_utf8(generated.stdout).unwrap()
+        generated
     }
 
     /// PodSecurity only warns of a controller whose pods it would refuse.
     async fn apply(&self, file: &str, dry_run: &str) {
         let apply = ["apply", "--server-side", "--warnings-as-errors", dry_run, "-f", file];
-        succeeded(self.kube.kubectl(&apply).await.unwrap());
+        self.kube.kubectl(&apply).await.unwrap().succeeded();
     }
 
     async fn helm(&self, verb: &str, options: &[&str]) -> CommandOutput {
         let values = self.path("us-central1/values.yaml");
-        let chart = in_package(CHART);
+        let chart = chart();
         let usual = [verb, "pi", &chart, "-n", &self.namespace, "-f", &values, "--set=image=localhost/pi:1"];
         self.kube.helm(&[&usual, options].concat()).await.unwrap()
     }
@@ -116,18 +114,8 @@ impl Release {
     }
 }
 
-fn in_package(path: &str) -> String {
-    format!("{}/{path}", std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it"))
-}
-
-fn pi_region() -> Command {
-    Command::new(pi_dev::bin_dir().unwrap().join("pi-region"))
-}
-
-#[track_caller]
-fn succeeded(ran: CommandOutput) -> String {
-    assert_eq!(ran.code, 0, "{ran:?}");
-    ran.out
+fn chart() -> String {
+    root().join("deploy/helm/pi-secrets").display().to_string()
 }
 
 fn decoded(secret: &Value) -> Vec<(String, Vec<u8>)> {
@@ -143,15 +131,16 @@ async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
 
     let mut rendered = String::new();
     for options in [&[][..], &["--set=hold={10}", "--set=gateway.service.type=ClusterIP"]] {
-        rendered = succeeded(release.helm("template", options).await);
+        rendered = release.helm("template", options).await.succeeded();
         fs::write(release.path("rendered.yaml"), &rendered).unwrap();
         release.apply(&release.path("rendered.yaml"), "--dry-run=server").await;
     }
     assert_eq!(rendered.matches("[pi-region, pod, hold]").count(), 1);
     assert!(!rendered.contains("app: pi-rollout"), "a Job would change a region that is being restored");
 
-    succeeded(release.helm("install", &[]).await);
-    let stored = succeeded(release.kube.helm(&["get", "all", "pi", "-n", &release.namespace]).await.unwrap());
+    release.helm("install", &[]).await.succeeded();
+    let stored =
+        release.kube.helm(&["get", "all", "pi", "-n", &release.namespace]).await.unwrap().succeeded();
     let ca_key = fs::read(release.path("keys/ca/ca.key")).unwrap();
     for (name, content) in secrets.as_array().unwrap().iter().flat_map(decoded) {
         let text = String::from_utf8(content.clone()).unwrap();
@@ -160,14 +149,14 @@ async fn the_regions_chart_is_restricted_and_no_key_passes_through_helm() {
         assert!(content != ca_key, "{name} is the CA's key");
     }
 
-    succeeded(release.kube.helm(&["uninstall", "pi", "-n", &release.namespace]).await.unwrap());
+    release.kube.helm(&["uninstall", "pi", "-n", &release.namespace]).await.unwrap().succeeded();
     assert_eq!(release.get("api/v1", "secrets").await["items"], secrets);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateways_can_stay_on_the_old_image_while_the_nodes_are_upgraded() {
     let Some(release) = Release::new().await else { return };
-    succeeded(release.helm("install", &["--set=gateway.image=localhost/pi:0"]).await);
+    release.helm("install", &["--set=gateway.image=localhost/pi:0"]).await.succeeded();
 
     for (name, image) in
         [("deployments/pi-gateway", "localhost/pi:0"), ("statefulsets/pi-node-1", "localhost/pi:1")]
@@ -198,7 +187,7 @@ async fn check_released_values(version: &str, namespace: &str) {
     let roll_out = async |verb| {
         release.apply(&release.path("us-central1/secrets.yaml"), "--dry-run=none").await;
         // Hooks need a kubelet.
-        succeeded(release.helm(verb, &["--no-hooks"]).await);
+        release.helm(verb, &["--no-hooks"]).await.succeeded();
         release.keys_of(&release.first_node().await).await
     };
     let before = roll_out("install").await;
@@ -214,7 +203,7 @@ async fn a_change_that_kubernetes_would_refuse_halfway_changes_nothing() {
     let Some(release) = Release::new().await else { return };
     // Kubernetes stores this size as 1Ti.
     let usual = "--set=node.storage=1024Gi,gateway.service.loadBalancerClass=example.com/a";
-    succeeded(release.helm("install", &[usual]).await);
+    release.helm("install", &[usual]).await.succeeded();
 
     for change in [
         "--set=node.storage=50Gi",
@@ -226,7 +215,7 @@ async fn a_change_that_kubernetes_would_refuse_halfway_changes_nothing() {
         assert!(ran.code != 0 && ran.err.contains("cannot change"), "{change}: {ran:?}");
     }
     assert_eq!(release.get("apis/apps/v1", "deployments/pi-gateway").await["spec"]["replicas"], 2);
-    succeeded(release.helm("upgrade", &["--no-hooks", usual]).await);
+    release.helm("upgrade", &["--no-hooks", usual]).await.succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,7 +236,7 @@ async fn the_values_for_placement_labels_and_the_service_reach_their_objects() {
         }},
     });
     fs::write(release.path("own.json"), values.to_string()).unwrap();
-    succeeded(release.helm("install", &["-f", &release.path("own.json")]).await);
+    release.helm("install", &["-f", &release.path("own.json")]).await.succeeded();
 
     let pod = release.first_node().await;
     let rules = &pod["spec"]["affinity"]["podAntiAffinity"][required];
@@ -270,7 +259,7 @@ async fn the_values_for_placement_labels_and_the_service_reach_their_objects() {
     assert_eq!(service["spec"]["ipFamilyPolicy"], "PreferDualStack");
 
     let monitor = "--set=podMonitor.enabled=true,podMonitor.labels.release=prometheus";
-    let rendered = succeeded(release.helm("template", &[monitor]).await);
+    let rendered = release.helm("template", &[monitor]).await.succeeded();
     assert!(rendered.contains("kind: PodMonitor") && rendered.contains("release: prometheus"));
     assert_eq!(rendered.matches("{port: 5353, protocol: UDP}").count(), 2);
     assert!(rendered.contains("[::]:7102") && !rendered.contains("0.0.0.0"), "a listener has only IPv4");
@@ -310,11 +299,7 @@ async fn the_regions_chart_refuses_bad_values() {
         assert!(ran.code != 0 && ran.err.contains(expected), "{option}: {ran:?}");
     }
 
-    let ran = release
-        .kube
-        .helm(&["template", "pi", &in_package(CHART), "--set=image=localhost/pi:1"])
-        .await
-        .unwrap();
+    let ran = release.kube.helm(&["template", "pi", &chart(), "--set=image=localhost/pi:1"]).await.unwrap();
     assert!(ran.err.contains("pi-region generate"), "{ran:?}");
 }
 
@@ -324,21 +309,16 @@ async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys(
         return pi_test_report::skip(reason);
     }
     let Some(release) = Release::new().await else { return };
-    succeeded(release.helm("install", &[]).await);
+    release.helm("install", &[]).await.succeeded();
     let files = release.mount_node().await;
     let (config, marker) = (files.join("pi-region.toml"), release.path("volume/pi-region/marker.json"));
     let run = |command: &[&str]| {
         // `restore` probes the backup's ports, which another test's cluster may be using.
         let mut isolated = Command::new("unshare");
-        let ran = isolated
-            .arg("--net")
-            .arg(pi_region().get_program())
-            .args(command)
-            .arg("--config")
-            .arg(&config)
-            .stdin(File::open(in_package(BACKUP)).unwrap());
-        let ran = ran.output().unwrap();
-        (ran.status.success(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+        isolated.arg("--net").arg(program("pi-region").get_program()).args(command);
+        let ran =
+            execute(isolated.arg("--config").arg(&config).stdin(File::open(root().join(BACKUP)).unwrap()));
+        (ran.code == 0, ran.printed())
     };
 
     assert_eq!(run(&["pod", "prepare"]), (true, "node 1 is formatted\n".to_owned()));
@@ -363,12 +343,10 @@ async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys(
 /// Runs a node until it serves, with its own mounts and without a network.
 async fn serve_with_read_only_files(files: &Path, log: &Path) {
     let script = r#"mount --bind -o ro "$1" "$1" && exec "$2" serve --config "$1/pi-region.toml""#;
-    let program = pi_region().get_program().to_owned();
+    let program = pi_dev::bin_dir().unwrap().join("pi-region");
     let arguments =
         ["--mount", "--net", "sh", "-c", script, "sh", files.to_str().unwrap(), program.to_str().unwrap()];
 
     let node = Supervised::start(log, Path::new("unshare"), &arguments).unwrap();
-    let served =
-        eventually("the node serves", || async { node.output().contains("\"serving\"").then_some(()) }).await;
-    assert!(served.is_ok(), "{}", node.output());
+    node.await_logged("\"serving\"").await;
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, Client, reason, secrets};
 use pi_dev::Role;
-use pi_e2e::{EU, Pi, TestCluster, US, channel, connector, eventually, payload, tenant};
+use pi_e2e::{EU, Pi, TestCluster, US, channel, eventually, payload, request, tenant};
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use rustix::process::Signal;
 use tokio::task::JoinSet;
@@ -18,15 +18,11 @@ async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
     for number in 0..60 {
         let name = format!("{of}-{number}");
         let started = Instant::now();
-        let create = secrets::CreateRequest {
-            name: name.clone(),
-            payload: payload("x"),
-            ..secrets::CreateRequest::default()
-        };
+        let create = request::create(&name, payload("x"));
         client.create(create, CallOptions::default()).await.unwrap();
-        let access = secrets::AccessRequest { name: name.clone(), ..secrets::AccessRequest::default() };
+        let access = request::access(&name);
         client.access(access, CallOptions::default()).await.unwrap();
-        let delete = secrets::DeleteRequest { name, ..secrets::DeleteRequest::default() };
+        let delete = request::delete(&name);
         client.delete(delete, CallOptions::default()).await.unwrap();
         all.push(started.elapsed());
     }
@@ -47,7 +43,7 @@ async fn attempt(gateway: &Channel, region: &str) -> Result<(), Status> {
 async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(u32, String)> {
     let mut callers = JoinSet::new();
     for _ in 0..64 {
-        let gateway = channel(connector(cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
+        let gateway = channel(cluster, &cluster.gateways()[0]).await.unwrap();
         callers.spawn(async move {
             let (mut refusals, mut last) = (0, String::new());
             let until = Instant::now() + Duration::from_secs(6);
@@ -95,7 +91,7 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
         for process in cluster.processes().iter().filter(|process| process.region == US) {
             process.signal(Signal::CONT).unwrap();
         }
-        let gateway = channel(connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
+        let gateway = channel(&cluster, &cluster.gateways()[0]).await.unwrap();
         let serves = || async { attempt(&gateway, US).await.ok() };
         eventually("the region serves again after SIGCONT", serves).await.unwrap();
     }

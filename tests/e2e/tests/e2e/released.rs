@@ -3,20 +3,17 @@
 //! The expected values are what each release's own programs printed for its data. The files are in
 //! `tests/e2e/fixtures`, whose README explains how to add a release.
 
-pub mod directories;
-pub mod fixture;
+mod directories;
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Credential, KeyFile, reason, secrets};
 use pi_dev::{Cluster, Role, Spec};
-use pi_e2e::{EU, Pi, TestCluster, US, await_equal_replicas, eventually, payload};
+use pi_e2e::process::audit_trail;
+use pi_e2e::released::{Fixture, run_offline};
+use pi_e2e::{EU, Pi, TestCluster, US, await_equal_replicas, eventually, payload, request};
 use serde_json::Value;
-
-use self::fixture::{Fixture, run_offline};
 
 /// Fields that describe the moment of a request instead of stored data.
 const TRANSIENT_FIELDS: [&str; 4] = ["revision", "ready", "silentSeconds", "detail"];
@@ -178,11 +175,7 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
 /// Fills the quota in [`US`], partly before and partly after finalizing the upgrade.
 async fn fill_quota_while_finalizing(cluster: &TestCluster) {
     let client = client_of(cluster, "keys/tenant-acme.yaml");
-    let create = |name: &str| {
-        let name = name.to_owned();
-        let request = secrets::CreateRequest { payload: payload(&name), name, ..Default::default() };
-        client.create(request, CallOptions::default())
-    };
+    let create = |name: &str| client.create(request::create(name, payload(name)), CallOptions::default());
 
     let (before, after) = NEW_SECRETS.split_at(2);
     for name in before {
@@ -203,12 +196,7 @@ async fn fill_quota_while_finalizing(cluster: &TestCluster) {
 async fn finalize(cluster: &TestCluster, region: &str) {
     let pi = Pi::configured(cluster.dir());
     // The command is refused while a node does not answer, which happens on a busy machine.
-    let accepted = || async {
-        let ran = pi.run(&["cluster", "upgrade", "finalize", "-r", region]).await.unwrap();
-        eprint!("{}", ran.err);
-        (ran.code == 0).then_some(())
-    };
-    eventually(&format!("{region} is finalized"), accepted).await.unwrap();
+    pi.eventually_ok(&["cluster", "upgrade", "finalize", "-r", region]).await;
 
     for node in cluster.nodes(region) {
         let upgraded = || async {
@@ -225,21 +213,13 @@ fn check_audit_trails_continue(cluster: &TestCluster, fixture: &Fixture) {
     fixture.unpack(original.path());
 
     for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
-        let released = audit_records(&original.path().join(node.name()));
-        let current = audit_records(&node.dir);
+        let released = audit_trail(&original.path().join(node.name()));
+        let current = audit_trail(&node.dir);
         let appended = current.strip_prefix(&released);
         assert!(appended.is_some_and(|records| records.contains("audit_started")), "{current}");
 
         run_offline(node, &["audit", "verify", "--config", node.config().to_str().unwrap()]);
     }
-}
-
-/// The content of all audit segments in a node's directory, oldest first.
-fn audit_records(node: &Path) -> String {
-    let files = fs::read_dir(node.join("data/audit")).unwrap().map(|entry| entry.unwrap().path());
-    let segments: BTreeSet<_> =
-        files.filter(|path| path.extension().is_some_and(|it| it == "jsonl")).collect();
-    segments.iter().map(|segment| fs::read_to_string(segment).unwrap()).collect()
 }
 
 /// Starts the kubelets on their released directories. The heartbeat timeout is an hour, so a region

@@ -6,31 +6,16 @@ use std::path::Path;
 use std::process::Command;
 
 use pi_dev::Role;
-use pi_e2e::{Pi, TestCluster, US, await_equal_replicas, eventually, one_region, tenant};
-use serde_json::Value;
-
-async fn status(pi: &Pi) -> Value {
-    let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
-    serde_json::from_str::<Value>(&ran.out).unwrap().pointer("/regions/0").cloned().unwrap_or_default()
-}
-
-/// Waits for an alarm of a node, and returns the region's status and that alarm.
-async fn await_alarm(pi: &Pi, name: &str, node: u64) -> (Value, Value) {
-    let raised = || async {
-        let region = status(pi).await;
-        let alarm = region["alarms"].as_array()?.iter().find(|it| it["name"] == name && it["node"] == node);
-        Some((region.clone(), alarm?.clone()))
-    };
-    eventually(&format!("the alarm {name} of node {node}"), raised).await.unwrap()
-}
+use pi_e2e::command::succeed;
+use pi_e2e::status::{alarm, status, status_with_alarm};
+use pi_e2e::{Pi, TestCluster, US, await_equal_replicas, eventually, one_node, one_region, tenant};
 
 async fn create(pi: &Pi, name: &str) {
     pi.ok(&["secret", "create", name, "--docker-username=bob", "--docker-password=pw"]).await;
 }
 
 fn shell(dir: &Path, line: &str) {
-    let output = Command::new("sh").args(["-c", line]).current_dir(dir).output().unwrap();
-    assert!(output.status.success(), "{line}: {output:?}");
+    succeed(Command::new("sh").args(["-c", line]).current_dir(dir));
 }
 
 /// Kills a node, runs a command in its directory, and starts the node again.
@@ -63,8 +48,8 @@ async fn a_reverted_follower_is_reported_and_is_no_redundancy_until_its_disk_is_
     await_equal_replicas(&cluster, US).await.unwrap();
 
     while_stopped(&mut cluster, node, "mv data original && mv snapshot data").await;
-    let (region, alarm) = await_alarm(&operator, "DATA_LOST", node).await;
-    assert!(alarm["remedy"].as_str().unwrap().contains(&format!("replace-node {node} -r {US}")), "{alarm}");
+    let (region, raised) = status_with_alarm(&operator, "DATA_LOST", node).await;
+    assert!(raised["remedy"].as_str().unwrap().contains(&format!("replace-node {node} -r {US}")), "{raised}");
     assert_eq!(region["failureTolerance"], 0);
     for verb in ["drain", "remove-node"] {
         operator.ends(&["cluster", verb, &other.to_string(), "-r", US], 1).await;
@@ -76,17 +61,13 @@ async fn a_reverted_follower_is_reported_and_is_no_redundancy_until_its_disk_is_
 
     while_stopped(&mut cluster, node, "rm -r data && mv original data").await;
     await_equal_replicas(&cluster, US).await.unwrap();
-    let tolerates = || async { (status(&operator).await["failureTolerance"] == 1).then_some(()) };
+    let tolerates = || async { (status(&operator).await.0["failureTolerance"] == 1).then_some(()) };
     eventually("the node counts again", tolerates).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_survives_a_clean_up_of_its_logs_and_reports_a_deleted_table() {
-    let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    };
-    let mut cluster = TestCluster::start("cleaned", shape).await.unwrap();
+    let mut cluster = TestCluster::start("cleaned", one_node).await.unwrap();
     let (operator, user) = (Pi::configured(cluster.dir()), Pi::of(&cluster, &tenant("kept")).await.unwrap());
     let data = cluster.process(Role::Region, US, 1).dir.join("data");
     let has_file = |dir: &str, extension: &str, text: &str| {
@@ -99,8 +80,8 @@ async fn a_node_survives_a_clean_up_of_its_logs_and_reports_a_deleted_table() {
     shell(&data, "rm audit/*.jsonl db/*.log");
     user.ok(&["secret", "get", "before", "--reveal"]).await;
     assert!(has_file("audit", "jsonl", r#""action":"access_secret""#));
-    let (_, alarm) = await_alarm(&operator, "AUDIT_GAP", 1).await;
-    assert!(alarm["text"].as_str().unwrap().contains("records 1 to "), "{alarm}");
+    let raised = alarm(&operator, "AUDIT_GAP", 1).await;
+    assert!(raised["text"].as_str().unwrap().contains("records 1 to "), "{raised}");
 
     eventually("a new write-ahead log", || async { has_file("db", "log", "").then_some(()) }).await.unwrap();
     create(&user, "after").await;
@@ -110,8 +91,8 @@ async fn a_node_survives_a_clean_up_of_its_logs_and_reports_a_deleted_table() {
     assert_eq!(user.ok(&["secret", "list", "--no-headers"]).await.out.lines().count(), 2);
 
     shell(&data, "rm db/*.sst");
-    let (_, alarm) = await_alarm(&operator, "DATA_LOST", 1).await;
-    assert!(alarm["text"].as_str().unwrap().ends_with(".sst"), "{alarm}");
+    let raised = alarm(&operator, "DATA_LOST", 1).await;
+    assert!(raised["text"].as_str().unwrap().ends_with(".sst"), "{raised}");
     let backup = cluster.dir().join("saved.pibackup").display().to_string();
     operator.ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
 }

@@ -4,16 +4,12 @@ use std::time::Duration;
 
 use pi_client::{CallOptions, Client, Error, new_request_id, reason, secrets};
 use pi_dev::Role;
-use pi_e2e::{Load, TestCluster, US, one_region, payload, tenant};
+use pi_e2e::{Load, TestCluster, US, one_region, payload, raise_quota, request, tenant};
 use pi_types::RequestId;
 use tokio::task::JoinSet;
 
 fn create(name: &str) -> secrets::CreateRequest {
-    secrets::CreateRequest {
-        name: name.to_owned(),
-        payload: payload("x"),
-        ..secrets::CreateRequest::default()
-    }
+    request::create(name, payload("x"))
 }
 
 fn with_id(request_id: RequestId) -> CallOptions {
@@ -31,15 +27,6 @@ async fn all(client: &Client) -> Vec<secrets::Secret> {
     client.list(request, CallOptions::default()).await.unwrap().secrets
 }
 
-async fn raise_quota(cluster: &TestCluster, tenant: &str) {
-    let request = pi_client::admin::SetQuotaRequest {
-        tenant: tenant.to_owned(),
-        secrets_max: Some(1_000),
-        ..pi_client::admin::SetQuotaRequest::default()
-    };
-    cluster.operator(US).unwrap().set_quota(request, CallOptions::default()).await.unwrap();
-}
-
 /// The caller cancels its requests at varying points, then retries them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_after_a_lost_response_gets_the_first_response() {
@@ -52,7 +39,7 @@ async fn a_retry_after_a_lost_response_gets_the_first_response() {
     };
     let cluster = TestCluster::start("retry", steady).await.unwrap();
     let tenant = tenant("retry");
-    raise_quota(&cluster, &tenant).await;
+    raise_quota(&cluster, US, &tenant).await.unwrap();
     let through_gateway = cluster.client(&tenant, US).await.unwrap();
     let to_leader = direct(&cluster, cluster.await_leader(US).await.unwrap(), &tenant).await;
     all(&to_leader).await;
@@ -88,7 +75,7 @@ async fn a_retry_after_a_lost_response_gets_the_first_response() {
     assert_eq!(error.reason(), Some(reason::REQUEST_REUSED), "{error}");
     // A retried delete returns the first response, not "not found".
     let id = new_request_id();
-    let request = secrets::DeleteRequest { name: "s-0".to_owned(), ..secrets::DeleteRequest::default() };
+    let request = request::delete("s-0");
     let first = through_gateway.delete(request.clone(), with_id(id)).await.unwrap();
     assert_eq!(through_gateway.delete(request, with_id(id)).await.unwrap(), first);
 }
@@ -97,7 +84,7 @@ async fn a_retry_after_a_lost_response_gets_the_first_response() {
 async fn creates_retried_after_a_leader_crash_take_effect_once() {
     let mut cluster = TestCluster::start("unknown", one_region).await.unwrap();
     let tenant = tenant("unknown");
-    raise_quota(&cluster, &tenant).await;
+    raise_quota(&cluster, US, &tenant).await.unwrap();
     let through_gateway = cluster.client(&tenant, US).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
     let to_leader = direct(&cluster, leader, &tenant).await;

@@ -6,32 +6,26 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use pi_client::{CallOptions, pods};
-use pi_e2e::{Pi, Registry, US, canary, shared, tenant};
+use pi_e2e::files::read;
+use pi_e2e::kubelet::{Fixture, events};
+use pi_e2e::{Pi, Registry, canary, request, shared, tenant};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-
-use super::kubelet::Fixture;
 
 const TOKEN_LIFE: Duration = Duration::from_secs(20);
 const RENEWED_FOR: Duration = Duration::from_secs(60);
 /// The pause between two runs of the job, and between two pulls.
 const PAUSE: Duration = Duration::from_secs(1);
 
-fn deployed(file: &str) -> String {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    fs::read_to_string(PathBuf::from(package).join("../../deploy").join(file)).unwrap()
-}
-
 /// The arguments of `pi` in the systemd unit.
 fn job_arguments(secret: &str, options: &str) -> Vec<String> {
-    let unit = deployed("systemd/pi-renew@.service");
+    let unit = read("deploy/systemd/pi-renew@.service");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/pi ")).unwrap();
     line.replace("%i", secret).replace("$OPTIONS", options).split_whitespace().map(str::to_owned).collect()
 }
@@ -39,7 +33,7 @@ fn job_arguments(secret: &str, options: &str) -> Vec<String> {
 #[test]
 fn the_cron_job_runs_the_same_command_as_the_unit() {
     let args = format!("args: [{}]\n", job_arguments("$(SECRET)", "--all-regions").join(", "));
-    let manifest = deployed("kubernetes/renew.yaml");
+    let manifest = read("deploy/kubernetes/renew.yaml");
     assert!(manifest.contains(&args), "{args}");
     // Google's token may be replaced only in its last minutes.
     assert!(manifest.contains(r#"schedule: "* * * * *""#));
@@ -118,10 +112,8 @@ impl<'a> Cloud<'a> {
 /// Creates a pod that asks the registry even if the machine has the image.
 async fn create_pod(fixture: &Fixture, name: &str, secret: &str) {
     let image = fixture.registry.reference(secret, "v1");
-    let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
-        "containers": [{"name": "app", "image": image, "imagePullPolicy": "Always"}],
-        "imagePullSecrets": [{"name": secret}]}});
-    let request = pods::CreateRequest { manifest: manifest.to_string(), ..Default::default() };
+    let container = json!({"name": "app", "image": image, "imagePullPolicy": "Always"});
+    let request = request::create_pod(name, container, &[secret]);
     fixture.client.create_pod(request, CallOptions::default()).await.unwrap();
 }
 
@@ -135,8 +127,7 @@ async fn pull_during(fixture: &Fixture, secret: &str, work: impl Future<Output =
             let name = format!("{secret}-{count}");
             create_pod(fixture, &name, secret).await;
             let pod = fixture.becomes(&name, "ImagesPulled").await;
-            let events: Vec<_> = pod.events.iter().map(|it| it.reason.as_str()).collect();
-            assert_eq!(events, ["Scheduled", "Pulling", "Pulled"], "{:#?}", pod.events);
+            assert_eq!(events(&pod), ["Scheduled", "Pulling", "Pulled"], "{:#?}", pod.events);
 
             let request = pods::DeleteRequest { name, ..Default::default() };
             fixture.client.delete_pod(request, CallOptions::default()).await.unwrap();
@@ -155,8 +146,7 @@ async fn pull_during(fixture: &Fixture, secret: &str, work: impl Future<Output =
 }
 
 async fn readers(fixture: &Fixture, secret: &str) -> Value {
-    let printed = fixture.pi.ok(&["secret", "readers", secret, "-o", "json"]).await.out;
-    serde_json::from_str::<Value>(&printed).unwrap()["regions"][0].take()
+    fixture.pi.json(&["secret", "readers", secret]).await["regions"][0].take()
 }
 
 async fn renew_tokens(fixture: &Fixture) {
@@ -234,11 +224,8 @@ async fn a_renewal_keeps_a_token_that_is_still_good() {
 
     // The guide's credential cannot read the secret.
     let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("config").display().to_string();
-    let create =
-        ["credential", "create", "renew", "--tenant", &tenant, "--role=write", "-r", US, "--output", &file];
-    Pi::configured(cluster.dir()).ok(&create).await;
-    let writer = Pi::with_config(&file);
+    let file = dir.path().join("config");
+    let writer = Pi::configured(cluster.dir()).create_credential("renew", &tenant, "write", &file).await;
 
     let mut cloud = Cloud::new(&registry);
     let mut renew = async |pi: &Pi, hours: u64, verb: &str| {

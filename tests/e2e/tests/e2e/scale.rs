@@ -5,50 +5,15 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Instant;
 
-use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};
+use pi_e2e::process::{await_exit, log_of};
+use pi_e2e::request::store;
+use pi_e2e::status::{healthy, status};
 use pi_e2e::{
-    Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, eventually, one_region, payload,
-    pi_region, tenant,
+    Load, Pi, TestCluster, US, assert_has, await_caught_up, eventually, one_region, payload, pi_region,
+    tenant,
 };
 use serde_json::Value;
-
-/// The region's JSON from `pi cluster status`, and the exit code.
-pub async fn status(pi: &Pi) -> (Value, i32) {
-    let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
-    let mut all: Value = serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
-    // The entry is missing while the region is down.
-    (all.pointer_mut("/regions/0").map(Value::take).unwrap_or_default(), ran.code)
-}
-
-/// Whether an alarm only warns of a slow part. Other tests on this machine can cause that.
-pub fn is_from_load(alarm: &Value) -> bool {
-    alarm["warning"] == true && alarm["name"].as_str().is_some_and(|name| name.starts_with("SLOW_"))
-}
-
-/// Waits until the region has these voters, and no alarm except those [from load](is_from_load).
-pub async fn healthy(pi: &Pi, voters: &[u64]) {
-    let is_healthy = || async {
-        let (region, code) = status(pi).await;
-        let nodes = region["nodes"].as_array()?;
-        let ids: Vec<_> = nodes.iter().filter_map(|node| node["id"].as_u64()).collect();
-        let is_well = match code {
-            6 => region["alarms"].as_array()?.iter().all(is_from_load),
-            _ => code == 0 && region["healthy"] == true,
-        };
-        (is_well && ids == voters).then_some(())
-    };
-    eventually(&format!("{US} has voters {voters:?} and no alarm"), is_healthy).await.unwrap();
-}
-
-/// Ends a load, checks that no acknowledged write is lost, and prints the operation's figures.
-pub async fn finish(operation: &str, load: Load) {
-    load.progress(20).await.unwrap();
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    let (writes, gap) = (history.acknowledged(), history.longest_gap());
-    println!("{operation}: {writes} writes acknowledged, 0 lost; longest write gap {gap:.0?}");
-}
 
 async fn add(cluster: &mut TestCluster, pi: &Pi) -> u64 {
     let node = cluster.new_node(US).await.unwrap();
@@ -80,16 +45,8 @@ async fn a_region_grows_to_5_nodes_and_shrinks_without_a_failed_request() {
         load.progress(50).await.unwrap();
     }
     healthy(&pi, &[3, 4, 5]).await;
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
+    let history = load.verified(&cluster).await;
     assert_eq!(history.failed(), 0, "calls that ended without an outcome");
-    await_equal_replicas(&cluster, US).await.unwrap();
-    println!(
-        "3 → 5 → 3: {} writes acknowledged, 0 lost, {} failed calls; longest write gap {:.0?}",
-        history.acknowledged(),
-        history.failed(),
-        history.longest_gap()
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,15 +86,7 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     let voters: Vec<u64> = (1..=4).filter(|node| *node != dead).collect();
     healthy(&pi, &voters).await;
     load.progress(100).await.unwrap();
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
-    println!(
-        "replaced node {dead}: {} writes acknowledged, 0 lost, {} failed calls; longest write gap {:.0?}",
-        history.acknowledged(),
-        history.failed(),
-        history.longest_gap()
-    );
+    load.verified(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,9 +113,7 @@ async fn leadership_transfers_and_a_rolling_restart_fail_no_request() {
         load.progress(50).await.unwrap();
         steps.push((Instant::now(), format!("restarted {node}")));
     }
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
+    let history = load.verified(&cluster).await;
     for pair in steps.windows(2) {
         println!(
             "{}: longest write gap {:.0?}",
@@ -174,11 +121,6 @@ async fn leadership_transfers_and_a_rolling_restart_fail_no_request() {
             history.longest_gap_between(pair[0].0, pair[1].0)
         );
     }
-    println!(
-        "3 transfers and a rolling restart: {} writes acknowledged, 0 lost, {} failed calls",
-        history.acknowledged(),
-        history.failed()
-    );
     assert_eq!(history.failed(), 0, "the client's retries hide every transfer and restart");
 }
 
@@ -217,23 +159,14 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
     }
     assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 9\n"));
     load.progress(50).await.unwrap();
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
-    println!(
-        "upgraded 3 nodes: {} writes acknowledged, 0 lost, {} failed calls; longest write gap {:.0?}",
-        history.acknowledged(),
-        history.failed(),
-        history.longest_gap()
-    );
+    load.verified(&cluster).await;
 
     // After finalizing, the older version must exit with an explanation.
     cluster.stop(Role::Region, US, 3).await.unwrap();
     cluster.use_program(Role::Region, US, 3, Some(previous)).unwrap();
     cluster.start(Role::Region, US, 3).unwrap();
-    let ended = || async { (!cluster.process(Role::Region, US, 3).alive()).then_some(()) };
-    eventually("the earlier version stops", ended).await.unwrap();
-    let printed = std::fs::read_to_string(cluster.process(Role::Region, US, 3).log()).unwrap();
+    await_exit(cluster.process(Role::Region, US, 3)).await;
+    let printed = log_of(cluster.process(Role::Region, US, 3));
     assert!(printed.contains("upgrade this node"), "{printed}");
 }
 
@@ -242,12 +175,7 @@ async fn a_region_reports_its_status_without_a_majority() {
     let mut cluster = TestCluster::start("status", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("status"), US).await.unwrap();
-    let request = secrets::CreateRequest {
-        name: "kept".to_owned(),
-        payload: payload("x"),
-        ..secrets::CreateRequest::default()
-    };
-    client.create(request, CallOptions::default()).await.unwrap();
+    store(&client, "kept", payload("x")).await;
     healthy(&pi, &[1, 2, 3]).await;
     for node in [1, 2] {
         cluster.kill(Role::Region, US, node).await.unwrap();
@@ -258,9 +186,10 @@ async fn a_region_reports_its_status_without_a_majority() {
     };
     let printed = eventually("the remaining node reports the status", no_quorum).await.unwrap();
     println!("{printed}");
-    for part in ["NO_QUORUM", "node 1 does not answer", "node 2 does not answer", "`pi-region recover`"] {
-        assert!(printed.contains(part), "{part}: {printed}");
-    }
+    assert_has(
+        &printed,
+        &["NO_QUORUM", "node 1 does not answer", "node 2 does not answer", "`pi-region recover`"],
+    );
     for node in [1, 2] {
         cluster.start(Role::Region, US, node).unwrap();
     }

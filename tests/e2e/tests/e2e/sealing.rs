@@ -1,13 +1,10 @@
 //! Rotates the sealing key under load and node failures.
 
-use std::time::Duration;
-
 use pi_dev::Role;
-use pi_e2e::{Load, Pi, TestCluster, US, one_region};
+use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region};
 
 async fn keys(pi: &Pi) -> serde_json::Value {
-    let ran = pi.ok(&["cluster", "keys", "-r", US, "-o", "json"]).await;
-    serde_json::from_str::<serde_json::Value>(&ran.out).unwrap()["regions"][0].clone()
+    pi.json(&["cluster", "keys", "-r", US]).await["regions"][0].take()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,15 +25,9 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
     cluster.start(Role::Region, US, leader).unwrap();
 
     // The old seed is retired once the last payload is resealed.
-    let mut after = keys(&pi).await;
-    for _ in 0..200 {
-        if after["seeds"].as_array().unwrap().len() == 1 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        after = keys(&pi).await;
-    }
-    assert_eq!(after["seeds"].as_array().unwrap().len(), 1, "{after}");
+    let is_retired =
+        || async { Some(keys(&pi).await).filter(|it| it["seeds"].as_array().unwrap().len() == 1) };
+    let after = eventually("only the new seed is left", is_retired).await.unwrap();
     assert_ne!(after["activeSeed"], before["activeSeed"]);
     assert_eq!(after["payloadsWaiting"], 0);
 

@@ -6,12 +6,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
 
-use pi_dev::bin_dir;
+use pi_e2e::command::{execute, program};
+use pi_e2e::files::{read, root};
 use toml::{Table, Value};
-
-use super::monitoring::{read, root};
 
 const PAGE: &str = "docs/reference/config.md";
 const INTRODUCTION: &str = "\
@@ -175,14 +173,13 @@ fn of<'a>(settings: &'a Table, section: &str, name: &str) -> Option<&'a Value> {
 impl Program {
     /// Runs `--dump-config` with an optional `--set`. Returns stdout, or stderr on failure.
     fn dump_config(&self, config: &Path, set: Option<(&str, &str)>) -> Result<String, String> {
-        let mut command = Command::new(bin_dir().unwrap().join(self.name));
+        let mut command = program(self.name);
         command.args(self.arguments).arg("--config").arg(config).arg("--dump-config");
         if let Some((key, value)) = set {
             command.arg("--set").arg(format!("{key}={value}"));
         }
-        let output = command.output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+        let ran = execute(&mut command);
+        if ran.code == 0 { Ok(ran.out) } else { Err(ran.err) }
     }
 
     /// The allowed values of `key`, taken from the error for one of the `wrong` values.

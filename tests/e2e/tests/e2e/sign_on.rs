@@ -1,17 +1,17 @@
 //! A person logs in with a command that prints the token of a local issuer.
 
+use pi_e2e::command::output_of;
+use pi_e2e::request::provider_request;
+use pi_e2e::tokens::{Job, cluster_with};
 use pi_e2e::{Issuer, Pi};
 use serde_json::json;
-
-use super::oidc::{Job, cluster_with};
-use super::restricted::run;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pi_and_the_helper_use_a_login_command_once_it_is_accepted() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
     let cluster = cluster_with("sign-on", &[issuer.setting("sso", "other")]).await;
     let store = "secret create db --docker-server=r.example --docker-username=bob --docker-password=pw";
-    run(&Pi::of(&cluster, "acme").await.unwrap(), store, 0).await;
+    Pi::of(&cluster, "acme").await.unwrap().line(store, 0).await;
     let alice = Job::create(&cluster, "alice", "--role pull --issuer sso --claim sub=alice").await;
 
     // The operator appends the command to the credential's file.
@@ -26,13 +26,12 @@ async fn pi_and_the_helper_use_a_login_command_once_it_is_accepted() {
     std::fs::write(home.path().join("alice.yaml"), file).unwrap();
 
     let shell = async |line: &str| {
-        let mut command = tokio::process::Command::new("/bin/sh");
+        let mut command = std::process::Command::new("/bin/sh");
         command.args(["-c", line]).current_dir(home.path()).env_clear().env("HOME", home.path());
-        let ran = command.env("PATH", pi_dev::bin_dir().unwrap()).output().await.unwrap();
-        String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
+        command.env("PATH", pi_dev::bin_dir().unwrap());
+        output_of(command).await.unwrap().printed()
     };
-    let request = json!({"apiVersion": "credentialprovider.kubelet.k8s.io/v1",
-        "kind": "CredentialProviderRequest", "image": "r.example/app"});
+    let request = provider_request("r.example/app");
     let programs = [
         ("pi auth whoami".to_owned(), "sub=alice"),
         ("echo r.example | docker-credential-pi get".to_owned(), r#""Username":"bob""#),

@@ -1,31 +1,13 @@
 //! The servers under a service manager: SIGHUP, notifications, and the delay after SIGTERM.
 
-use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Stdio;
 
 use pi_dev::{Process, Role, Spec, bin_dir};
-use pi_e2e::{PATIENCE, Pi, TestCluster, US, eventually, one_region};
+use pi_e2e::monitoring::answers;
+use pi_e2e::process::{edit, logged, reload};
+use pi_e2e::{PATIENCE, Pi, TestCluster, US, one_region};
 use rustix::process::{Pid, Signal, kill_process};
-
-use super::monitoring::answers;
-
-/// Rewrites a process's configuration file.
-pub fn edit(process: &Process, change: impl FnOnce(&str) -> String) {
-    fs::write(process.config(), change(&fs::read_to_string(process.config()).unwrap())).unwrap();
-}
-
-/// Sends SIGHUP, and waits until the process logs these words once more.
-pub async fn reload(process: &Process, words: &str) {
-    let before = logged(process, words);
-    process.signal(Signal::HUP).unwrap();
-    let again = || async { (logged(process, words) > before).then_some(()) };
-    eventually(&format!("{} logs {words:?}", process.name()), again).await.unwrap();
-}
-
-fn logged(process: &Process, words: &str) -> usize {
-    fs::read_to_string(process.log()).unwrap().matches(words).count()
-}
 
 fn one_of_each(spec: &mut Spec) {
     one_region(spec);

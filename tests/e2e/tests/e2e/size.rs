@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use pi_client::{CallOptions, Client, admin, secrets};
+use pi_client::{CallOptions, Client};
 use pi_dev::Role;
-use pi_e2e::{Pi, TestCluster, US, await_caught_up, one_region, payload, small_snapshots, tenant};
+use pi_e2e::{
+    Pi, TestCluster, US, await_caught_up, one_region, payload, raise_quota, request, small_snapshots, tenant,
+};
 use tokio::task::JoinSet;
 
 /// Several tenants are needed, because each may make only 65,536 changes in ten minutes.
@@ -28,11 +30,7 @@ async fn create(clients: &Arc<Vec<Client>>, from: usize, count: usize) -> f64 {
                 if number >= from + count {
                     return;
                 }
-                let request = secrets::CreateRequest {
-                    name: format!("s-{number}"),
-                    payload: payload("a-password-as-long-as-usual"),
-                    ..secrets::CreateRequest::default()
-                };
+                let request = request::create(&format!("s-{number}"), payload("a-password-as-long-as-usual"));
                 clients[number % TENANTS].create(request, CallOptions::default()).await.unwrap();
             }
         });
@@ -58,17 +56,10 @@ async fn a_large_region_restarts_a_node_and_adds_one_by_snapshot() {
         }
     };
     let mut cluster = TestCluster::start("size", shape).await.unwrap();
-    let operator = cluster.operator(US).unwrap();
     let mut clients = Vec::new();
     for _ in 0..TENANTS {
         let tenant = tenant("size");
-        let request = admin::SetQuotaRequest {
-            region: US.to_owned(),
-            tenant: tenant.clone(),
-            secrets_max: Some(1_000_000),
-            pods_max: None,
-        };
-        operator.set_quota(request, CallOptions::default()).await.unwrap();
+        raise_quota(&cluster, US, &tenant).await.unwrap();
         clients.push(cluster.client(&tenant, US).await.unwrap());
     }
     let clients = Arc::new(clients);

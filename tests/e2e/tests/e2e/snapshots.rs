@@ -49,9 +49,7 @@ async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
     // Normal replication continues after the snapshot.
     load.progress(100).await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
-    let history = load.stop().await.unwrap();
-    history.verify().await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
+    let history = load.verified(&cluster).await;
 
     check_logs_are_small(&cluster, US).unwrap();
 

@@ -12,8 +12,9 @@ mod source;
 
 use std::collections::BTreeSet;
 
+use pi_e2e::shell::{Shell, with_cluster};
+
 use self::mistakes::{MISTAKES, Mistake, SETUP};
-use crate::command_lines::{Shell, with_cluster};
 
 /// The starts of the [`signature`]s that no mistake on a healthy, shared cluster leads to.
 const ONLY_PARSED: &[&str] = &[
@@ -74,8 +75,7 @@ const PLACE_OPTIONS: [&str; 6] = ["--config", "--context", "--server", "--region
 #[tokio::test]
 async fn every_suggested_command_gets_further_than_the_mistake() {
     with_cluster(|shell| {
-        let setup = shell.execute(SETUP);
-        assert_eq!(setup.code, 0, "{setup:#?}");
+        shell.execute(SETUP).succeeded();
 
         let mut problems = Vec::new();
         let mut ran = Vec::new();
@@ -94,7 +94,7 @@ async fn every_suggested_command_gets_further_than_the_mistake() {
 
 #[test]
 fn every_command_in_a_message_parses() {
-    let shell = Shell::new();
+    let shell = Shell::unconfigured();
     let refusal = |command: &str| {
         let ran = shell.execute(&format!("{} --help", source::with_samples(command)));
         (ran.code != 0).then_some(ran.err)

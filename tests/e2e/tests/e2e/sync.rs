@@ -6,7 +6,6 @@ mod failures;
 mod fixture;
 mod import;
 mod namespaces;
-pub mod pod;
 mod token;
 
 use std::path::Path;
@@ -14,15 +13,16 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pi_client::{CallOptions, secrets};
 use pi_dev::bin_dir;
+use pi_e2e::files::write_in;
+use pi_e2e::request::store;
 use pi_e2e::{
     ControlPlane, KubeNode, Pi, Registry, Supervised, TestCluster, US, eventually, in_sandbox, one_region,
     shared, tenant,
 };
 use serde_json::json;
 
-use self::fixture::{Site, await_logged, end};
+use self::fixture::{Site, end};
 
 /// Copies a service account to its path in a pod, then runs a command. Needs a mount namespace.
 const IN_POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubernetes.io &&
@@ -38,12 +38,7 @@ async fn a_real_kubelet_pulls_with_the_copy_that_the_service_account_names() {
         registry.push("app", "1", 1000).await.unwrap();
         node.containerd().trust(&registry).unwrap();
 
-        let request = secrets::CreateRequest {
-            name: "regcred".to_owned(),
-            payload: registry.payload("bob", "right"),
-            ..secrets::CreateRequest::default()
-        };
-        site.pi.create(request, CallOptions::default()).await.unwrap();
+        store(&site.pi, "regcred", registry.payload("bob", "right")).await;
         let prod = site.namespace("prod").await;
         let sync = site.sync(&[&prod], &["--service-accounts=default"]);
         site.await_pull_secrets(&prod, &["regcred"]).await;
@@ -84,7 +79,7 @@ async fn in_a_pod_a_sync_uses_its_service_account() {
     args.extend([format!("--config={}", site.file("credential").display()), "sync".to_owned()]);
     args.push(format!("--namespaces=default:{prod}"));
     let sync = Supervised::start(&site.file("log"), Path::new("env"), &args).unwrap();
-    await_logged(&sync, "in sync with us-central1 (1 secret)").await;
+    sync.await_logged("in sync with us-central1 (1 secret)").await;
     site.await_copy(&prod, "regcred", "first").await;
     end(sync).await;
 }
@@ -94,11 +89,7 @@ async fn sync_refuses_invalid_options_and_kubeconfigs_at_startup() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("sync")).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let file = |name: &str, text: &str| {
-        let path = dir.path().join(name);
-        std::fs::write(&path, text).unwrap();
-        path.display().to_string()
-    };
+    let file = |name: &str, text: &str| write_in(dir.path(), name, text);
     let config = |cluster: &str| {
         format!(
             "{{current-context: a, clusters: [{{name: a, cluster: {cluster}}}], users: [{{name: a, user: {{token: hidden}}}}], \

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use pi_auth::pki::{self, Ca, Validity};
 use pi_dev::{Cluster, Role};
+use pi_e2e::process::log_of;
 use pi_e2e::{
     Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, connector, one_region,
     replace_certificates, shared, tenant,
@@ -131,8 +132,7 @@ async fn rotating_certificates_and_the_authority_fails_no_request() {
     load.progress(100).await.unwrap();
     let history = load.stop().await.unwrap();
     history.verify().await.unwrap();
-    let gap = history.longest_gap();
-    println!("{} writes, longest gap {gap:.2?}, {} unknown", history.acknowledged(), history.unknown());
+    println!("{history}");
     assert_eq!(history.failed(), 0, "a connection broke");
 
     // A restart makes the node reconnect with only the new authority.
@@ -155,7 +155,7 @@ async fn a_plaintext_cluster_works_and_logs_a_warning() {
     let pi = Pi::of(&cluster, &tenant("plaintext")).await.unwrap();
     pi.ok(&["secret", "create", "a", "--docker-username=bob", "--docker-password=pw"]).await;
     for process in cluster.processes() {
-        let log = std::fs::read_to_string(process.log()).unwrap();
+        let log = log_of(process);
         assert!(log.contains("insecure_plaintext = true"), "{}: {log}", process.name());
     }
     // An existing cluster cannot switch between plaintext and TLS.

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pi_client::{CallOptions, new_request_id, secrets};
-use pi_e2e::{TestCluster, US, canary, channel, connector, eventually, one_region, payload, tenant};
+use pi_e2e::{TestCluster, US, canary, channel, eventually, one_region, payload, tenant};
 use pi_proto::secrets::v1::CreateRequest;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -78,7 +78,7 @@ async fn a_request_is_one_trace_and_a_hanging_collector_blocks_nothing() {
     });
     let cluster = cluster.await.unwrap();
     let tenant = tenant("traced");
-    let gateway = channel(connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
+    let gateway = channel(&cluster, &cluster.gateways()[0]).await.unwrap();
     let create = async |name: &str, trace: &str| {
         let id = new_request_id().to_string();
         let mut request = Request::new(CreateRequest {

@@ -1,37 +1,23 @@
 //! `pi secret verify` against a real registry, and how `pi` and metrics report credential expiry.
 
-use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
-use pi_e2e::{CommandOutput, Pi, Registry, US, canary, eventually, shared, tenant};
+use pi_e2e::command::with_input;
+use pi_e2e::monitoring::scrape;
+use pi_e2e::{Pi, Registry, US, canary, eventually, shared, tenant};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use tokio::process::Command;
-
-use super::monitoring::get;
-use crate::restricted::run;
-
-/// Runs `pi` with `input` on stdin.
-async fn with_input(pi: &Pi, args: &[&str], input: &[u8]) -> CommandOutput {
-    let mut command = Command::from(pi.command(args).unwrap());
-    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut running = command.spawn().unwrap();
-    running.stdin.take().unwrap().write_all(input).await.unwrap();
-    let output = running.wait_with_output().await.unwrap();
-    let [out, err] = [output.stdout, output.stderr].map(|printed| String::from_utf8(printed).unwrap());
-    CommandOutput { code: output.status.code().unwrap(), out, err }
-}
 
 async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
     let entries = entries
         .iter()
         .map(|(server, password)| ((*server).to_owned(), json!({ "username": "bob", "password": password })));
     let payload = json!({ "auths": entries.collect::<serde_json::Map<String, Value>>() }).to_string();
-    let ran = with_input(pi, &["secret", "create", name, "--from-file=-"], payload.as_bytes()).await;
+    let ran = with_input(pi.command(&["secret", "create", name, "--from-file=-"]).unwrap(), &payload).await;
     assert_eq!((ran.code, ran.out), (0, format!("secret/{name} created\n")), "{}", ran.err);
 }
 
@@ -83,7 +69,7 @@ async fn verify_tries_a_credential_and_names_the_remedy_for_a_failure() {
         refused.starts_with(&format!("error: {address}: 401 Unauthorized: the registry rejects")),
         "{refused}"
     );
-    let updated = with_input(&pi, &suggested(&refused), new.as_bytes()).await;
+    let updated = with_input(pi.command(&suggested(&refused)).unwrap(), &new).await;
     assert_eq!((updated.code, updated.out.as_str()), (0, "secret/regcred updated\n"), "{}", updated.err);
     verify(&[&ca], 0).await;
 
@@ -205,7 +191,7 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
     });
     let uses = async {
         let secret = async |line: String, code| {
-            run(&pi, &format!("secret {line} --insecure-registries={address} -r {US}"), code).await
+            pi.line(&format!("secret {line} --insecure-registries={address} -r {US}"), code).await
         };
         store(&pi, "db", &[(&address, "wrong"), ("127.0.0.1:1", "other")]).await;
         let update = format!("update db --docker-server={address} --docker-password");
@@ -220,7 +206,7 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
         }
 
         let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
-        with_input(&pi, &["secret", "create", "token", "--from-file=-"], token.as_bytes()).await;
+        with_input(pi.command(&["secret", "create", "token", "--from-file=-"]).unwrap(), &token).await;
         assert!(secret("verify token".to_owned(), 1).await.contains("the login was not tested"));
     };
     tokio::select! {
@@ -260,8 +246,7 @@ async fn lists_and_metrics_show_expiring_credentials() {
             "\nRegistries:   127.0.0.1:5001\n              127.0.0.1:5002/team\nExpires:      in 4h"
         )
     );
-    let object = pi.ok(&["secret", "get", "ends", "-r", US, "-o", "json"]).await.out;
-    let metadata = serde_json::from_str::<Value>(&object).unwrap()["metadata"].take();
+    let metadata = pi.json(&["secret", "get", "ends", "-r", US]).await["metadata"].take();
     assert_eq!(metadata["registries"], json!(registries));
     assert!(metadata["expirationTimestamp"].as_str().unwrap().ends_with('Z'), "{metadata}");
     // kubectl's command has kubectl's columns.
@@ -270,7 +255,7 @@ async fn lists_and_metrics_show_expiring_credentials() {
 
     for node in 1..=3 {
         let counts = || async {
-            let (_, metrics) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
+            let (_, metrics) = scrape(cluster.process(Role::Region, US, node), "/metrics").await?;
             let count = metrics.lines().find(|line| line.starts_with("pi_region_secrets_expired{"))?;
             (!count.ends_with(" 0")).then_some(())
         };

@@ -3,7 +3,9 @@
 
 use std::fmt::Write as _;
 
-use super::{Shell, render};
+use pi_e2e::shell::Shell;
+
+use super::render;
 
 /// The results of `--help` for `program` and all of its subcommands, depth first.
 pub fn all_pages(shell: &Shell, program: &str) -> String {

@@ -1,12 +1,12 @@
 //! Files that one build's `pi` writes and the other's reads, and the JSON that scripts parse.
 
+use pi_e2e::status::is_from_load;
 use pi_e2e::{Pi, US, eventually, tenant};
 use serde_json::Value;
 
 use super::build::{Build, Gap};
 use super::plugins;
-use super::site::{Site, await_pulled, json_of, refused};
-use crate::scale::is_from_load;
+use super::site::{Site, await_pulled, refused};
 
 /// Hands a credential file, configuration files and an exported secret from `writer` to `reader`.
 pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
@@ -105,7 +105,7 @@ pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
     ];
     for ([old, new], args) in commands {
         let path = format!("pi {}: ", args.join(" "));
-        assert_keeps_fields(&json_of(old, args).await, &json_of(new, args).await, &path);
+        assert_keeps_fields(&old.json(args).await, &new.json(args).await, &path);
     }
 
     let [old, new] = &operators;

@@ -1,12 +1,12 @@
 //! What operators do with `pi`: credentials, status, leadership, keys and backups.
 
 use pi_dev::Role;
+use pi_e2e::status::healthy;
 use pi_e2e::{Pi, US, payload, tenant};
 use serde_json::json;
 
 use super::build::Build;
-use super::site::{Site, json_of, refused};
-use crate::scale::healthy;
+use super::site::{Site, refused};
 
 /// Creates a credential, and checks each change of it with a request of its holder.
 pub async fn manage_credentials(site: &Site, build: &Build) {
@@ -17,7 +17,7 @@ pub async fn manage_credentials(site: &Site, build: &Build) {
 
     let create = ["credential", "create", "carol", "--tenant", &tenant, "--role", "read"];
     pi.ok(&[&create[..], &["--set-credentials", "carol"]].concat()).await;
-    let listed = &json_of(&pi, &["credential", "list", "--tenant", &tenant]).await["credentials"][0];
+    let listed = &pi.json(&["credential", "list", "--tenant", &tenant]).await["credentials"][0];
     assert_eq!((&listed["principal"], &listed["roles"]), (&json!("carol"), &json!(["read"])));
     let key = listed["accessKey"].as_str().unwrap();
 
@@ -43,9 +43,9 @@ pub async fn manage_the_region(site: &mut Site, build: &Build) {
     let pi = site.operator(build);
     healthy(&pi, &[1, 2, 3]).await;
     assert!(pi.ok(&["version"]).await.out.starts_with("pi "));
-    let region = &json_of(&pi, &["region", "list"]).await["regions"][0];
+    let region = &pi.json(&["region", "list"]).await["regions"][0];
     assert_eq!((&region["name"], &region["available"]), (&json!(US), &json!(true)));
-    let machine = &json_of(&pi, &["machine", "list", "-r", US]).await["machines"][0];
+    let machine = &pi.json(&["machine", "list", "-r", US]).await["machines"][0];
     assert_eq!((&machine["name"], &machine["ready"]), (&json!("us-central1-1"), &json!(true)));
 
     let node = site.cluster.await_leader(US).await.unwrap() % 3 + 1;
@@ -61,9 +61,9 @@ pub async fn manage_the_region(site: &mut Site, build: &Build) {
     healthy(&pi, &[1, 2, 3]).await;
 
     let keys = ["cluster", "keys", "-r", US];
-    let before = json_of(&pi, &keys).await["regions"][0].take();
+    let before = pi.json(&keys).await["regions"][0].take();
     pi.ok(&["cluster", "rotate-key", "-r", US]).await;
-    let after = json_of(&pi, &keys).await["regions"][0].take();
+    let after = pi.json(&keys).await["regions"][0].take();
     assert_ne!(after["activeSeed"], before["activeSeed"]);
     assert_eq!(after["payloadsWaiting"], 0);
 

@@ -1,6 +1,7 @@
 //! The two credential plugins, called as Docker and Kubernetes call them.
 
-use pi_e2e::{Pi, US, tenant};
+use pi_e2e::request::provider_request;
+use pi_e2e::{Pi, tenant};
 use serde_json::{Value, json};
 
 use super::build::{Build, Gap};
@@ -20,10 +21,7 @@ pub async fn get_credentials(site: &Site, build: &Build) {
     let nodes_know_plugins = !site.build_of_node(1).has(Gap::Plugins);
     let role = if nodes_know_plugins { "pull" } else { "access" };
     let file = site.new_path();
-    let create = ["credential", "create", "machine", "--tenant", &tenant, "--role", role];
-    site.operator(build).ok(&[&create[..], &["-r", US, "--output", &file]].concat()).await;
-
-    let machine = Pi::with_config(&file).with_programs(build.dir());
+    let machine = site.operator(build).create_credential("machine", &tenant, role, file.as_ref()).await;
     if nodes_know_plugins {
         assert_both_answer(site, &machine).await;
     } else {
@@ -37,20 +35,21 @@ pub async fn assert_both_answer(site: &Site, machine: &Pi) {
     let answer = answer_of(machine, HELPER, &["get"], registry).await;
     assert_eq!(answer, json!({"ServerURL": registry, "Username": USER, "Secret": PASSWORD}));
 
-    let answer = answer_of(machine, PROVIDER, &[], &provider_request(registry)).await;
+    let answer = answer_of(machine, PROVIDER, &[], &provider_request(&format!("{registry}/team/app"))).await;
     assert_eq!(answer["kind"], "CredentialProviderResponse");
     assert_eq!(answer["auth"], json!({registry: {"username": USER, "password": PASSWORD}}));
 
     let ran = machine.run_plugin(HELPER, &["get"], "other.example.com").await.unwrap();
     assert_eq!((ran.code, ran.out.as_str()), (1, "credentials not found in native keychain\n"));
-    let answer = answer_of(machine, PROVIDER, &[], &provider_request("other.example.com")).await;
+    let answer = answer_of(machine, PROVIDER, &[], &provider_request("other.example.com/team/app")).await;
     assert_eq!(answer["auth"], Value::Null);
 }
 
 async fn assert_both_report_old_nodes(site: &Site, machine: &Pi) {
     let registry = site.registry.address();
     let helper = machine.run_plugin(HELPER, &["get"], registry).await.unwrap();
-    let provider = machine.run_plugin(PROVIDER, &[], &provider_request(registry)).await.unwrap();
+    let provider =
+        machine.run_plugin(PROVIDER, &[], &provider_request(&format!("{registry}/team/app"))).await.unwrap();
 
     for ran in [helper, provider] {
         assert!(ran.code == 1 && ran.err.contains("Upgrade the region"), "{ran:#?}");
@@ -58,16 +57,5 @@ async fn assert_both_report_old_nodes(site: &Site, machine: &Pi) {
 }
 
 async fn answer_of(machine: &Pi, plugin: &str, args: &[&str], input: &str) -> Value {
-    let ran = machine.run_plugin(plugin, args, input).await.unwrap();
-    assert_eq!(ran.code, 0, "{plugin}: {ran:#?}");
-    serde_json::from_str(&ran.out).unwrap()
-}
-
-fn provider_request(registry: &str) -> String {
-    let request = json!({
-        "kind": "CredentialProviderRequest",
-        "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
-        "image": format!("{registry}/team/app"),
-    });
-    request.to_string()
+    serde_json::from_str(&machine.run_plugin(plugin, args, input).await.unwrap().succeeded()).unwrap()
 }

@@ -137,12 +137,6 @@ impl Site {
     }
 }
 
-/// Runs a command with `-o json` and parses its output.
-pub async fn json_of(pi: &Pi, args: &[&str]) -> Value {
-    let ran = pi.ok(&[args, &["-o", "json"]].concat()).await;
-    serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("pi {args:?}: {error}: {ran:#?}"))
-}
-
 /// Expects exit code 1, no output, and an error that contains `part`.
 pub async fn refused(pi: &Pi, args: &[&str], part: &str) {
     let ran = pi.ends(args, 1).await;
@@ -160,7 +154,7 @@ pub async fn await_pod(pi: &Pi, name: &str, status: &str) {
 /// Waits until the kubelet reports that it has pulled the image with this digest.
 pub async fn await_pulled(pi: &Pi, name: &str, digest: &str) {
     await_pod(pi, name, "ImagesPulled").await;
-    let pod = json_of(pi, &["pod", "get", name]).await;
+    let pod = pi.json(&["pod", "get", name]).await;
     assert_eq!(pod["status"]["containerStatuses"][0]["imageID"], digest, "{pod:#}");
 }
 

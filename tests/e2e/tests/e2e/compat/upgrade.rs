@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use pi_client::admin::StatusResponse;
 use pi_dev::Role;
+use pi_e2e::process::{await_exit, log_of};
+use pi_e2e::status::healthy;
 use pi_e2e::{Load, Pi, US, await_caught_up, await_equal_replicas, eventually, tenant};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use super::build::{Build, Gap};
 use super::plugins;
-use super::site::{Site, Watch, await_pod, await_pulled, json_of, refused};
-use crate::scale::healthy;
+use super::site::{Site, Watch, await_pod, await_pulled, refused};
 
 const NODES: [u64; 3] = [1, 2, 3];
 const GATEWAYS: [u64; 2] = [1, 2];
@@ -189,8 +190,7 @@ async fn assert_no_loss_and_no_failure(load: Load) {
     history.verify().await.unwrap();
     assert_eq!((history.failed(), history.failed_reads()), (0, 0), "failed writes and reads");
 
-    let (writes, gap) = (history.acknowledged(), history.longest_gap());
-    println!("{writes} writes acknowledged, 0 lost, 0 failed calls; longest write gap {gap:.0?}");
+    println!("{history}");
 }
 
 /// Expects the released program to exit with `message`, and to leave the node's data usable.
@@ -198,14 +198,13 @@ async fn assert_downgrade_fails(site: &mut Site, released: &Build, message: &str
     await_caught_up(&site.cluster, US, 3).await.unwrap();
     let node = site.process(Role::Region, 3);
     site.cluster.stop(Role::Region, US, 3).await.unwrap();
-    let logged_before = std::fs::read_to_string(node.log()).unwrap().len();
+    let logged_before = log_of(&node).len();
 
     site.assign(&node, released);
     site.cluster.start(Role::Region, US, 3).unwrap();
-    let exited = || async { (!site.process(Role::Region, 3).alive()).then_some(()) };
-    eventually("the released node exits", exited).await.unwrap();
+    await_exit(&site.process(Role::Region, 3)).await;
 
-    let log = &std::fs::read_to_string(node.log()).unwrap()[logged_before..];
+    let log = &log_of(&node)[logged_before..];
     assert!(log.contains(message), "{log}");
 
     site.replace(Role::Region, 3, &Build::current()).await;
@@ -236,10 +235,10 @@ impl Stock {
     }
 
     async fn read(pi: &Pi) -> Vec<Value> {
-        let mut pod = json_of(pi, &["pod", "get", "pulled"]).await;
+        let mut pod = pi.json(&["pod", "get", "pulled"]).await;
         vec![
-            json_of(pi, &["secret", "get", "regcred", "--reveal"]).await,
-            json_of(pi, &["info"]).await["resources"].take(),
+            pi.json(&["secret", "get", "regcred", "--reveal"]).await,
+            pi.json(&["info"]).await["resources"].take(),
             pod["spec"].take(),
             pod["status"]["containerStatuses"][0]["imageID"].take(),
         ]

@@ -2,11 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use pi_e2e::request::secret_manifest;
 use pi_e2e::{US, payload, payload_of, tenant};
 use serde_json::json;
 
 use super::build::Build;
-use super::site::{Site, Watch, await_pod, await_pulled, json_of, refused};
+use super::site::{Site, Watch, await_pod, await_pulled, refused};
 
 /// Creates, reads, updates, applies and deletes secrets.
 pub async fn manage_secrets(site: &Site, build: &Build) {
@@ -16,7 +17,7 @@ pub async fn manage_secrets(site: &Site, build: &Build) {
     assert_eq!(pi.ok(&create).await.out, "secret/one created\n");
     refused(&pi, &create, "already exists").await;
 
-    let secret = json_of(&pi, &["secret", "get", "one", "--reveal"]).await;
+    let secret = pi.json(&["secret", "get", "one", "--reveal"]).await;
     assert_eq!(secret["type"], "kubernetes.io/dockerconfigjson");
     assert_eq!(secret["data"][".dockerconfigjson"], STANDARD.encode(payload("first")));
     assert_eq!(secret["metadata"]["labels"], json!({"team": "web"}));
@@ -31,14 +32,7 @@ pub async fn manage_secrets(site: &Site, build: &Build) {
     let revealed = pi.ok(&["secret", "get", "one", "--reveal"]).await.out;
     assert_eq!(revealed.trim_end().as_bytes(), payload("second"));
 
-    let manifest = json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "metadata": {"name": "two"},
-        "type": "kubernetes.io/dockerconfigjson",
-        "data": {".dockerconfigjson": STANDARD.encode(payload("two"))},
-    });
-    let manifest = site.write(manifest.to_string());
+    let manifest = site.write(secret_manifest("two", &payload("two")).to_string());
     assert_eq!(pi.ok(&["apply", "-f", &manifest]).await.out, "secret/two created\n");
     assert_eq!(pi.ok(&["apply", "-f", &manifest]).await.out, "secret/two unchanged\n");
 
@@ -69,7 +63,7 @@ pub async fn meet_limits(site: &Site, build: &Build) {
 
     site.operator(build).ok(&["cluster", "set-quota", &tenant, "--secrets", "10", "-r", US]).await;
     pi.ok(&ninth).await;
-    let info = json_of(&pi, &["info"]).await;
+    let info = pi.json(&["info"]).await;
     assert_eq!(info["tenant"], tenant);
     assert_eq!(info["resources"]["secret"], json!({"used": 9, "quota": 10}));
 }

@@ -11,8 +11,7 @@ use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::files::{assert_refused, generated};
-use super::{assert_ends, await_readable, create, install};
+use super::{assert_ends, assert_refused, await_readable, create, generated, install};
 
 const ROUNDS: u8 = 5;
 

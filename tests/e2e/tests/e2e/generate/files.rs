@@ -1,45 +1,19 @@
 //! What `pi-region generate` and `install` write, keep and refuse.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
 use pi_e2e::Generated;
+use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 
-use super::{assert_ends, install, marker};
+use super::{assert_ends, assert_refused, generated, install, marker};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 const NODE_1: &str = "keys/regions/us-central1/1";
-
-/// The content of every file below a directory.
-pub(super) fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let of = |path: PathBuf| {
-        if path.is_dir() {
-            snapshot(&path)
-        } else {
-            BTreeMap::from([(path.clone(), fs::read(path).unwrap())])
-        }
-    };
-    fs::read_dir(dir).unwrap().flat_map(|entry| of(entry.unwrap().path())).collect()
-}
-
-pub(super) async fn generated(region: &str) -> Generated {
-    let cluster = Generated::empty().unwrap();
-    cluster.write_file(region).unwrap();
-    assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "Keep a copy of keys");
-    cluster
-}
-
-/// Expects a refusal that changes no file of the operator.
-pub(super) async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
-    let before = snapshot(&cluster.path(""));
-    assert_ends(&cluster.generate(options).await.unwrap(), 1, text);
-    assert!(snapshot(&cluster.path("")) == before, "files changed: {text}");
-}
 
 fn validity(path: &Path) -> Validity {
     Description::first(&fs::read_to_string(path).unwrap()).unwrap().validity
@@ -52,10 +26,10 @@ async fn a_second_run_changes_no_byte_and_needs_no_ca_key() {
     cluster.operator().ok(&["config", "set-credentials", "alice", "--exec-command", "/bin/true"]).await;
     fs::rename(cluster.path("keys/ca/ca.key"), cluster.path("offline.key")).unwrap();
 
-    let before = snapshot(&cluster.path(""));
+    let before = files_below(&cluster.path(""));
     for options in [&[][..], &["--new"]] {
         assert_eq!(cluster.generate(options).await.unwrap().out, "Nothing changed.\n");
-        assert!(snapshot(&cluster.path("")) == before);
+        assert!(files_below(&cluster.path("")) == before);
     }
     for path in before.keys().filter(|path| !path.ends_with("cluster.toml")) {
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
@@ -66,7 +40,7 @@ async fn a_second_run_changes_no_byte_and_needs_no_ca_key() {
     fs::write(cluster.path("hosts/notes"), "not generated").unwrap();
     assert_refused(&cluster, &[], "node 4 of us-central1 needs a new certificate").await;
     assert_ends(&cluster.generate(&["--ca-key", "offline.key"]).await.unwrap(), 0, "Deleted hosts/");
-    let after = snapshot(&cluster.path(""));
+    let after = files_below(&cluster.path(""));
     let changed: Vec<_> =
         before.keys().filter(|path| after.get(*path) != before.get(*path)).cloned().collect();
     let targets = cluster.path("prometheus/pi-region.json");
@@ -267,7 +241,7 @@ async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
     let text = fs::read_to_string(cluster.bundle(1)).unwrap();
     fs::write(cluster.path("cut"), &text[..text.len() - 1]).unwrap();
 
-    let before = snapshot(&cluster.root(1));
+    let before = files_below(&cluster.root(1));
     for (file, expected) in [
         (cluster.bundle(2), "the file is for node 2, which cannot use the data"),
         (cluster.bundle(4), "but the file is for region \"eu\""),
@@ -278,7 +252,7 @@ async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
         let ran = cluster.install(1, &file, &["--take-over", "--replace-seal-keys"]).await.unwrap();
         assert_ends(&ran, 1, expected);
         assert!(!ran.err.contains("PRIVATE") && !ran.err.contains("pisk_"), "{ran:#?}");
-        assert!(snapshot(&cluster.root(1)) == before, "files changed: {expected}");
+        assert!(files_below(&cluster.root(1)) == before, "files changed: {expected}");
     }
 
     let config = cluster.root(1).join("etc/pi-region.toml");

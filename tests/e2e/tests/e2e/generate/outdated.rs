@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use pi_auth::pki::Description;
+use pi_e2e::command::{program, succeed};
+use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::released::shifted_clock;
 use pi_e2e::{CommandOutput, Generated};
 
-use super::files::{generated, snapshot};
-use super::rotate::rotate;
-use super::{assert_ends, install};
-use crate::released::fixture::shifted_clock;
+use super::{assert_ends, generated, install, rotate};
 
 const REPLACE: &[&str] = &["--replace-seal-keys"];
 const STEPS: [&str; 3] = ["add", "activate", "retire"];
@@ -23,15 +23,7 @@ const REMEDY: &str = "get the latest cluster file and `keys`, run `pi-region gen
 async fn clone(cluster: &Generated, name: &str) -> PathBuf {
     let dir = cluster.path("..").join(name);
     fs::create_dir(&dir).unwrap();
-    let mut copy = Command::new("cp");
-    assert!(
-        copy.args(["-a", "cluster.toml", "keys"])
-            .arg(&dir)
-            .current_dir(cluster.path(""))
-            .status()
-            .unwrap()
-            .success()
-    );
+    succeed(Command::new("cp").args(["-a", "cluster.toml", "keys"]).arg(&dir).current_dir(cluster.path("")));
     let generated = cluster.pi_region(&["generate", &format!("../{name}/cluster.toml")]).await.unwrap();
     assert_ends(&generated, 0, "Wrote");
     dir.join("hosts")
@@ -43,7 +35,7 @@ async fn install_from(cluster: &Generated, hosts: &Path, machine: u8) -> Command
 
 /// Deletes what 0.5.0 did not write on a machine.
 fn forget_stages(cluster: &Generated, machine: u8) {
-    let files = snapshot(&cluster.root(machine)).into_keys();
+    let files = files_below(&cluster.root(machine)).into_keys();
     files
         .filter(|path| path.extension().is_some_and(|it| it == "stages"))
         .for_each(|path| fs::remove_file(path).unwrap());
@@ -54,10 +46,10 @@ fn installed(cluster: &Generated, machine: u8, name: &str) -> String {
 }
 
 async fn assert_outdated(cluster: &Generated, hosts: &Path, machine: u8) {
-    let before = snapshot(&cluster.root(machine));
+    let before = files_below(&cluster.root(machine));
     let refused = install_from(cluster, hosts, machine).await;
     assert!(refused.code == 1 && refused.err.contains("`keys`"), "{hosts:?}: {refused:#?}");
-    assert!(snapshot(&cluster.root(machine)) == before, "{hosts:?} changed machine {machine}");
+    assert!(files_below(&cluster.root(machine)) == before, "{hosts:?} changed machine {machine}");
 }
 
 /// Rotates twice. After each step, tries the copy of `keys` from every earlier step.
@@ -204,10 +196,9 @@ async fn install_names_each_added_trust_and_an_earlier_file_can_take_it_away() {
 
 /// Runs `pi-region` with a clock that is nine hours ahead.
 fn run_ahead(cluster: &Generated, line: &str) {
-    let mut command = Command::new(pi_dev::bin_dir().unwrap().join("pi-region"));
+    let mut command = program("pi-region");
     command.env("LD_PRELOAD", shifted_clock(&cluster.path(".."), 9 * 3_600)).current_dir(cluster.path(""));
-    let ran = command.args(line.split(' ')).output().unwrap();
-    assert!(ran.status.success(), "{ran:?}");
+    succeed(command.args(line.split(' ')));
 }
 
 #[tokio::test]
@@ -223,9 +214,9 @@ async fn certificates_from_a_clock_that_is_ahead_are_refused_until_generate_corr
         ("rotate ca activate cluster.toml --force", "certificate is not valid until", "Issued"),
     ] {
         run_ahead(&cluster, line);
-        let before = snapshot(&cluster.root(1));
+        let before = files_below(&cluster.root(1));
         assert_ends(&install(&cluster, 1, &[]).await, 1, refusal);
-        assert!(snapshot(&cluster.root(1)) == before, "{line}");
+        assert!(files_below(&cluster.root(1)) == before, "{line}");
 
         assert_ends(&cluster.generate(&[]).await.unwrap(), 0, correction);
         assert_ends(&install(&cluster, 1, &[]).await, 0, "installed");
@@ -238,9 +229,9 @@ async fn certificates_from_a_clock_that_is_ahead_are_refused_until_generate_corr
 
 /// Runs `install --dry-run` on machine 1, and checks that it changes nothing and shows no key.
 async fn dry_run(cluster: &Generated, file: &Path) -> CommandOutput {
-    let before = snapshot(&cluster.path(".."));
+    let before = files_below(&cluster.path(".."));
     let ran = cluster.install(1, file, &["--dry-run", "--replace-seal-keys"]).await.unwrap();
-    assert!(snapshot(&cluster.path("..")) == before, "{ran:#?}");
+    assert!(files_below(&cluster.path("..")) == before, "{ran:#?}");
 
     let keys = before
         .iter()
@@ -264,10 +255,7 @@ async fn a_dry_run_shows_what_would_change_and_changes_nothing() {
 
     assert_ends(&install(&cluster, 1, &[]).await, 0, "formatted");
     let same = dry_run(&cluster, &first).await;
-    assert_eq!(
-        same.out + &same.err,
-        format!("{}: node 1 of us-central1: unchanged (dry run)\n", cluster.host(1))
-    );
+    assert_eq!(same.printed(), format!("{}: node 1 of us-central1: unchanged (dry run)\n", cluster.host(1)));
 
     fs::write(cluster.path("metrics.token"), "a-token-that-reads-the-metrics-of-a-node").unwrap();
     let settings =

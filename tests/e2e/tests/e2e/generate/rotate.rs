@@ -4,32 +4,29 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 use pi_auth::pki;
+use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
-use pi_e2e::{CommandOutput, Generated, eventually};
+use pi_e2e::status::healthy;
+use pi_e2e::{Generated, eventually};
 
-use super::files::{generated, snapshot};
-use super::{assert_ends, await_readable, create, install};
+use super::{assert_ends, await_readable, create, generated, install, rotate};
 
 const ALL: [u8; 4] = [1, 2, 3, GATEWAY];
-
-pub(super) async fn rotate(cluster: &Generated, line: &str) -> CommandOutput {
-    cluster.pi_region(&Vec::from_iter(format!("rotate {line} cluster.toml").split(' '))).await.unwrap()
-}
 
 /// Takes a step, and checks that repeating it changes nothing.
 async fn take(cluster: &Generated, line: &str, text: &str) {
     assert_ends(&rotate(cluster, line).await, 0, text);
-    let before = snapshot(&cluster.path(""));
+    let before = files_below(&cluster.path(""));
     assert_ends(&rotate(cluster, line).await, 0, "Next:");
-    assert!(snapshot(&cluster.path("")) == before, "{line}");
+    assert!(files_below(&cluster.path("")) == before, "{line}");
 }
 
 /// Waits until a step is refused for this cause, and checks that no attempt changed anything.
 async fn await_refusal(cluster: &Generated, line: &str, cause: &str) {
-    let before = snapshot(&cluster.path(""));
+    let before = files_below(&cluster.path(""));
     let is_refused = || async {
         let ran = rotate(cluster, &format!("{line} --wait 0")).await;
-        assert!(ran.code == 1 && snapshot(&cluster.path("")) == before, "{ran:#?}");
+        assert!(ran.code == 1 && files_below(&cluster.path("")) == before, "{ran:#?}");
         ran.err.contains(cause).then_some(())
     };
     eventually(cause, is_refused).await.unwrap();
@@ -81,7 +78,7 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
     deliver(&mut cluster, &ALL).await;
     await_readable(&alice, "first").await;
 
-    let mut keys = snapshot(&cluster.path("keys")).into_keys().map(|path| path.display().to_string());
+    let mut keys = files_below(&cluster.path("keys")).into_keys().map(|path| path.display().to_string());
     let retired = keys.find(|path| path.contains("/retired-")).unwrap();
     for (key, code) in [(&*retired, 0), ("keys/regions/us-central1/seal.keys", 1)] {
         let verified = cluster.pi_region(&["backup", "verify", &backup, "--key-file", key]).await.unwrap();
@@ -123,7 +120,7 @@ async fn a_ca_is_replaced_with_all_keys_and_a_node_that_missed_it_raises_an_alar
 
     ALL.into_iter().for_each(|machine| cluster.stop(machine));
     deliver(&mut cluster, &ALL).await;
-    crate::scale::healthy(&cluster.operator(), &[1, 2, 3]).await;
+    healthy(&cluster.operator(), &[1, 2, 3]).await;
 }
 
 #[tokio::test]
@@ -175,7 +172,7 @@ async fn a_reload_that_is_not_applied_raises_an_alarm_until_it_is() {
         fs::write(&path, installed).unwrap();
         cluster.start(machine).await.unwrap();
     }
-    crate::scale::healthy(&cluster.operator(), &[1, 2, 3]).await;
+    healthy(&cluster.operator(), &[1, 2, 3]).await;
 
     cluster.stop(3);
     await_status(&cluster, "`pi cluster apply -f FILE`").await;

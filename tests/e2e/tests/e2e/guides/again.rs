@@ -2,11 +2,12 @@
 //! Commands may be refused, but no secret, credential or key may be lost.
 
 use std::collections::BTreeSet;
-use std::fs;
 
+use pi_e2e::files::read;
+
+use super::follow;
 use super::page::{self, Step};
 use super::shell::Shell;
-use super::{follow, root};
 
 /// Prints a line for each payload, credential and key that the reader can see. A reader who lacks a
 /// role sees fewer.
@@ -26,7 +27,7 @@ pub fn follow_twice(name: &str, shell: &mut Shell) {
 
 /// Repeats the chosen steps of a page, and panics if the reader has less than before.
 pub fn repeat_some(name: &str, shell: &mut Shell, is_chosen: impl Fn(&Step) -> bool) {
-    let text = fs::read_to_string(root().join(name)).unwrap();
+    let text = read(name);
     let steps: Vec<_> = page::steps(&text).into_iter().filter(is_chosen).collect();
     if steps.is_empty() {
         return;

@@ -1,9 +1,7 @@
 //! The guides to keyless login and to manifests, on a running region of one node. A local issuer
 //! takes the place of GitHub, and a shell function that of `ssh`.
 
-use std::fs;
-
-use pi_dev::bin_dir;
+use pi_e2e::files::read;
 use pi_e2e::generated::{GATEWAY, Generated};
 use pi_e2e::{Issuer, Registry};
 use serde_json::json;
@@ -11,7 +9,7 @@ use tempfile::TempDir;
 
 use super::again::follow_twice;
 use super::shell::Shell;
-use super::{output, page, root};
+use super::{output, page, shell_in};
 
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
 /// A reader needs no more commands from a running region to a pull.
@@ -25,7 +23,7 @@ const AWAIT_KEYS: &str =
 
 /// The guide's section with the five commands.
 fn quick_start() -> String {
-    let page = fs::read_to_string(root().join("docs/operating/oidc.md")).unwrap();
+    let page = read("docs/operating/oidc.md");
     page.split("\n## ").find(|it| it.starts_with("Pull without a key")).unwrap().to_owned()
 }
 
@@ -39,8 +37,8 @@ fn region_with(issuer: &Issuer) -> String {
 /// A shell with the programs, in an empty home directory.
 fn shell() -> (Shell, TempDir) {
     let home = tempfile::tempdir().unwrap();
-    let mut shell = Shell::start(home.path());
-    shell.must_run(&format!("PATH='{}':$PATH; export XDG_RUNTIME_DIR=$HOME", bin_dir().unwrap().display()));
+    let mut shell = shell_in(home.path());
+    shell.must_run("export XDG_RUNTIME_DIR=$HOME");
     (shell, home)
 }
 

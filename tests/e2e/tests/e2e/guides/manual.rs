@@ -3,16 +3,16 @@
 //! The reader has one shell and one directory, and is also root on node 1 of `us-central1`. A local
 //! registry takes the place of `registry.example.com`.
 
-use std::fs;
 use std::path::Path;
 
 use pi_dev::{Cluster, Role};
+use pi_e2e::files::{read, root};
 use pi_e2e::{Registry, US};
 
 use super::again::{follow_twice, repeat_some};
 use super::page::Step;
 use super::shell::Shell;
-use super::{follow, follow_some, root, shell_in};
+use super::{follow, follow_some, shell_in};
 
 /// The guides that are not followed here, and what each needs.
 const LEFT_OUT: &[(&str, &str)] = &[
@@ -67,7 +67,7 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                     repeat_some(&page, reader, is_chosen);
                 }
             }
-            "api.md" => match crate::python::environment() {
+            "api.md" => match pi_e2e::python::environment() {
                 Ok(python) => follow_with_python(&page, reader, home, &python),
                 Err(error) => pi_test_report::skip(&format!("{page} needs python3 and PyPI: {error:#}")),
             },
@@ -78,7 +78,7 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
 
 /// The pages in the index's tables of guides, without those that are [`LEFT_OUT`].
 fn guides() -> Vec<String> {
-    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
+    let index = read("docs/README.md");
     let section = index.split("\n## ").find(|section| section.starts_with("Guides")).unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| ["));
     let mut pages: Vec<_> = rows.filter_map(|row| Some(row.split_once("](")?.1.split_once(')')?.0)).collect();

@@ -1,18 +1,19 @@
 //! The guide that moves a cluster's pull secrets in and out, on a real API server.
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pi_e2e::{ControlPlane, TestCluster, one_region, payload, payload_of};
+use pi_e2e::files::{read, root};
+use pi_e2e::request::secret_manifest;
+use pi_e2e::sync_pod::Pod;
+use pi_e2e::{ControlPlane, TestCluster, one_node, payload, payload_of};
 use serde_json::{Value, json};
 
 use super::again::repeat_some;
 use super::page::Step;
 use super::shell::Shell;
-use super::{follow_some, root, shell_in};
-use crate::sync::pod::Pod;
+use super::{follow_some, shell_in};
 
 const PAGE: &str = "docs/operating/kubernetes-moving.md";
 const NAMESPACES: [&str; 10] = ["api", "auth", "blog", "ci", "data", "jobs", "mail", "ops", "shop", "web"];
@@ -24,11 +25,7 @@ async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
         return pi_test_report::skip(reason);
     }
     let kube = ControlPlane::start(&[]).await.unwrap();
-    let cluster = TestCluster::start("moving", |spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    });
-    let cluster = cluster.await.unwrap();
+    let cluster = TestCluster::start("moving", one_node).await.unwrap();
 
     let home = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(root().join("deploy"), home.path().join("deploy")).unwrap();
@@ -92,7 +89,7 @@ fn follow_section(heading: &str, shell: &mut Shell) {
 
 /// Chooses the steps from a heading to the next one.
 fn in_section(heading: &str) -> impl Fn(&Step) -> bool + use<> {
-    let page = fs::read_to_string(root().join(PAGE)).unwrap();
+    let page = read(PAGE);
     let start = page.lines().position(|line| line.starts_with(heading)).unwrap();
     let length = page.lines().skip(start + 1).take_while(|line| !line.starts_with("##")).count();
     move |step| (start..=start + length + 1).contains(&step.line)
@@ -142,9 +139,9 @@ async fn create_secrets(kube: &ControlPlane, shell: &mut Shell) {
 }
 
 fn pull_secret(name: &str, payload: &[u8]) -> Value {
-    let metadata = json!({"name": name, "labels": {"team": "web"}});
-    let data = json!({".dockerconfigjson": STANDARD.encode(payload)});
-    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": TYPE, "data": data})
+    let mut secret = secret_manifest(name, payload);
+    secret["metadata"]["labels"] = json!({"team": "web"});
+    secret
 }
 
 /// Installs the release `app` in the namespace `web`.

@@ -1,6 +1,6 @@
 //! Compares the output that a page shows with the real one, and corrects it.
 
-use crate::command_lines::mask::{Mask, region_of, replace_pattern};
+use pi_e2e::mask::{Mask, region_of, replace_pattern};
 
 /// Stands for any text within a line, or alone for any number of lines.
 const ELLIPSIS: &str = "…";
@@ -61,25 +61,4 @@ fn line_matches(shown: &str, printed: &str) -> bool {
     let Some((start, rest)) = shown.split_once(ELLIPSIS) else { return shown == printed };
     let Some(after) = printed.strip_prefix(start) else { return false };
     (0..=after.len()).filter_map(|skipped| after.get(skipped..)).any(|tail| line_matches(rest, tail))
-}
-
-#[test]
-fn only_omissions_ages_ids_and_ports_may_differ() {
-    assert!(matches("NAME   AGE\napp    1s\n", "NAME   AGE\napp    12s\n"));
-    assert!(matches("node 1 at 127.0.0.1:19000\n", "node 3 at 127.0.0.1:19876\n"));
-    assert!(matches("first\n…\nkey: ab…\n", "first\nsecond\nthird\nkey: abcd\n"));
-    assert!(matches("note\nus-central1: a\neu-west1: b\n", "note\neu-west1: b\nus-central1: a\n"));
-
-    assert!(!matches("NAME   AGE\napp    1s\n", "NAME   AGE\nweb    1s\n"));
-    assert!(!matches("8 of 8 secrets\n", "9 of 8 secrets\n"));
-    assert!(!matches("first\n", "first\nwarning\n"));
-    assert!(!matches("…\nlast\n", "last\nwarning\n"));
-    assert!(!matches("key: ab…z\n", "key: abcd\n"));
-}
-
-#[test]
-fn a_correction_keeps_the_omissions() {
-    let printed = "head\nnoise\nnode 2 is down\n";
-    assert_eq!(corrected("head\n…\nnode 1 is silent\n", printed), "head\n…\nnode 2 is down\n");
-    assert_eq!(corrected("head\n", printed), printed);
 }

@@ -115,26 +115,3 @@ fn blocks(page: &str) -> Vec<Block> {
     }
     blocks
 }
-
-#[test]
-fn build_blocks_are_skipped_and_only_adjacent_text_is_output() {
-    let page = "```sh\ncargo xtask dev\n```\n\
-                ```sh retry\nfalse   # exits with 1\n```\n\n```text\nshown\n```\n\
-                ```sh\ntrue\n```\nA diagram:\n```text\na -> b\n```\n";
-    let [first, second] = &steps(page)[..] else { panic!("expected two steps") };
-
-    assert_eq!((first.line, first.may_retry, first.expected_failures()), (4, true, vec![1]));
-    assert_eq!(&page[first.shown.as_ref().unwrap().range.clone()], "shown\n");
-    assert!(!second.may_retry && second.shown.is_none() && second.expected_failures().is_empty());
-}
-
-#[test]
-fn a_console_block_has_a_step_for_each_command() {
-    let page = "```sh skip\nreboot\n```\n\
-                1. ```console\n   $ echo \\\n   a\n   a\n   $ true\n   ```\n";
-    let [first, second] = &steps(page)[..] else { panic!("expected two steps") };
-
-    assert_eq!(first.commands, "echo \\\n   a\n");
-    assert_eq!(&page[first.shown.as_ref().unwrap().range.clone()], "   a\n");
-    assert!(second.commands == "true\n" && second.shown.is_none());
-}

@@ -96,23 +96,3 @@ impl Drop for Shell {
         let _ = self.bash.wait();
     }
 }
-
-#[test]
-fn variables_last_and_each_failure_is_reported_once() {
-    let home = tempfile::tempdir().unwrap();
-    let mut shell = Shell::start(home.path());
-    shell.must_run("NAME=app");
-
-    let ran = shell.run("for code in 3 0 4; do sh -c \"exit $code\"; done\necho $NAME >&2\nfalse");
-    assert_eq!((ran.output.as_str(), ran.failures), ("app\n", vec![3, 4, 1]));
-}
-
-#[test]
-fn a_system_path_needs_a_substitute() {
-    let home = tempfile::tempdir().unwrap();
-    let mut shell = Shell::start(home.path());
-    shell.substitute("/etc/pi-region.toml", "node.toml");
-
-    assert!(!shell.names_system_files("cat /etc/pi-region.toml"));
-    assert!(shell.names_system_files("cp /etc/pi-region.toml /etc/pi-gateway.toml"));
-}

@@ -3,6 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use base64::engine::general_purpose::STANDARD;
+use pi_e2e::tokens::{Job, cluster_with};
 
 use super::*;
 
@@ -87,10 +88,10 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("check");
     let client = cluster.client(&tenant, US).await.unwrap();
-    create(&client, "regcred", payload(&[(host, &right), ("docker.io", &right)])).await;
-    create(&client, "wrong", payload(&[(host, "wrong")])).await;
-    create(&client, "expired", payload(&[(host, &expired_token())])).await;
-    create(&client, "other-project", payload(&[(&format!("{host}/other"), "other")])).await;
+    store(&client, "regcred", payload(&[(host, &right), ("docker.io", &right)])).await;
+    store(&client, "wrong", payload(&[(host, "wrong")])).await;
+    store(&client, "expired", payload(&[(host, &expired_token())])).await;
+    store(&client, "other-project", payload(&[(&format!("{host}/other"), "other")])).await;
 
     let first = Machine::with(&cluster, &tenant, "pull").await;
     let daemon = stand_ins::daemon(&first.at("docker.sock"), Some(right));
@@ -145,7 +146,7 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
     let expired = expired_token();
     let logins =
         [("nexus:5000", "a"), ("1.ecr.example.com", "b"), ("docker.io", "c"), ("old.example.com", &expired)];
-    create(&client, "regcred", payload(&logins)).await;
+    store(&client, "regcred", payload(&logins)).await;
 
     let machine = Machine::with(&cluster, &tenant, "pull,read").await;
     let credential = machine.at("credential.yaml").display().to_string();
@@ -201,13 +202,12 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
 async fn the_check_of_a_setup_for_pods_needs_no_token() {
     // Nothing listens there, and no token is verified.
     let issuer = r#"{name="k8s", kind="kubernetes", url="https://127.0.0.1:1"}"#;
-    let cluster = crate::oidc::cluster_with("check-pods", &[issuer.to_owned()]).await;
-    let pods =
-        crate::oidc::Job::create(&cluster, "pods", "--role pull --issuer k8s --namespace-from-token").await;
+    let cluster = cluster_with("check-pods", &[issuer.to_owned()]).await;
+    let pods = Job::create(&cluster, "pods", "--role pull --issuer k8s --namespace-from-token").await;
     let file = pods.file.to_str().unwrap();
 
     let machine = Machine::with(&cluster, "acme", "pull").await;
-    create(&cluster.client("acme", US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
+    store(&cluster.client("acme", US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
     let print = ["pi", "integrate", "kubelet", "--pods", file, "r.example.com", "*.example.org"];
     let printed = machine.ok(&print, "").await.replace("/etc/pi/config", file);
 

@@ -1,5 +1,7 @@
 //! `docker login` through the helper: it serves its user, and changes nothing for the others.
 
+use pi_e2e::tokens::{cluster_with, trail};
+
 use super::*;
 
 impl Machine {
@@ -30,7 +32,7 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
     alice.login("own.example.com", "alice", "own").await;
     let team =
         [("r.example.com", "team"), ("*.pattern.example.com", "team"), ("path.example.com/team", "team")];
-    create(&client, "team", payload(&team)).await;
+    store(&client, "team", payload(&team)).await;
     for server in ["r.example.com", "a.pattern.example.com", "path.example.com"] {
         assert_eq!(alice.get(server).await, [USER, "team"]);
         for password in ["first", "second"] {
@@ -93,7 +95,7 @@ async fn a_logout_from_a_shared_secret_can_be_undone() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("shared-logout");
     let admin = Pi::of(&cluster, &tenant).await.unwrap();
-    create(&cluster.client(&tenant, US).await.unwrap(), "team", payload(&[("r.example.com", "team")])).await;
+    store(&cluster.client(&tenant, US).await.unwrap(), "team", payload(&[("r.example.com", "team")])).await;
     let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
     alice.env.push(("PI_LOGIN_SECRET", "team".to_owned()));
 
@@ -131,19 +133,19 @@ async fn long_passwords_and_identity_tokens_come_back_unchanged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_logout_reads_the_login_secret_once() {
-    let cluster = crate::oidc::cluster_with("logout-reads", &[]).await;
+    let cluster = cluster_with("logout-reads", &[]).await;
     let mut alice = Machine::with(&cluster, &tenant("reads"), "write,access").await;
     alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
     alice.login("r.example.com", "alice", "own").await;
 
     // A payload leaves only after its record is on disk.
     let reads = || {
-        let trail = crate::oidc::trail(&cluster);
+        let trail = trail(&cluster);
         trail
             .lines()
             .filter(|line| line.contains(r#""access_secret""#) && line.contains(r#""outcome":"OK""#))
             .count()
     };
     alice.ok(&["docker-credential-pi", "erase"], "r.example.com").await;
-    assert_eq!(reads(), 1, "{}", crate::oidc::trail(&cluster));
+    assert_eq!(reads(), 1, "{}", trail(&cluster));
 }

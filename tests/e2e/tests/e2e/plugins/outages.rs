@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use pi_e2e::EU;
+use pi_e2e::{EU, one_node};
 use rustix::process::Signal;
 
 use super::*;
@@ -26,13 +26,9 @@ async fn work_without_pi(machine: &Machine, public: &str, daemon: &str) -> Strin
 /// The setup of 0.2.0, which asks Pi about every registry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn public_pulls_login_and_logout_work_without_pi() {
-    let cluster = TestCluster::start("without-pi", |spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    });
-    let cluster = cluster.await.unwrap();
+    let cluster = TestCluster::start("without-pi", one_node).await.unwrap();
     let tenant = tenant("public");
-    create(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
 
     let mut machine = Machine::with(&cluster, &tenant, "pull,read").await;
     let setup = Pi::configured(cluster.dir()).ok(&["integrate", "podman"]).await.out;
@@ -62,7 +58,7 @@ async fn public_pulls_login_and_logout_work_without_pi() {
 async fn a_later_region_is_not_asked_after_not_found_or_denied() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("fallback");
-    create(&cluster.client(&tenant, EU).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
+    store(&cluster.client(&tenant, EU).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
     let machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
     let get = ["docker-credential-pi", "get"];
     machine.ok(&["docker-credential-pi", "--region", &format!("{EU},{US}"), "get"], "r.example.com").await;
@@ -82,12 +78,13 @@ async fn only_a_fault_of_the_first_region_leads_to_the_second_regions_password()
     let tenant = tenant("paused");
     for (region, password) in [(US, "new"), (EU, "old")] {
         let client = cluster.client(&tenant, region).await.unwrap();
-        create(&client, "regcred", payload(&[("r.example.com", password)])).await;
+        store(&client, "regcred", payload(&[("r.example.com", password)])).await;
     }
     let mut machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
     machine.env.push(("PI_CLUSTER_NAME", "pi-dev".to_owned()));
     // The provider has no hints, which would shorten its wait after a failure.
-    let pull = async || machine.run(&["pi-credential-provider"], &request("r.example.com/app")).await;
+    let pull =
+        async || machine.run(&["pi-credential-provider"], &provider_request("r.example.com/app")).await;
 
     // A pull may fail on a busy machine, but it must not return the older password.
     let gateway = cluster.process(Role::Gateway, "", 1).clone();
@@ -133,7 +130,7 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
     let mut cluster = TestCluster::start("always", |spec| spec.gateways = 2).await.unwrap();
     let tenant = tenant("always");
     for region in [US, EU] {
-        create(&cluster.client(&tenant, region).await.unwrap(), "regcred", registry.payload(USER, &secret))
+        store(&cluster.client(&tenant, region).await.unwrap(), "regcred", registry.payload(USER, &secret))
             .await;
     }
     let admin = cluster.client_through(cluster.gateways()[1..].to_vec(), &tenant, US).await.unwrap();
@@ -171,7 +168,7 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
         cluster.kill(Role::Region, US, leader).await.unwrap();
         three_more_pulls().await;
 
-        create(&admin, "another", registry.payload("eve", "refused")).await;
+        store(&admin, "another", registry.payload("eve", "refused")).await;
         three_more_pulls().await;
 
         for node in cluster.nodes(US).into_iter().filter(|it| *it != leader) {

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use pi_e2e::command::{program, succeed};
 use pi_e2e::eventually;
 
-use super::{Release, pi_region, succeeded};
+use super::Release;
 
 const STEPS: [&str; 6] = ["add", "activate", "retire", "add", "activate", "retire"];
 
@@ -14,11 +15,9 @@ impl Release {
         let copy = self.path(&format!("{copy}-{file}"));
         fs::copy(self.path(&format!("us-central1/{file}")), &copy).unwrap();
 
-        let ran =
-            pi_region().args(["rotate", kind, step, &self.path("cluster.toml"), "--force"]).output().unwrap();
-        assert!(ran.status.success(), "{ran:?}");
+        succeed(program("pi-region").args(["rotate", kind, step, &self.path("cluster.toml"), "--force"]));
         self.generate(&[]).await;
-        succeeded(self.helm("upgrade", &["--no-hooks"]).await);
+        self.helm("upgrade", &["--no-hooks"]).await.succeeded();
         copy
     }
 }
@@ -26,7 +25,7 @@ impl Release {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_earlier_values_take_a_seal_key_back_and_a_restore_gets_its_key() {
     let Some(release) = Release::new().await else { return };
-    succeeded(release.helm("install", &[]).await);
+    release.helm("install", &[]).await.succeeded();
     let seal_keys = release.path("keys/regions/us-central1/seal.keys");
     let old_key = fs::read_to_string(&seal_keys).unwrap().lines().last().unwrap().to_owned();
 
@@ -45,7 +44,7 @@ async fn no_earlier_values_take_a_seal_key_back_and_a_restore_gets_its_key() {
 
     fs::write(&seal_keys, fs::read_to_string(&seal_keys).unwrap() + &old_key).unwrap();
     release.generate(&[]).await;
-    succeeded(release.helm("upgrade", &["--no-hooks"]).await);
+    release.helm("upgrade", &["--no-hooks"]).await.succeeded();
     let keys = release.keys_of(&release.first_node().await).await;
     assert!(keys.iter().any(|(name, text)| name == "seal.keys" && text.ends_with(old_key.as_bytes())));
 }
@@ -53,7 +52,7 @@ async fn no_earlier_values_take_a_seal_key_back_and_a_restore_gets_its_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_earlier_secrets_take_a_ca_back() {
     let Some(release) = Release::new().await else { return };
-    succeeded(release.helm("install", &[]).await);
+    release.helm("install", &[]).await.succeeded();
     let apply = async |file: &str, dry_run| {
         release.kube.kubectl(&["apply", "--server-side", dry_run, "-f", file]).await.unwrap()
     };
@@ -73,9 +72,8 @@ async fn no_earlier_secrets_take_a_ca_back() {
     }
 
     // A file of 0.5.0 has no annotations, and a rollback does not delete the policy.
-    succeeded(
-        release.kube.helm(&["rollback", "pi", "1", "-n", &release.namespace, "--no-hooks"]).await.unwrap(),
-    );
+    let rollback = ["rollback", "pi", "1", "-n", &release.namespace, "--no-hooks"];
+    release.kube.helm(&rollback).await.unwrap().succeeded();
     let text = fs::read_to_string(&earlier[5]).unwrap();
     let lines: Vec<_> = text.lines().filter(|line| !line.contains("annotations")).collect();
     fs::write(&earlier[5], lines.join("\n")).unwrap();

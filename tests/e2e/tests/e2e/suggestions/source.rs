@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+
+use pi_e2e::files::{paths_below, root};
 
 /// A valid value for each placeholder that cannot be a number.
 const SAMPLES: &[(&str, &str)] = &[
@@ -47,11 +48,10 @@ pub fn own_commands(line: &str) -> impl Iterator<Item = &str> {
 
 /// Every command in a message of the crates, with a file that contains it.
 pub fn commands() -> BTreeMap<String, String> {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    let crates = Path::new(&package).join("../../crates");
+    let crates = root().join("crates");
 
     let mut commands = BTreeMap::new();
-    for path in files(&crates) {
+    for path in paths_below(&crates) {
         let name = path.strip_prefix(&crates).unwrap().to_str().unwrap();
         let is_product = name.contains("/src/") && !name.contains("tests") && name.ends_with(".rs");
         if !is_product {
@@ -73,11 +73,6 @@ pub fn with_samples(command: &str) -> String {
         command.replace_range(start..=end, "1");
     }
     command
-}
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 /// A file without comments and tests, and with each string literal on one line.

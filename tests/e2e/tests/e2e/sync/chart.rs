@@ -1,15 +1,15 @@
-//! The Helm chart `pi-sync` on a real API server. `pod` stands in for the node.
+//! The Helm chart `pi-sync` on a real API server. [`Pod`] stands in for the node.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use pi_e2e::files::root;
+use pi_e2e::sync_pod::Pod;
+use pi_e2e::tokens::{Job, cluster_with};
 use pi_e2e::{CommandOutput, ControlPlane, Pi, Registry, US, eventually};
 use serde_json::{Value, json};
 
-use super::fixture::{Site, await_logged, end};
-use super::pod::Pod;
-use crate::monitoring::root;
-use crate::oidc::{Job, cluster_with};
+use super::fixture::{Site, end};
 
 const IMAGE: &str = "registry.invalid/pi-secrets:1";
 const ADMISSION_POLICIES: [&str; 2] =
@@ -26,18 +26,11 @@ async fn helm(kube: &ControlPlane, verb: &str, namespace: &str, values: &Value) 
     kube.helm(&args).await.unwrap()
 }
 
-#[track_caller]
-fn succeeded(ran: CommandOutput) -> String {
-    assert_eq!(ran.code, 0, "{ran:?}");
-    ran.out
-}
-
 /// Stores a credential's file in a Secret, as the guide does.
 async fn store_credential(site: &Site, namespace: &str, secret: &str, file: &str) {
     let source = format!("--from-file=credential.yaml={}", site.file(file).display());
-    succeeded(
-        site.kube.kubectl(&["create", "secret", "generic", secret, "-n", namespace, &source]).await.unwrap(),
-    );
+    let create = ["create", "secret", "generic", secret, "-n", namespace, &source];
+    site.kube.kubectl(&create).await.unwrap().succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,11 +40,11 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
     site.create("regcred", "first").await;
     store_credential(&site, &home, "pi-sync", "credential").await;
     let values = json!({"image": IMAGE, "namespaces": [format!("default:{prod}")]});
-    succeeded(helm(&site.kube, "install", &home, &values).await);
+    helm(&site.kube, "install", &home, &values).await.succeeded();
 
     let pod = Pod::of_sync(&site.kube, &home).await;
     let sync = pod.start_sync();
-    await_logged(&sync, "in sync with us-central1 (1 secret)").await;
+    sync.await_logged("in sync with us-central1 (1 secret)").await;
     site.await_pull_secrets(&prod, &["regcred"]).await;
     site.create("other", "second").await;
     site.await_pull_secrets(&prod, &["other", "regcred"]).await;
@@ -67,7 +60,7 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
         assert_eq!(ran.unwrap().out, "no\n", "{request:?}");
     }
 
-    succeeded(site.kube.helm(&["uninstall", "pi-sync", "-n", &home]).await.unwrap());
+    site.kube.helm(&["uninstall", "pi-sync", "-n", &home]).await.unwrap().succeeded();
     site.await_copy(&prod, "regcred", "first").await;
 }
 
@@ -89,7 +82,7 @@ async fn a_renewal_job_stores_the_token_of_its_helper() {
     let secret = json!({"name": "regcred", "namespace": "ci", "regions": [US], "registry": registry.address(), "helper": "local"});
     let ca = fs::read_to_string(registry.ca()).unwrap();
     let values = json!({"renew": {"image": IMAGE, "registryCa": ca, "secrets": [secret]}});
-    succeeded(helm(&site.kube, "install", &home, &values).await);
+    helm(&site.kube, "install", &home, &values).await.succeeded();
 
     let jobs = site.kube.get(&format!("/apis/batch/v1/namespaces/{home}/cronjobs")).await.unwrap().unwrap();
     let pod = Pod::new(&site.kube, &home, &jobs["items"][0]["spec"]["jobTemplate"]["spec"]["template"]).await;
@@ -130,7 +123,8 @@ async fn rendered_and_without_a_key_it_gives_the_pods_of_a_new_namespace_their_p
         "admission": {"pullSecrets": ["regcred"]},
     });
     site.kube.create_namespace("gitops", &[]).await.unwrap();
-    apply(&site, &succeeded(helm(&site.kube, "template --kube-version=1.34", "gitops", &values).await)).await;
+    let rendered = helm(&site.kube, "template --kube-version=1.34", "gitops", &values).await.succeeded();
+    apply(&site, &rendered).await;
 
     // The API server loads a policy with a delay. No sync runs yet.
     site.kube.create_namespace("team-0", &[]).await.unwrap();
@@ -140,7 +134,7 @@ async fn rendered_and_without_a_key_it_gives_the_pods_of_a_new_namespace_their_p
 
     let pod = Pod::of_sync(&site.kube, "gitops").await;
     let sync = pod.start_sync();
-    await_logged(&sync, "team-0: in sync").await;
+    sync.await_logged("team-0: in sync").await;
     let namespaces: Vec<String> = (1..=8).map(|number| format!("team-{number}")).collect();
     apply(&site, &namespaces.iter().map(|name| namespace_with_pod(name)).collect::<String>()).await;
     for namespace in &namespaces {
@@ -194,7 +188,7 @@ fn namespace_with_pod(namespace: &str) -> String {
 async fn apply(site: &Site, manifests: &str) {
     let file = site.file("manifests.yaml");
     fs::write(&file, manifests).unwrap();
-    succeeded(site.kube.kubectl(&["apply", "--server-side", "-f", file.to_str().unwrap()]).await.unwrap());
+    site.kube.kubectl(&["apply", "--server-side", "-f", file.to_str().unwrap()]).await.unwrap().succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -242,9 +236,9 @@ async fn labels_placement_and_an_existing_account_reach_the_rendered_objects() {
         "podMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
     });
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), succeeded(helm(&kube, "template", "pi-sync", &values).await)).unwrap();
+    fs::write(file.path(), helm(&kube, "template", "pi-sync", &values).await.succeeded()).unwrap();
     let convert = ["annotate", "--local", "-o", "json", "-f", file.path().to_str().unwrap(), "a=b"];
-    let text = succeeded(kube.kubectl(&convert).await.unwrap());
+    let text = kube.kubectl(&convert).await.unwrap().succeeded();
     let objects = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
     let objects = Vec::from_iter(objects.map(|object| object.unwrap()));
     let find = |kind: &str| objects.iter().find(|it| it["kind"] == kind);

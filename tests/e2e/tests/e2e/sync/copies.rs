@@ -1,10 +1,10 @@
 //! Which Secrets and fields `pi sync` writes, repairs, adopts and leaves alone.
 
-use pi_client::{CallOptions, secrets};
+use pi_e2e::request::store;
 use pi_e2e::{ControlPlane, US, payload, shared, tenant};
 use serde_json::json;
 
-use super::fixture::{RBAC, Site, account_path, await_logged, data, end, secret_path};
+use super::fixture::{RBAC, Site, account_path, data, end, secret_path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_follow_pi_and_keep_the_fields_of_other_controllers() {
@@ -48,7 +48,7 @@ async fn edits_are_repaired_while_it_runs_and_after_a_restart() {
         site.create(name, "right").await;
     }
     let sync = site.sync(&[&prod], &["--service-accounts=default"]);
-    await_logged(&sync, "in sync with us-central1 (3 secrets)").await;
+    sync.await_logged("in sync with us-central1 (3 secrets)").await;
 
     for edit in [
         json!({"data": data("edited")}),
@@ -69,7 +69,7 @@ async fn edits_are_repaired_while_it_runs_and_after_a_restart() {
     site.delete("three").await;
     let writes = site.writes();
     let sync = site.sync(&[&prod], &["--service-accounts=default", "--keep"]);
-    await_logged(&sync, "in sync with us-central1 (2 secrets)").await;
+    sync.await_logged("in sync with us-central1 (2 secrets)").await;
     site.await_copy(&prod, "one", "right").await;
     assert!(site.secret(&prod, "three").await.is_some(), "--keep leaves it");
     end(sync).await;
@@ -99,8 +99,8 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     }
 
     let sync = site.sync(&[&prod], &["--service-accounts=default"]);
-    await_logged(&sync, "in sync with us-central1 (0 secrets)").await;
-    await_logged(&sync, "secret/opaque: this Secret is not an image pull secret").await;
+    sync.await_logged("in sync with us-central1 (0 secrets)").await;
+    sync.await_logged("secret/opaque: this Secret is not an image pull secret").await;
     site.kube.delete(&secret_path(&prod, "deleted")).await.unwrap();
     site.await_copy(&prod, "deleted", "ours").await;
     site.await_pull_secrets(&prod, &["deleted"]).await;
@@ -114,7 +114,7 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     assert_eq!(adopted["metadata"]["labels"]["by"], "hand");
     assert_eq!(adopted["metadata"]["annotations"].get("tool.test/original"), None);
     assert_eq!(adopted["metadata"].get("ownerReferences"), None);
-    await_logged(&sync, "in sync with us-central1 (2 secrets)").await;
+    sync.await_logged("in sync with us-central1 (2 secrets)").await;
     assert_eq!(site.secret(&prod, "opaque").await.unwrap(), opaque);
     end(sync).await;
 
@@ -122,7 +122,7 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     site.create_credential("other", &tenant("other")).await;
     let writes = site.writes();
     let sync = site.sync_with("other", &[&prod], &["--service-accounts=default", "--adopt"]);
-    await_logged(&sync, "in sync with us-central1 (0 secrets)").await;
+    sync.await_logged("in sync with us-central1 (0 secrets)").await;
     end(sync).await;
     assert_eq!(site.writes(), writes, "{:#?}", site.requests());
 }
@@ -161,20 +161,15 @@ async fn an_installation_of_release_0_2_keeps_its_role_and_its_copies() {
     // Another tenant has one of the two names.
     let other = tenant("other");
     site.create_credential("other", &other).await;
-    let theirs = secrets::CreateRequest {
-        name: "regcred".to_owned(),
-        payload: payload("theirs"),
-        ..Default::default()
-    };
-    cluster.client(&other, US).await.unwrap().create(theirs, CallOptions::default()).await.unwrap();
+    store(&cluster.client(&other, US).await.unwrap(), "regcred", payload("theirs")).await;
     let sync = site.sync_with("other", &[&prod], &["--service-accounts=default"]);
-    await_logged(&sync, "in sync with us-central1 (0 secrets)").await;
+    sync.await_logged("in sync with us-central1 (0 secrets)").await;
     end(sync).await;
     assert_eq!(site.writes(), 0, "another tenant must not change them: {:#?}", site.requests());
 
     let sync = site.sync(&[&prod], &["--service-accounts=default"]);
-    await_logged(&sync, "secret/regcred adopted").await;
-    await_logged(&sync, "once a minute").await;
+    sync.await_logged("secret/regcred adopted").await;
+    sync.await_logged("once a minute").await;
     site.await_gone(&prod, "gone").await;
     site.update("regcred", "second").await;
     let after = site.await_copy(&prod, "regcred", "second").await;

@@ -7,11 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::KeyFile;
 use pi_dev::{Role, reserve_address};
-use pi_e2e::{ControlPlane, Pi, TestCluster, US, eventually, get, one_region, pi_region, tenant};
+use pi_e2e::monitoring::{assert_matches_reference, get};
+use pi_e2e::{ControlPlane, Pi, TestCluster, US, eventually, one_node, one_region, pi_region, tenant};
 use serde_json::json;
 
-use super::fixture::{Site, await_logged, await_logged_times, data, end, secret_path};
-use crate::monitoring::assert_matches_reference;
+use super::fixture::{Site, data, end, secret_path};
 
 /// Waits until the answer of the sync's monitoring port contains `text`, and returns it.
 async fn await_monitored(address: &str, path: &str, text: &str) -> String {
@@ -35,7 +35,7 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
     let monitor = reserve_address().unwrap();
     let [first, second] = [0, 1].map(|it| format!("--server={}", cluster.gateways()[it]));
     let cut_off = site.sync(&[&prod], &[&second, "--service-accounts=default", "--monitor-listen", &monitor]);
-    await_logged(&cut_off, "in sync with us-central1 (2 secrets)").await;
+    cut_off.await_logged("in sync with us-central1 (2 secrets)").await;
     await_monitored(&monitor, "/readyz?verbose", "[+] copies: ok\nready").await;
     assert_matches_reference(
         &await_monitored(&monitor, "/metrics", "pi_sync_namespaces 1").await,
@@ -48,7 +48,7 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
     site.create("fresh", "new").await;
     site.delete("removed").await;
     let connected = site.sync(&[&prod], &[&first, "--service-accounts=default"]);
-    await_logged(&connected, "in sync with us-central1 (2 secrets)").await;
+    connected.await_logged("in sync with us-central1 (2 secrets)").await;
     end(connected).await;
 
     await_monitored(&monitor, "/metrics", "pi_sync_region_connected 0").await;
@@ -59,11 +59,11 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
 
     // A sync that starts now waits. Both make up for what they missed.
     let late = site.sync(&[&prod], &[&second]);
-    await_logged(&late, "not connected").await;
+    late.await_logged("not connected").await;
     site.update("regcred", "newer").await;
     cluster.start(Role::Gateway, "", 2).unwrap();
-    await_logged(&late, "in sync with us-central1 (2 secrets)").await;
-    await_logged(&cut_off, "reconnected").await;
+    late.await_logged("in sync with us-central1 (2 secrets)").await;
+    cut_off.await_logged("reconnected").await;
     site.await_copy(&prod, "regcred", "newer").await;
     end(late).await;
     end(cut_off).await;
@@ -72,10 +72,6 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_follow_a_restored_region_and_not_the_one_from_before() {
     let Some(kube) = ControlPlane::shared_or_skip().await else { return };
-    let one_node = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    };
     let mut cluster = TestCluster::start("sync-restore", one_node).await.unwrap();
     let site = Site::new(&cluster, kube).await;
     let prod = site.namespace("prod").await;
@@ -91,8 +87,7 @@ async fn copies_follow_a_restored_region_and_not_the_one_from_before() {
         site.await_copy(&prod, "regcred", round).await;
         cluster.kill(Role::Region, US, 1).await.unwrap();
         std::fs::rename(&data_dir, data_dir.with_extension(round)).unwrap();
-        let restored = pi_region(cluster.process(Role::Region, US, 1), &["restore", &backup]);
-        assert_eq!(restored.code, 0, "{restored:?}");
+        pi_region(cluster.process(Role::Region, US, 1), &["restore", &backup]).succeeded();
         cluster.start(Role::Region, US, 1).unwrap();
         site.await_copy(&prod, "regcred", "backed-up").await;
     }
@@ -104,7 +99,7 @@ async fn copies_follow_a_restored_region_and_not_the_one_from_before() {
     std::fs::rename(data_dir.with_extension("first"), &data_dir).unwrap();
     cluster.start(Role::Region, US, 1).unwrap();
     cluster.start(Role::Gateway, "", 1).unwrap();
-    await_logged(&sync, "refusing to change this Secret: pi sync is connected to outdated").await;
+    sync.await_logged("refusing to change this Secret: pi sync is connected to outdated").await;
     assert_eq!(site.secret(&prod, "regcred").await.unwrap()["data"], data("backed-up"));
 
     let log = sync.output();
@@ -124,19 +119,14 @@ async fn another_installation_with_the_same_names_keeps_the_copies_until_they_ar
     end(sync).await;
     let copy = site.secret(&prod, "regcred").await.unwrap();
 
-    let one_node = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.nodes = 1;
-    };
     let empty = TestCluster::start("sync-empty", one_node).await.unwrap();
-    let credential = site.file("empty").display().to_string();
-    let create = ["credential", "create", "sync", "--tenant", &site.name, "--role=admin", "-r", US];
-    Pi::configured(empty.dir()).ok(&[&create[..], &["--output", &credential]].concat()).await;
+    let admin =
+        Pi::configured(empty.dir()).create_credential("sync", &site.name, "admin", &site.file("empty")).await;
 
     let monitor = reserve_address().unwrap();
     let sync =
         site.sync_with("empty", &[&prod], &["--service-accounts=default", "--monitor-listen", &monitor]);
-    await_logged(&sync, "has nothing to copy").await;
+    sync.await_logged("has nothing to copy").await;
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 1").await;
     site.await_event(&prod, "regcred", "this copy is from another installation").await;
     assert_eq!(site.secret(&prod, "regcred").await.unwrap(), copy);
@@ -150,9 +140,9 @@ async fn another_installation_with_the_same_names_keeps_the_copies_until_they_ar
     let file = site.file("payload").display().to_string();
     std::fs::write(&file, STANDARD.decode(encoded).unwrap()).unwrap();
     let store: Vec<&str> = store.split(' ').map(|word| if word == "-" { &file } else { word }).collect();
-    Pi::with_config(site.file("empty")).ok(&store).await;
+    admin.ok(&store).await;
 
-    await_logged(&sync, "secret/regcred adopted").await;
+    sync.await_logged("secret/regcred adopted").await;
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 0").await;
     end(sync).await;
 }
@@ -192,7 +182,7 @@ async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
     site.create("b", "first").await;
     let monitor = reserve_address().unwrap();
     let sync = site.sync(&[&prod], &["--monitor-listen", &monitor]);
-    await_logged(&sync, "in sync with us-central1 (2 secrets)").await;
+    sync.await_logged("in sync with us-central1 (2 secrets)").await;
 
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let webhook = json!({
@@ -224,7 +214,7 @@ async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
     assert!(!sync.output().contains("error:"), "`a` must still be waiting: {}", sync.output());
 
     drop((call, silent));
-    await_logged(&sync, "secret/a: Kubernetes returned 500").await;
+    sync.await_logged("secret/a: Kubernetes returned 500").await;
     await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 1").await;
     site.kube.delete(&format!("{webhooks}/{}", site.name)).await.unwrap();
     site.await_copy(&prod, "a", &round.to_string()).await;
@@ -247,7 +237,7 @@ async fn missing_role_bindings_cause_few_requests_and_delay_no_other_namespace()
     let targets: Vec<&str> = namespaces.iter().chain([&prod]).map(String::as_str).collect();
     let sync = site.sync(&targets, &["--service-accounts=default"]);
     site.await_copy(&prod, "regcred", "first").await;
-    await_logged_times(&sync, "kubectl create rolebinding pi-sync", REFUSING).await;
+    sync.await_logged_times("kubectl create rolebinding pi-sync", REFUSING).await;
     site.grant("pi-sync", Some(&namespaces[0])).await;
     site.await_copy(&namespaces[0], "regcred", "first").await;
 
@@ -267,11 +257,11 @@ async fn a_replaced_credential_file_is_used_unless_it_is_of_another_tenant() {
     site.create_credential("other", &tenant("other")).await;
     site.create_credential("next", &site.name).await;
     let sync = site.sync(&[&prod], &[]);
-    await_logged(&sync, "in sync with us-central1 (1 secret)").await;
+    sync.await_logged("in sync with us-central1 (1 secret)").await;
 
     std::fs::rename(site.file("other"), site.file("credential")).unwrap();
     site.operator.ok(&["credential", "disable", &key, "-r", US]).await;
-    await_logged(&sync, "the new credential is for tenant other-").await;
+    sync.await_logged("the new credential is for tenant other-").await;
     std::fs::rename(site.file("next"), site.file("credential")).unwrap();
     site.update("regcred", "second").await;
     site.await_copy(&prod, "regcred", "second").await;
@@ -332,9 +322,9 @@ async fn after_an_outage_of_kubernetes_a_refused_token_is_loaded_again() {
     site.kube.post(accounts, &json!({"metadata": {"name": site.name}})).await.unwrap();
     site.kube.stop_api_server();
     site.update("regcred", "second").await;
-    await_logged(&sync, "cannot reach Kubernetes at https://127.0.0.1:").await;
+    sync.await_logged("cannot reach Kubernetes at https://127.0.0.1:").await;
     site.kube.start_api_server().await.unwrap();
-    await_logged(&sync, "Kubernetes returned 401").await;
+    sync.await_logged("Kubernetes returned 401").await;
 
     issue(site.token().await);
     site.await_copy(&prod, "regcred", "second").await;

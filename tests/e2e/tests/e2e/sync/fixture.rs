@@ -8,13 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::bin_dir;
+use pi_e2e::files::root;
 use pi_e2e::{
-    ApiRequest, ControlPlane, Pi, Shared, Supervised, TestCluster, US, canary, eventually, payload, shared,
-    tenant,
+    ApiRequest, ControlPlane, Pi, Shared, Supervised, TestCluster, US, canary, eventually, payload, request,
+    shared, tenant,
 };
 use serde_json::{Value, json};
-
-use crate::monitoring::root;
 
 pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
@@ -52,12 +51,8 @@ impl Site {
 
         if site.kube.get(&format!("{RBAC}/clusterroles/pi-sync-namespaces")).await.unwrap().is_none() {
             let manifest = root().join("deploy/kubernetes/sync.yaml");
-            let ran = site
-                .kube
-                .kubectl(&["apply", "--server-side", "-f", manifest.to_str().unwrap()])
-                .await
-                .unwrap();
-            assert_eq!(ran.code, 0, "{ran:?}");
+            let apply = ["apply", "--server-side", "-f", manifest.to_str().unwrap()];
+            site.kube.kubectl(&apply).await.unwrap().succeeded();
         }
         let account = json!({"metadata": {"name": site.name}});
         site.kube.post("/api/v1/namespaces/pi-sync/serviceaccounts", &account).await.unwrap();
@@ -70,10 +65,7 @@ impl Site {
     }
 
     pub async fn create_credential(&self, file: &str, tenant: &str) {
-        let output = format!("--output={}", self.file(file).display());
-        let create =
-            ["credential", "create", file, "--tenant", tenant, "--role=read,access", "-r", US, &output];
-        self.operator.ok(&create).await;
+        self.operator.create_credential(file, tenant, "read,access", &self.file(file)).await;
     }
 
     pub async fn token(&self) -> String {
@@ -168,8 +160,7 @@ impl Site {
     }
 
     pub async fn delete(&self, name: &str) {
-        let request = secrets::DeleteRequest { name: name.to_owned(), ..secrets::DeleteRequest::default() };
-        self.pi.delete(request, CallOptions::default()).await.unwrap();
+        self.pi.delete(request::delete(name), CallOptions::default()).await.unwrap();
     }
 
     pub async fn secret(&self, namespace: &str, name: &str) -> Option<Value> {
@@ -227,16 +218,6 @@ pub fn account_path(namespace: &str) -> String {
 /// The `data` of a Secret with this password.
 pub fn data(password: &str) -> Value {
     json!({".dockerconfigjson": STANDARD.encode(payload(password))})
-}
-
-pub async fn await_logged(sync: &Supervised, text: &str) {
-    await_logged_times(sync, text, 1).await;
-}
-
-/// Waits until `pi sync` has logged `text` at least `times` times.
-pub async fn await_logged_times(sync: &Supervised, text: &str, times: usize) {
-    let look = || async { (sync.output().matches(text).count() >= times).then_some(()) };
-    assert!(eventually(text, look).await.is_ok(), "expected {times} times {text:?}:\n{}", sync.output());
 }
 
 /// Sends SIGTERM, as Kubernetes does. `pi sync` must exit with 0 and have logged no password.

@@ -1,14 +1,13 @@
 //! The cases of `pi secret import` that its guide does not show (`guides/moving.rs`).
 
-use pi_e2e::{Pi, US, shared, tenant};
+use pi_e2e::request::secret_manifest;
+use pi_e2e::{Pi, US, assert_has, payload, shared, tenant};
 use serde_json::{Value, json};
 
-use super::fixture::data;
-
 fn secret(name: &str, password: &str) -> Value {
-    let metadata = json!({"name": name, "namespace": "prod"});
-    let kind = "kubernetes.io/dockerconfigjson";
-    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": kind, "data": data(password)})
+    let mut secret = secret_manifest(name, &payload(password));
+    secret["metadata"]["namespace"] = json!("prod");
+    secret
 }
 
 #[tokio::test]
@@ -33,14 +32,15 @@ async fn an_import_overwrites_nothing_and_names_what_it_skips() {
     own_copy["metadata"]["labels"] = json!({"secrets.pi/namespace": "prod"});
     let ran = import(&[secret("a", "second"), opaque.clone(), copy, own_copy], &[], 3).await;
     assert_eq!(ran.out, "prod: secret/d created\n");
-    for expected in [
-        "prod: secret \"a\" already exists in us-central1 with another payload",
-        "prod: secret/b is skipped: its type is Opaque",
-        "prod: secret/c is skipped: it is a copy of a secret in Pi's namespace shared",
-        "skipped 2 of 4 objects",
-    ] {
-        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
-    }
+    assert_has(
+        &ran.err,
+        &[
+            "prod: secret \"a\" already exists in us-central1 with another payload",
+            "prod: secret/b is skipped: its type is Opaque",
+            "prod: secret/c is skipped: it is a copy of a secret in Pi's namespace shared",
+            "skipped 2 of 4 objects",
+        ],
+    );
     assert_eq!(import(&[secret("a", "first")], &[], 0).await.out, "prod: secret/a unchanged\n");
     assert!(import(&[opaque], &[], 1).await.err.contains("no secret that Pi can store"));
 
@@ -66,13 +66,14 @@ async fn an_import_drops_the_marks_of_known_tools_and_names_each_other_mark_once
 
     let ran = pi.ok(&["secret", "import", "-r", US, "-f", file.path().to_str().unwrap()]).await;
     assert_eq!(ran.err.matches("the import keeps").count(), 2, "{ran:?}");
-    for expected in [
-        "the label example.test/owner (first on prod/a)",
-        "the annotation example.test/ttl (first on prod/a)",
-        "stay in Kubernetes: reflector.v1.k8s.emberstack.com/reflection-allowed",
-    ] {
-        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
-    }
+    assert_has(
+        &ran.err,
+        &[
+            "the label example.test/owner (first on prod/a)",
+            "the annotation example.test/ttl (first on prod/a)",
+            "stay in Kubernetes: reflector.v1.k8s.emberstack.com/reflection-allowed",
+        ],
+    );
     let stored = pi.ok(&["secret", "list", "-A", "-r", US, "-o", "json"]).await.out;
     assert!(stored.contains("example.test/owner") && !stored.contains("reflector"), "{stored}");
 }

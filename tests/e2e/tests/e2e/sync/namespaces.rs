@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use pi_e2e::{Pi, Supervised, US};
 use serde_json::json;
 
-use super::fixture::{Site, await_logged, await_logged_times, data, end, secret_path};
+use super::fixture::{Site, data, end, secret_path};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_has_copies_while_its_name_and_its_labels_match() {
@@ -20,7 +20,7 @@ async fn a_namespace_has_copies_while_its_name_and_its_labels_match() {
     let pattern = format!("{}-team-*", site.name);
     let options = ["--namespace-selector=registry=private", "--service-accounts=default"];
     let sync = site.sync(&[&pattern], &options);
-    await_logged(&sync, "kubectl create clusterrolebinding pi-sync").await;
+    sync.await_logged("kubectl create clusterrolebinding pi-sync").await;
     site.grant("pi-sync", None).await;
     site.await_pull_secrets(&first, &["regcred"]).await;
 
@@ -60,7 +60,7 @@ async fn a_pattern_alone_copies_namespaces_of_the_same_name_and_keeps_those_it_c
     let (shop, web) = (site.plain_namespace("shop", &[]).await, site.plain_namespace("web", &[]).await);
     let rule = format!("--namespaces={}-*", site.name);
     let sync = site.sync(&[], &[&rule]);
-    await_logged(&sync, "has no secrets to copy").await;
+    sync.await_logged("has no secrets to copy").await;
 
     let admin = Pi::of(&cluster, &site.name).await.unwrap();
     let late = format!("{}-late", site.name);
@@ -81,7 +81,7 @@ async fn a_pattern_alone_copies_namespaces_of_the_same_name_and_keeps_those_it_c
     let create = ["credential", "create", "narrow", "--tenant", &site.name, "--role=read,access", "-r", US];
     site.operator.ok(&[&create[..], &["--namespaces", &shop, &output]].concat()).await;
     let sync = site.sync_with("narrow", &[], &[&rule]);
-    await_logged(&sync, "this copy was kept, because its namespace in Pi cannot be read").await;
+    sync.await_logged("this copy was kept, because its namespace in Pi cannot be read").await;
     admin.ok(&["secret", "delete", "regcred", "-n", &shop, "-r", US]).await;
     site.await_gone(&shop, "regcred").await;
     end(sync).await;
@@ -93,7 +93,7 @@ async fn a_named_namespace_gets_its_copies_when_it_appears() {
     let Some((_cluster, site)) = Site::shared().await else { return };
     site.create("regcred", "first").await;
     let sync = site.sync(&[&format!("{}-late", site.name)], &["--service-accounts=default"]);
-    await_logged(&sync, "waiting until the namespace exists").await;
+    sync.await_logged("waiting until the namespace exists").await;
 
     let late = site.namespace("late").await;
     site.await_pull_secrets(&late, &["regcred"]).await;
@@ -141,7 +141,7 @@ async fn an_update_costs_one_write_for_each_namespace() {
     // A restart checks every copy, as an idle sync does, and writes nothing.
     let (writes, started) = (site.writes(), Instant::now());
     let sync = site.sync(&[&format!("{}-*", site.name)], &["--service-accounts=default"]);
-    await_logged_times(&sync, "in sync with us-central1 (1 secret)", count).await;
+    sync.await_logged_times("in sync with us-central1 (1 secret)", count).await;
     println!("a restart checked all after {:.2?}", started.elapsed());
     end(sync).await;
     assert_eq!(site.writes(), writes);
@@ -174,7 +174,7 @@ async fn print_repair_times(site: &Site) {
 async fn await_lines(sync: &Supervised, text: &str, count: usize) {
     let logged = || sync.output().matches(text).count();
     while logged() < count {
-        await_logged_times(sync, text, logged().min(count - 1) + 1).await;
+        sync.await_logged_times(text, logged().min(count - 1) + 1).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

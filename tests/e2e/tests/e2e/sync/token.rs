@@ -1,11 +1,11 @@
 //! A sync that logs in to Pi with an issuer's token instead of a key.
 
 use pi_dev::bin_dir;
+use pi_e2e::tokens::{Job, cluster_with, log_in};
 use pi_e2e::{ControlPlane, Issuer, Supervised, US, eventually};
 use serde_json::json;
 
 use super::fixture::{Site, end};
-use crate::oidc::{Job, cluster_with, log_in};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_stay_current_after_the_first_token_has_expired() {

@@ -8,9 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_auth::tls::files;
 use pi_dev::bin_dir;
-use pi_e2e::{ControlPlane, Supervised};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::{ControlPlane, Supervised};
 
 /// A pod's template, and a directory with its volumes.
 pub struct Pod {

@@ -1,6 +1,6 @@
 //! Replaces the parts of an output that differ between runs with named placeholders.
 
-use pi_e2e::{EU, US};
+use crate::{EU, US};
 
 /// Patterns and their replacements. `#` matches digits, `%` hexadecimal digits, and `*` the
 /// characters of URL-safe base64. Each matches one or more, without backtracking.

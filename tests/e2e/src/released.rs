@@ -5,6 +5,8 @@
 //! `ports.c`, which maps those ports to free ones. The stored addresses stay valid, as they do in
 //! an upgrade in place.
 
+mod directories;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -12,8 +14,11 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use pi_dev::{Process, Role, Spec, bin_dir};
-use pi_e2e::TestCluster;
 use serde_json::{Value, json};
+
+pub use self::directories::Directories;
+use crate::TestCluster;
+use crate::files::root;
 
 /// Overrides of the released configuration. Pods keep their status while no kubelet runs, and
 /// leaders keep their role on a busy machine.
@@ -39,8 +44,7 @@ pub struct Fixture {
 impl Fixture {
     /// The fixture of a version, such as `0.1.0`.
     pub fn of(version: &str) -> Self {
-        let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
-        Self { dir: Path::new(&package).join("fixtures").join(version) }
+        Self { dir: root().join("tests/e2e/fixtures").join(version) }
     }
 
     /// Runs the calling test again, in a process whose clock is just after the fixture's time.
@@ -142,7 +146,7 @@ fn relocate(dir: &Path, base_port: u16) {
     };
 
     let ports = [format!("-DFROM={old_base_port}"), format!("-DTO={base_port}")];
-    let library = compile(dir, "ports", include_str!("ports.c"), &ports);
+    let library = compile(dir, "ports", include_str!("../tests/e2e/released/ports.c"), &ports);
     for process in &mut processes {
         // The recorded process id may belong to any process of this machine.
         process.pid = None;
@@ -209,5 +213,5 @@ fn write_wrapper(dir: &Path, role: Role, library: &Path) -> PathBuf {
 
 /// Writes a library for `LD_PRELOAD` into `dir`, which moves the clock. Returns its path.
 pub fn shifted_clock(dir: &Path, seconds: i64) -> PathBuf {
-    compile(dir, "clock", include_str!("clock.c"), &[format!("-DSHIFT={seconds}")])
+    compile(dir, "clock", include_str!("../tests/e2e/released/clock.c"), &[format!("-DSHIFT={seconds}")])
 }
