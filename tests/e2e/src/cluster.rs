@@ -26,9 +26,14 @@ pub const US: &str = "us-central1";
 /// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Limits concurrent clusters. Each has three or six nodes that fsync. The shared cluster keeps one
-/// slot until the process ends.
-static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(4)));
+/// Limits concurrent clusters to two for each core. Each has three or six nodes that fsync. The
+/// shared cluster keeps one slot until the process ends.
+static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    Arc::new(Semaphore::new((2 * cores).min(SLOTS_MAX)))
+});
+/// `pi-dev` has ports for 40 clusters, and other test programs need some of them.
+const SLOTS_MAX: usize = 20;
 
 /// Waits for EOF on stdin, which comes however the test process exits, then stops the cluster.
 const WATCHDOG: &str = r#"cat >/dev/null; "$1" down --dir "$2" && { [ -e "$2/keep" ] || rm -rf "$2"; }"#;
