@@ -60,7 +60,7 @@ pub use load::{History, Load, raise_quota};
 pub use pi::{Pi, pi_region};
 pub use pi_dev::{PATIENCE, Registry, eventually};
 pub use prometheus::{Prometheus, Series};
-pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small};
+pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small, patient_status};
 pub use supervised::Supervised;
 pub use wiretap::{Link, Traffic, Wiretap};
 

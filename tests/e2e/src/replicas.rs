@@ -4,9 +4,22 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use pi_dev::Cluster;
+use pi_client::CallOptions;
+use pi_client::admin::{StatusRequest, StatusResponse};
+use pi_dev::{Cluster, Role};
 
 use crate::{PATIENCE, eventually};
+
+/// Like [`Cluster::node_status`], but gives a running node enough time on a busy machine.
+pub async fn patient_status(cluster: &Cluster, region: &str, node: u64) -> Result<StatusResponse> {
+    let process = cluster.process(Role::Region, region, node);
+    let credential = cluster.operator_keys()?.credential();
+    let client = cluster.client_with(vec![process.address.clone()], Some(credential), region)?;
+
+    let seconds = if process.alive() { 5 } else { 1 };
+    let options = CallOptions { deadline: Some(Duration::from_secs(seconds)), ..CallOptions::default() };
+    Ok(client.status(StatusRequest { region: region.to_owned() }, options).await?)
+}
 
 /// Polls until all nodes have reported a digest at the same index, and returns that index. Compares
 /// all digests seen on the way. Also works under light load.
@@ -19,7 +32,7 @@ pub async fn await_equal_replicas(cluster: &Cluster, region: &str) -> Result<u64
     loop {
         let mut last = Vec::new();
         for node in cluster.nodes(region) {
-            let Ok(status) = cluster.node_status(region, node).await else { continue };
+            let Ok(status) = patient_status(cluster, region, node).await else { continue };
             ensure!(status.state_digest.len() == 32, "node {node} reports no digest: {status:?}");
             last.push((node, status.applied_index));
             let at_index = digests.entry(status.applied_index).or_default();
@@ -48,7 +61,7 @@ pub async fn await_caught_up(cluster: &Cluster, region: &str, node: u64) -> Resu
     let committed = || async {
         let mut most = 0;
         for node in cluster.nodes(region) {
-            if let Ok(status) = cluster.node_status(region, node).await {
+            if let Ok(status) = patient_status(cluster, region, node).await {
                 most = most.max(status.committed_index);
             }
         }
@@ -56,7 +69,7 @@ pub async fn await_caught_up(cluster: &Cluster, region: &str, node: u64) -> Resu
     };
     let committed = eventually(&format!("{region} has committed something"), committed).await?;
     let caught_up = || async {
-        let applied = cluster.node_status(region, node).await.ok()?.applied_index;
+        let applied = patient_status(cluster, region, node).await.ok()?.applied_index;
         (applied >= committed).then_some(())
     };
     eventually(&format!("{region}/{node} has applied {committed}"), caught_up).await

@@ -32,6 +32,14 @@ use pi_e2e::{PATIENCE, Registry, Reservation, eventually};
 use self::page::Step;
 use self::shell::{Ran, Shell};
 
+/// Lets the README's commands wait for a busy machine.
+///
+/// - After one timeout, the credential helper would wait only 1 s in all retries of a pull. A file
+///   in place of the directory of its hints gives each retry the full time.
+/// - A repeated create or update prints another result, so `pi` must get the first answer.
+const BE_PATIENT: &str = r#"touch "$XDG_RUNTIME_DIR/docker-credential-pi"
+pi() { command pi "$@" --request-timeout=2m; }"#;
+
 #[tokio::test]
 async fn the_commands_of_the_readme_work() {
     let home = tempfile::tempdir().unwrap();
@@ -51,6 +59,7 @@ async fn the_commands_of_the_readme_work() {
     );
 
     shell.must_run("export XDG_RUNTIME_DIR=$HOME");
+    shell.must_run(BE_PATIENT);
     follow("README.md", &mut shell);
 
     assert!(home.path().join(".pi-dev/app/manifest.json").exists(), "the last pull has stored the image");

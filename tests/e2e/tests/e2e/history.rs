@@ -1,7 +1,6 @@
 //! `pi secret history`, `pi secret rollback`, `--purge`, and what an update reads in the history.
 
 use pi_e2e::{Pi, US, shared, tenant};
-use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
@@ -13,7 +12,7 @@ async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     let good = secret("get db --reveal -o kubernetes", 0).await;
     secret(&format!("update {login}=wrong"), 0).await;
 
-    let listed: Value = serde_json::from_str(&secret("history db -o json", 0).await).unwrap();
+    let listed = pi.json(&["secret", "history", "db", "-r", US]).await;
     let first = &listed["versions"][0]["revision"];
     let table = secret("history db", 0).await;
     let rows: Vec<Vec<_>> = table.lines().map(|line| line.split_whitespace().collect()).collect();

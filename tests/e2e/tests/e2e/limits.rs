@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use pi_client::{CallOptions, Client, Error, admin, reason, secrets};
+use pi_client::{Client, Error, admin, reason, secrets};
 use pi_dev::Cluster;
-use pi_e2e::request::store;
+use pi_e2e::request::{patient, store};
 use pi_e2e::{US, await_equal_replicas, payload, request, shared, tenant};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -20,7 +20,7 @@ async fn create_concurrently(clients: &[Client], count: usize) -> BTreeMap<Strin
     for (number, client) in clients.iter().cycle().take(count).enumerate() {
         let client = client.clone();
         creating.spawn(async move {
-            client.create(request::create(&format!("s-{number}"), payload("x")), CallOptions::default()).await
+            client.create(request::create(&format!("s-{number}"), payload("x")), patient()).await
         });
     }
     let mut outcomes = BTreeMap::new();
@@ -41,7 +41,7 @@ async fn create_concurrently(clients: &[Client], count: usize) -> BTreeMap<Strin
 }
 
 async fn count(client: &Client) -> Result<usize> {
-    Ok(client.list(secrets::ListRequest::default(), CallOptions::default()).await?.secrets.len())
+    Ok(client.list(secrets::ListRequest::default(), patient()).await?.secrets.len())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,7 +74,7 @@ async fn an_operator_changes_a_quota_and_lowering_it_deletes_nothing() {
             secrets_max: Some(secrets_max),
             ..admin::SetQuotaRequest::default()
         };
-        operator.set_quota(request, CallOptions::default()).await.unwrap()
+        operator.set_quota(request, patient()).await.unwrap()
     };
     set(10).await;
     for number in 0..10 {
@@ -83,10 +83,9 @@ async fn an_operator_changes_a_quota_and_lowering_it_deletes_nothing() {
     let lowered = set(3).await;
     assert_eq!((lowered.secrets_used, lowered.secrets_max), (10, 3));
     assert_eq!(count(&client).await.unwrap(), 10);
-    let error =
-        client.create(request::create("one-more", payload("x")), CallOptions::default()).await.unwrap_err();
+    let error = client.create(request::create("one-more", payload("x")), patient()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::QUOTA_EXCEEDED), "{error}");
     // The quota does not apply to updates.
     let update = request::update("s-0", payload("y"));
-    assert!(client.update(update, CallOptions::default()).await.unwrap().changed);
+    assert!(client.update(update, patient()).await.unwrap().changed);
 }

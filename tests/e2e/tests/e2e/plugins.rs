@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,13 +18,17 @@ use pi_client::{CallOptions, Client};
 use pi_dev::{Role, bin_dir};
 use pi_e2e::command::{path_with_programs, with_input};
 use pi_e2e::request::{provider_request, store};
-use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, request, shared, tenant};
+use pi_e2e::{
+    CommandOutput, Pi, Registry, TestCluster, US, canary, eventually, one_region, request, shared, tenant,
+};
 use pi_types::docker_config::Keyring;
 use pi_types::document::Node;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 const USER: &str = "bob";
+/// How long a plugin waits for Pi.
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(4);
 const NOT_FOUND: &str = "credentials not found in native keychain\n";
 
 /// A machine that pulls images: a home directory, with the plugins in `PATH`.
@@ -97,9 +101,16 @@ impl Machine {
         printed.to_owned()
     }
 
+    /// Asks the kubelet's plugin. Only a lookup that a busy machine made time out is repeated.
     async fn ask_provider(&self, args: &[&str], image: &str) -> Answer {
         let words = [&["pi-credential-provider"][..], args].concat();
-        Answer::decode(&self.ok(&words, &provider_request(image)).await, image)
+        let ends_in_time = || async {
+            let started = Instant::now();
+            let ran = self.run(&words, &provider_request(image)).await;
+            (ran.code == 0 || started.elapsed() < PLUGIN_TIMEOUT).then_some(ran)
+        };
+        let ran = eventually("the provider ends before its timeout", ends_in_time).await.unwrap();
+        Answer::decode(&ran.succeeded(), image)
     }
 }
 

@@ -117,15 +117,21 @@ async fn pi_watch_prints_changes_as_they_happen() {
     let mut command = tokio::process::Command::from(pi.command(&["secret", "watch"]).unwrap());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    pi.ok(&["secret", "create", "seen", "--docker-username=bob", "--docker-password=pw"]).await;
-    pi.ok(&["secret", "delete", "seen"]).await;
-    let mut printed = Vec::new();
-    let read = async {
-        while printed.iter().filter(|line: &&String| line.contains("seen")).count() < 2 {
-            printed.push(lines.next_line().await.unwrap().expect("a watch does not end by itself"));
-        }
-    };
-    tokio::time::timeout(pi_e2e::PATIENCE, read).await.expect("both changes are printed");
+
+    // The secret exists until the watch has printed it, however late the watch starts.
+    let create = ["secret", "create", "seen", "--docker-username=bob", "--docker-password=pw"];
+    for change in [&create[..], &["secret", "delete", "seen"]] {
+        pi.ok(change).await;
+        let is_printed = async {
+            loop {
+                let line = lines.next_line().await.unwrap().expect("a watch does not end by itself");
+                if line.contains("seen") {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(pi_e2e::PATIENCE, is_printed).await.expect("the change is printed");
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Restricted credentials and self-service through `pi`.
 
 use pi_e2e::{Pi, US, shared, tenant};
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tenants_admin_creates_a_credential_for_one_namespace() {
@@ -24,7 +24,7 @@ async fn a_tenants_admin_creates_a_credential_for_one_namespace() {
 
     let scoped = create("ci", "--role pull --namespaces dev --expires 7d");
     assert!(alice.line(&scoped, 1).await.contains("the role \"manage\""));
-    let own: Value = serde_json::from_str(&alice.line("auth whoami -o json", 0).await).unwrap();
+    let own = alice.json(&["auth", "whoami"]).await;
     let access_key = own["accessKey"].as_str().unwrap();
     operator.line(&format!("credential set-roles {access_key} --role admin,manage -r {US}"), 0).await;
     assert!(alice.line(&create("ci", "--role pull --expires 90d"), 1).await.contains("must not outlive"));
@@ -38,7 +38,7 @@ async fn a_tenants_admin_creates_a_credential_for_one_namespace() {
         ci.run_plugin("docker-credential-pi", &["get", "--namespace=prod"], "r.example").await.unwrap();
     assert!(denied.err.contains("cannot use namespace prod") && !denied.out.contains("pw"), "{denied:?}");
 
-    let own: Value = serde_json::from_str(&ci.line("auth whoami -o json", 0).await).unwrap();
+    let own = ci.json(&["auth", "whoami"]).await;
     assert_eq!((&own["roles"], &own["namespaces"]), (&json!(["pull"]), &json!(["dev"])));
     let expires = own["expirationTimestamp"].as_str().unwrap();
     let listed = alice.line(&format!("credential list -r {US}"), 0).await;

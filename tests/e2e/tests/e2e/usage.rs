@@ -1,13 +1,13 @@
 //! The basic secret operations through the gateway, with the typed client.
 
 use pi_client::secrets::watch_response::Kind;
-use pi_client::{CallOptions, Client, Watch, reason, secrets};
-use pi_e2e::request::store;
+use pi_client::{Client, Watch, reason, secrets};
+use pi_e2e::request::{patient, store};
 use pi_e2e::{EU, US, payload, payload_of, request, shared, tenant};
 use pi_types::SECRET_TYPE;
 
 async fn names(client: &Client) -> Vec<String> {
-    let page = client.list(secrets::ListRequest::default(), CallOptions::default()).await.unwrap();
+    let page = client.list(secrets::ListRequest::default(), patient()).await.unwrap();
     page.secrets.into_iter().map(|secret| secret.name).collect()
 }
 
@@ -26,34 +26,33 @@ async fn next(watch: &mut Watch) -> (Kind, String, u64) {
 async fn a_secret_is_created_read_listed_updated_and_deleted_through_the_gateway() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("usage"), US).await.unwrap();
-    let options = CallOptions::default;
 
-    let created = client.create(request::create("one", payload("first")), options()).await.unwrap();
+    let created = client.create(request::create("one", payload("first")), patient()).await.unwrap();
     assert_eq!((created.quota_used, created.quota_limit), (1, 8));
     let secret = created.secret.unwrap();
     assert_eq!((secret.namespace.as_str(), secret.region.as_str()), ("default", US));
     assert_eq!((secret.r#type.as_str(), secret.generation), (SECRET_TYPE, 1));
 
     let request = request::get("one");
-    let got = client.get(request.clone(), options()).await.unwrap();
+    let got = client.get(request.clone(), patient()).await.unwrap();
     assert_eq!(got.secret.as_ref(), Some(&secret));
     assert!(!got.stale);
-    assert_eq!(client.access(request::access("one"), options()).await.unwrap().payload, payload("first"));
+    assert_eq!(client.access(request::access("one"), patient()).await.unwrap().payload, payload("first"));
     assert_eq!(names(&client).await, ["one"]);
 
     let update = request::update("one", payload("second"));
-    let updated = client.update(update.clone(), options()).await.unwrap();
+    let updated = client.update(update.clone(), patient()).await.unwrap();
     assert!(updated.changed);
     let after = updated.secret.unwrap();
     assert_eq!((after.uid == secret.uid, after.generation), (true, 2));
     assert!(after.revision > secret.revision);
-    let again = client.update(update, options()).await.unwrap();
+    let again = client.update(update, patient()).await.unwrap();
     assert_eq!((again.changed, again.secret.unwrap()), (false, after.clone()));
-    assert_eq!(client.access(request::access("one"), options()).await.unwrap().payload, payload("second"));
+    assert_eq!(client.access(request::access("one"), patient()).await.unwrap().payload, payload("second"));
 
-    let deleted = client.delete(request::delete("one"), options()).await.unwrap();
+    let deleted = client.delete(request::delete("one"), patient()).await.unwrap();
     assert_eq!((deleted.secret.unwrap().uid, deleted.quota_used), (secret.uid.clone(), 0));
-    let error = client.get(request, options()).await.unwrap_err();
+    let error = client.get(request, patient()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
 
     let recreated = store(&client, "one", payload("third")).await;
@@ -66,10 +65,9 @@ async fn a_secret_is_created_read_listed_updated_and_deleted_through_the_gateway
 async fn a_watch_sends_the_state_then_changes_and_resumes_from_its_token() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("watch"), US).await.unwrap();
-    let options = CallOptions::default;
     store(&client, "before", payload("x")).await;
 
-    let mut watch = client.watch(secrets::WatchRequest::default(), options()).unwrap();
+    let mut watch = client.watch(secrets::WatchRequest::default(), patient()).unwrap();
     let (kind, name, _) = next(&mut watch).await;
     assert_eq!((kind, name.as_str()), (Kind::Existing, "before"));
     assert_eq!(next(&mut watch).await.0, Kind::Synced);
@@ -79,14 +77,14 @@ async fn a_watch_sends_the_state_then_changes_and_resumes_from_its_token() {
     let resume_token = watch.resume_token().to_owned();
 
     let update = request::update("before", payload("y"));
-    let updated = client.update(update, options()).await.unwrap().secret.unwrap().revision;
-    let deleted = client.delete(request::delete("after"), options()).await.unwrap().revision;
+    let updated = client.update(update, patient()).await.unwrap().secret.unwrap().revision;
+    let deleted = client.delete(request::delete("after"), patient()).await.unwrap().revision;
     let expected =
         [(Kind::Updated, "before".to_owned(), updated), (Kind::Deleted, "after".to_owned(), deleted)];
     assert_eq!([next(&mut watch).await, next(&mut watch).await], expected);
 
     let request = secrets::WatchRequest { resume_token, ..secrets::WatchRequest::default() };
-    let mut resumed = client.watch(request, options()).unwrap();
+    let mut resumed = client.watch(request, patient()).unwrap();
     assert_eq!([next(&mut resumed).await, next(&mut resumed).await], expected);
 }
 
@@ -99,16 +97,16 @@ async fn secrets_are_separate_between_regions_and_between_tenants() {
         store(client, "same", payload(password)).await;
     }
     for (client, password) in [(&us, "us"), (&eu, "eu")] {
-        let read = client.access(request::access("same"), CallOptions::default()).await.unwrap();
+        let read = client.access(request::access("same"), patient()).await.unwrap();
         assert_eq!(read.payload, payload(password));
     }
-    us.delete(request::delete("same"), CallOptions::default()).await.unwrap();
+    us.delete(request::delete("same"), patient()).await.unwrap();
     assert_eq!(names(&us).await, Vec::<String>::new());
     assert_eq!(names(&eu).await, ["same"]);
 
     let stranger = cluster.client(&tenant("stranger"), EU).await.unwrap();
     assert_eq!(names(&stranger).await, Vec::<String>::new());
-    let error = stranger.access(request::access("same"), CallOptions::default()).await.unwrap_err();
+    let error = stranger.access(request::access("same"), patient()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
 }
 
@@ -117,11 +115,10 @@ async fn a_payload_of_4096_bytes_is_accepted_and_4097_is_refused() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("size"), US).await.unwrap();
     store(&client, "fits", payload_of(4_096)).await;
-    let read = client.access(request::access("fits"), CallOptions::default()).await.unwrap();
+    let read = client.access(request::access("fits"), patient()).await.unwrap();
     assert_eq!(read.payload, payload_of(4_096));
 
-    let error =
-        client.create(request::create("large", payload_of(4_097)), CallOptions::default()).await.unwrap_err();
+    let error = client.create(request::create("large", payload_of(4_097)), patient()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::PAYLOAD_TOO_LARGE), "{error}");
     let text = error.to_string();
     assert!(text.contains("4097") && text.contains("4096"), "value and limit are named: {text}");

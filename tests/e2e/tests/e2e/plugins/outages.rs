@@ -1,7 +1,6 @@
 //! Pulls while parts of Pi, or all of it, are unavailable.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use pi_e2e::{EU, one_node};
 use rustix::process::Signal;
