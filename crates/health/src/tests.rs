@@ -4,6 +4,7 @@ mod issuers;
 mod loaded;
 mod rules;
 mod slow;
+mod speeds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,10 +131,10 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
         (issuers::changed(Vec::clear), &["ISSUERS_DIFFER 0"]),
         (issuers::changed(|it| it[0].settings.push('x')), &["ISSUERS_DIFFER 0"]),
-        (slow::cut(three(), &[(2, 3)]), &["LINK_DOWN 2", "LINK_DOWN 3"]),
-        (slow::syncs([1, 300, 1]), &["SLOW_DISK 2"]),
-        (slow::links(&[(1, 2, 150), (2, 3, 150)]), &["SLOW_LINK 2"]),
-        (with(|status| slow::starve(status, 80)), &["SLOW_NODE 2"]),
+        (speeds::cut(three(), &[(2, 3)]), &["LINK_DOWN 2", "LINK_DOWN 3"]),
+        (speeds::syncs([1, 300, 1]), &["SLOW_DISK 2"]),
+        (speeds::links(&[(1, 2, 150), (2, 3, 150)]), &["SLOW_LINK 2"]),
+        (with(|status| speeds::starve(status, 80)), &["SLOW_NODE 2"]),
         (all(&|_, status| status.changes_refused = "too slow".into()), &["CHANGES_REFUSED 0"]),
         (with(|follower| follower.changes_refused = "too slow".into()), &[]),
         (all(&|_, status| status.outdated_seeds = vec!["gateway a".into()]), &["SEEDS_OUTDATED 0"]),

@@ -1,7 +1,6 @@
 //! Tests that `--from-docker-config` picks the same credential as Docker and reports skipped ones.
 
-use base64::Engine;
-
+use crate::docker_config::{create, home_with_helper, payload};
 use crate::fake::Fake;
 use crate::home::{Home, Ran, home_of};
 
@@ -19,27 +18,6 @@ case "$1 $url" in
 esac
 "#;
     home_with_helper(config, script)
-}
-
-pub fn home_with_helper(config: &str, script: &str) -> Home {
-    let home = Home::new();
-    home.file(".docker/config.json", config, 0o600);
-    home.file("bin/docker-credential-fake", script, 0o755);
-    let path = format!("{}:{}", home.path("bin").display(), std::env::var("PATH").unwrap_or_default());
-    home.var("PATH", path)
-}
-
-pub fn create(home: &Home, server: Option<&str>) -> Ran {
-    let mut args = vec!["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
-    args.extend(server.map(|server| ["--docker-server", server]).into_iter().flatten());
-    home.pi(&args)
-}
-
-pub fn payload(ran: &Ran) -> String {
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let json: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
-    let data = json["data"][".dockerconfigjson"].as_str().unwrap();
-    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(data).unwrap()).unwrap()
 }
 
 /// Registry, username and password of each entry of the secret, such as `quay.io bob:pw`.

@@ -4,6 +4,7 @@
 mod changes;
 mod credentials;
 mod docker;
+mod docker_config;
 mod fake;
 mod fake_credentials;
 mod fake_members;

@@ -4,7 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::docker;
+use crate::docker_config;
 use crate::home::{Home, create};
 
 const INCOMPLETE: &str = "error: no login specified. Use one of these:\n  \
@@ -370,13 +370,13 @@ case "$1 $url" in
 *) echo 'credentials not found in native keychain'; exit 1 ;;
 esac
 "#;
-    docker::home_with_helper(config, script)
+    docker_config::home_with_helper(config, script)
 }
 
 /// The decoded payload of a client dry run.
 fn payload(home: &Home, more: &[&str]) -> String {
     let create = ["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
-    docker::payload(&home.pi(&[&create[..], more].concat()))
+    docker_config::payload(&home.pi(&[&create[..], more].concat()))
 }
 
 const QUAY: &str = r#"{"auths":{"quay.io":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
@@ -411,7 +411,7 @@ fn helpers_of_single_registries_and_inline_entries_are_used() {
 
 #[test]
 fn unusable_docker_credentials_are_explained() {
-    let create = |home: &Home, server: &str| docker::create(home, Some(server));
+    let create = |home: &Home, server: &str| docker_config::create(home, Some(server));
     let home = docker_home(r#"{"auths":{"token.io":{},"empty.io":{}},"credsStore":"fake"}"#);
     create(&home, "nowhere.io")
         .fails(1, "docker-credential-fake reported: credentials not found in native keychain");

@@ -2,7 +2,7 @@
 
 use pi_proto::admin::v1::Loaded;
 
-use super::slow::status;
+use super::speeds::status;
 use super::three;
 use crate::{Inspection, Setup};
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::slow::{cut, fitter, speed, starve, status, syncs};
+use super::speeds::{cut, fitter, speed, starve, status, syncs};
 use super::*;
 use crate::health::brief;
 use crate::leadership::HandOvers;

@@ -8,6 +8,15 @@ mod clocks;
 mod history;
 mod versions;
 
+#[test]
+fn a_log_writes_the_same_bytes_as_in_earlier_versions() {
+    let history = history::run();
+    // 0x04 and 0x06 are retired.
+    let ordinals = (0x01..=0x16).filter(|ordinal| ![0x04, 0x06].contains(ordinal));
+    assert_eq!(history.ordinals, ordinals.collect());
+    assert_golden("history.txt", &history.lines);
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -12,25 +12,16 @@ use pi_types::credential::{Grant, PublicKey, Roles};
 use pi_types::docker_config::Summary;
 use pi_types::pod::{Condition, ConditionStatus, ContainerStatus, Event, EventKind, Phase, Status};
 
-use super::{assert_golden, hex, variant};
+use super::{hex, variant};
 use crate::support::{EPOCH_MS, access_key, command, labels, parse, payload, request_id, seed_id, uid};
-
-#[test]
-fn a_log_writes_the_same_bytes_as_in_earlier_versions() {
-    let history = run();
-    // 0x04 and 0x06 are retired.
-    let ordinals = (0x01..=0x16).filter(|ordinal| ![0x04, 0x06].contains(ordinal));
-    assert_eq!(history.ordinals, ordinals.collect());
-    assert_golden("history.txt", &history.lines);
-}
 
 #[derive(Default)]
 pub struct History {
     pub outcomes: Vec<Outcome>,
     state: MemoryState,
     elapsed_ms: i64,
-    lines: Vec<String>,
-    ordinals: BTreeSet<u8>,
+    pub lines: Vec<String>,
+    pub ordinals: BTreeSet<u8>,
 }
 
 pub fn run() -> History {

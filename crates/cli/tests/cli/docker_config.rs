@@ -1,0 +1,26 @@
+//! A Docker configuration with a credential helper, and the secret that `pi` creates from it.
+
+use base64::Engine;
+
+use crate::home::{Home, Ran};
+
+pub fn home_with_helper(config: &str, script: &str) -> Home {
+    let home = Home::new();
+    home.file(".docker/config.json", config, 0o600);
+    home.file("bin/docker-credential-fake", script, 0o755);
+    let path = format!("{}:{}", home.path("bin").display(), std::env::var("PATH").unwrap_or_default());
+    home.var("PATH", path)
+}
+
+pub fn create(home: &Home, server: Option<&str>) -> Ran {
+    let mut args = vec!["secret", "create", "x", "--from-docker-config", "--dry-run=client", "-o", "json"];
+    args.extend(server.map(|server| ["--docker-server", server]).into_iter().flatten());
+    home.pi(&args)
+}
+
+pub fn payload(ran: &Ran) -> String {
+    assert_eq!(ran.code, 0, "{}", ran.err);
+    let json: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let data = json["data"][".dockerconfigjson"].as_str().unwrap();
+    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(data).unwrap()).unwrap()
+}
