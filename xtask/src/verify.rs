@@ -31,7 +31,7 @@ pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
 
     // Only this package, whose dependencies `cargo xtask` has already built with the same features.
     let tidy = ["test", "--quiet", "--package=xtask", "--test=tidy", "--locked"];
-    step::run("repository rules (xtask/tests/tidy.rs)", &mut step::cargo(&tidy))?;
+    step::run("repository rules (xtask/tests/tidy)", &mut step::cargo(&tidy))?;
 
     workflows(summary)?;
     dependencies(summary)?;

@@ -1,36 +1,30 @@
-//! The rule that no files of a crate import each other in a circle.
+//! Rules for imports within a crate.
 //!
-//! A file may use what its parent modules define, as `core/read.rs` uses `Core` of `core.rs`. Such
-//! imports do not count, and neither do those of tests. Paths are read as text, without a compiler.
+//! A module may use what its parent modules define, as `core/read.rs` uses `Core` of `core.rs`.
+//! Such imports do not count.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::{Path, PathBuf};
 
-/// The source of each file of a crate, by its module path, such as `crate::core::read`.
-type Sources = BTreeMap<String, String>;
+use crate::modules::{Sources, crates, imports_of, is_within, modules_in};
+use crate::repository::report;
+
 /// The modules that each module imports.
 type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 #[test]
 fn no_files_import_each_other_in_a_circle() {
-    let xtask = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(xtask.join("../crates")).unwrap().map(Result::unwrap) {
-        let name = entry.file_name();
-        let mut sources = Sources::new();
-        read_modules(&entry.path().join("src"), "crate", &mut sources);
-        assert!(sources.contains_key("crate"), "{} has no lib.rs", entry.path().display());
-        found.extend(circles(&sources).iter().map(|circle| format!("{}: {circle}", name.display())));
+    for (dir, sources) in
+        crates().iter().filter(|(dir, _)| dir.starts_with("crates/") && dir.ends_with("/src"))
+    {
+        assert!(sources.contains_key("crate"), "{dir} has no root");
+        found.extend(circles(sources).iter().map(|circle| format!("{dir}: {circle}")));
     }
-    assert!(
-        found.is_empty(),
-        "move what these files share into a file of its own:\n  {}",
-        found.join("\n  ")
-    );
+    report("move what these files share into a file of its own", found);
 }
 
 #[test]
-fn the_rule_follows_groups_inline_paths_and_re_exports() {
+fn the_rule_for_circles_follows_groups_inline_paths_and_re_exports() {
     for (b, found) in [
         ("use crate::a::A;", 1),
         ("use super::{\n    c::C,\n    a::{self, A},\n};", 1),
@@ -41,36 +35,66 @@ fn the_rule_follows_groups_inline_paths_and_re_exports() {
         ("#[cfg(test)]\nmod tests {\n    use crate::a::A;\n}", 0),
     ] {
         let files = [("crate", "pub use a::Exported;"), ("crate::a", "use crate::b::B;"), ("crate::b", b)];
-        let sources = files.into_iter().map(|(module, text)| (module.to_owned(), product_code(text)));
-        assert_eq!(circles(&sources.collect()).len(), found, "{b}");
+        assert_eq!(circles(&crate_of(&files)).len(), found, "{b}");
     }
 }
 
-fn read_modules(dir: &Path, parent: &str, sources: &mut Sources) {
-    for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        let name = path.file_stem().unwrap().to_string_lossy();
-        let module = if name == "lib" { parent.to_owned() } else { format!("{parent}::{name}") };
-        if name.ends_with("tests") {
-            continue;
-        }
-        if path.is_dir() {
-            read_modules(&path, &module, sources);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            sources.insert(module, product_code(&std::fs::read_to_string(&path).unwrap()));
-        }
+#[test]
+fn no_module_imports_from_the_tests_beside_it() {
+    let mut found = Vec::new();
+    for (dir, sources) in crates() {
+        found.extend(imports_from_tests(&sources).iter().map(|import| format!("{dir}: {import}")));
+    }
+    report("move what these tests share into a module without tests", found);
+}
+
+#[test]
+fn the_rule_for_tests_allows_only_parents_and_modules_without_tests() {
+    for (module, text, found) in [
+        ("crate::b", "use crate::a::helper;", 1),
+        ("crate::b", "use super::{a, support};", 1),
+        ("crate::b", "fn f() { crate::a::part::helper(); }", 1),
+        ("crate::b", "mod tests {\n    use crate::product::tests::helper;\n}", 1),
+        ("crate::b", "use crate::{product::f, support::*};", 0),
+        ("crate::a::b", "use super::{helper, part::other};", 0),
+    ] {
+        let files = [
+            ("crate", ""),
+            ("crate::a", "#[tokio::test]"),
+            ("crate::a::part", ""),
+            ("crate::product", "mod tests {\n    #[test]\n}"),
+            ("crate::support", ""),
+            (module, text),
+        ];
+        assert_eq!(imports_from_tests(&crate_of(&files)).len(), found, "{module}: {text}");
     }
 }
 
-/// A file without its comment lines, and without its test module, which comes last.
-fn product_code(text: &str) -> String {
-    let before_tests = text.split("mod tests {").next().unwrap_or_default();
-    before_tests.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+fn crate_of(files: &[(&str, &str)]) -> Sources {
+    files.iter().flat_map(|(module, text)| modules_in(module, text)).collect()
 }
 
-/// The shortest circle through each module, unless an earlier circle contains the module.
+/// Each import from a module with tests, or from its parts, by a module that neither contains it
+/// nor is contained in it.
+fn imports_from_tests(sources: &Sources) -> Vec<String> {
+    let is_test = |line: &str| ["#[test]", "#[tokio::test"].iter().any(|it| line.trim().starts_with(it));
+    let with_tests: Vec<_> = sources.keys().filter(|module| sources[*module].lines().any(is_test)).collect();
+
+    let mut found = Vec::new();
+    for module in sources.keys() {
+        let imports = imports_of(module, sources);
+        let beside = with_tests.iter().filter(|tests| !is_within(module, tests) && !is_within(tests, module));
+        let imported = beside.filter(|tests| imports.iter().any(|import| is_within(import, tests)));
+        found.extend(imported.map(|tests| format!("{module} imports from {tests}")));
+    }
+    found
+}
+
+/// The shortest circle through each module, unless an earlier circle contains the module. Tests do
+/// not count.
 fn circles(sources: &Sources) -> Vec<String> {
-    let imports: Imports<'_> =
-        sources.keys().map(|module| (module.as_str(), imports_of(module, sources))).collect();
+    let product = sources.keys().filter(|module| !module.split("::").any(|name| name == "tests"));
+    let imports: Imports<'_> = product.map(|module| (module.as_str(), imports_of(module, sources))).collect();
 
     let mut reported = BTreeSet::new();
     let mut found = Vec::new();
@@ -90,7 +114,7 @@ fn circle_through<'a>(start: &'a str, imports: &Imports<'a>) -> Option<Vec<&'a s
     let mut seen = BTreeSet::new();
     let mut chains = VecDeque::from([vec![start]]);
     while let Some(chain) = chains.pop_front() {
-        for &next in &imports[chain.last()?] {
+        for &next in imports.get(chain.last()?).into_iter().flatten() {
             if next == start {
                 return Some(chain);
             }
@@ -100,63 +124,4 @@ fn circle_through<'a>(start: &'a str, imports: &Imports<'a>) -> Option<Vec<&'a s
         }
     }
     None
-}
-
-/// The modules that `module` imports, except itself and its parents.
-fn imports_of<'a>(module: &str, sources: &'a Sources) -> BTreeSet<&'a str> {
-    let is_own_or_parent = |other: &str| format!("{module}::").starts_with(&format!("{other}::"));
-    let paths = paths_in(&sources[module]);
-    let imported = paths.iter().filter_map(|path| defining_module(module, path, sources));
-    imported.filter(|other| !is_own_or_parent(other)).collect()
-}
-
-/// The module that defines what `path` names in `module`. `None` for a path into another crate.
-fn defining_module<'a>(module: &str, path: &str, sources: &'a Sources) -> Option<&'a str> {
-    let mut at = sources.get_key_value(module)?.0.as_str();
-    for (index, segment) in path.split("::").enumerate() {
-        let next = match segment {
-            "crate" => segment.to_owned(),
-            "self" => at.to_owned(),
-            "super" => at.rsplit_once("::")?.0.to_owned(),
-            child => format!("{at}::{child}"),
-        };
-        if let Some((next, _)) = sources.get_key_value(&next) {
-            at = next;
-        } else if index == 0 {
-            return None;
-        } else {
-            return Some(re_exported_from(at, segment, sources).unwrap_or(at));
-        }
-    }
-    Some(at)
-}
-
-/// The module from which `module` takes `name` with a `use`, if it does.
-fn re_exported_from<'a>(module: &str, name: &str, sources: &'a Sources) -> Option<&'a str> {
-    let uses = sources[module].split("use ").skip(1).filter_map(|rest| Some(rest.split_once(';')?.0));
-    let path = uses.flat_map(paths_in).find(|path| path.ends_with(&format!("::{name}")))?;
-    defining_module(module, &path, sources)
-}
-
-/// Every path with `::` in the code. `a::{b, c::d}` gives `a::b` and `a::c::d`.
-fn paths_in(code: &str) -> Vec<String> {
-    let is_in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-    let mut paths = Vec::new();
-    // For each open brace, the prefix of the paths within it. That of a block is empty.
-    let mut prefixes: Vec<String> = Vec::new();
-    for token in code.split_inclusive(|c| !is_in_path(c)) {
-        let word = token.trim_end_matches(|c| !is_in_path(c));
-        let path = format!("{}{word}", prefixes.last().map_or("", String::as_str));
-        if token.ends_with('{') {
-            prefixes.push(if word.ends_with("::") { path } else { String::new() });
-            continue;
-        }
-        if !word.is_empty() && path.contains("::") {
-            paths.push(path);
-        }
-        if token.ends_with('}') {
-            prefixes.pop();
-        }
-    }
-    paths
 }

@@ -1,0 +1,9 @@
+//! Rules for the whole repository: dependencies, imports, source files and documents.
+
+mod dependencies;
+mod documents;
+mod imports;
+mod metadata;
+mod modules;
+mod repository;
+mod sources;
