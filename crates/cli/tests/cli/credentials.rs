@@ -30,13 +30,6 @@ fn field<'a>(yaml: &'a str, key: &str) -> &'a str {
     line.unwrap_or_else(|| panic!("no {key} in {yaml}"))
 }
 
-/// Sorts output lines, because regions respond in any order.
-fn sorted(text: &str) -> Vec<&str> {
-    let mut lines: Vec<&str> = text.lines().collect();
-    lines.sort_unstable();
-    lines
-}
-
 #[test]
 fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     let (home, fake) = operator(&[]);
@@ -46,7 +39,7 @@ fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     let yaml = std::fs::read_to_string(&file).unwrap();
     let key = field(&yaml, "access-key");
     assert_eq!(
-        sorted(&ran.out),
+        ran.sorted(),
         [format!("eu-west1: credential/{key} created"), format!("us-central1: credential/{key} created")]
     );
     assert_eq!(
@@ -79,7 +72,7 @@ fn offline_and_resume_give_a_registered_file_with_only_the_fields_of_0_1_0() {
     home.pi(&[&create[..], &["--offline", "--output=a.yaml"]].concat()).prints("");
     assert_eq!(home.pi(&["credential", "create", "--resume=a.yaml"]).code, 0);
 
-    let yaml = std::fs::read_to_string(home.path("a.yaml")).unwrap();
+    let yaml = home.read("a.yaml");
     let names: Vec<&str> = yaml.lines().map(|line| line.split(':').next().unwrap()).collect();
     assert_eq!(names, ["kind", "access-key", "secret-key", "principal", "tenant", "roles"]);
 
@@ -99,7 +92,7 @@ fn without_a_file_stdout_has_only_the_keys() {
     // The printed output is valid input for `--resume`.
     home.file("saved.yaml", &ran.out, 0o600);
     let resumed = home.pi(&["credential", "create", "--resume=saved.yaml"]);
-    assert_eq!(sorted(&resumed.out).len(), 2, "{resumed:?}");
+    assert_eq!(resumed.sorted().len(), 2, "{resumed:?}");
 }
 
 #[test]
@@ -110,7 +103,7 @@ fn resume_registers_in_a_recovered_region_and_is_idempotent() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.out.starts_with("us-central1: credential/PIAK"), "{}", ran.out);
     assert!(ran.err.contains("error: eu-west1: ") && ran.err.contains("no leader"), "{}", ran.err);
-    assert!(ran.err.contains("`pi credential create --resume a.yaml`"), "{}", ran.err);
+    ran.reports("`pi credential create --resume a.yaml`");
     let list = home.pi(&["credential", "list", "--request-timeout=60s"]);
     assert_eq!(list.code, 3, "{list:?}");
 
@@ -120,7 +113,7 @@ fn resume_registers_in_a_recovered_region_and_is_idempotent() {
     let resume = ["credential", "create", "--resume=a.yaml"];
     for _ in 0..2 {
         let ran = home.pi(&resume);
-        assert_eq!((ran.code, sorted(&ran.out).len()), (0, 2), "{ran:?}");
+        assert_eq!((ran.code, ran.sorted().len()), (0, 2), "{ran:?}");
     }
     let list = home.pi(&["credential", "list", "--no-headers"]);
     let columns: Vec<&str> = list.out.split_whitespace().collect();
@@ -130,7 +123,7 @@ fn resume_registers_in_a_recovered_region_and_is_idempotent() {
 #[test]
 fn no_keys_are_saved_if_every_region_fails() {
     let (home, _) = operator(&[]);
-    let config = std::fs::read_to_string(home.path(".pi/config")).unwrap();
+    let config = home.read(".pi/config");
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--request-timeout=60s"];
     let places = [&["--output=a.yaml"][..], &["--set-credentials=alice"], &[]];
     for place in places {
@@ -145,7 +138,7 @@ fn no_keys_are_saved_if_every_region_fails() {
     for home in [&home, &all_down] {
         assert!(!home.path("a.yaml").exists());
     }
-    assert_eq!(std::fs::read_to_string(home.path(".pi/config")).unwrap(), config);
+    assert_eq!(home.read(".pi/config"), config);
 }
 
 #[test]
@@ -162,13 +155,13 @@ fn a_credential_is_disabled_enabled_given_other_roles_and_deleted() {
         (vec!["set-roles", key, "--role=access,read"], "has roles read,access"),
     ] {
         let ran = home.pi(&[&["credential"], &args[..]].concat());
-        assert_eq!((ran.code, sorted(&ran.out)), (0, both(done).iter().map(String::as_str).collect()));
+        assert_eq!((ran.code, ran.sorted()), (0, both(done).iter().map(String::as_str).collect()));
     }
     // Delete in one region, then complete the deletion by repeating it in all regions.
     home.pi(&["credential", "delete", key, "-r", "eu-west1"]).prints(&format!("credential/{key} deleted\n"));
     let ran = home.pi(&["credential", "delete", key]);
     assert_eq!(
-        (ran.code, sorted(&ran.out)),
+        (ran.code, ran.sorted()),
         (
             0,
             vec![
@@ -198,7 +191,7 @@ fn list_supports_pagination_tenant_filter_and_json() {
     let kubelet = list.out.lines().find(|it| it.contains("kubelet/m1.example")).unwrap();
     assert!(kubelet.contains("<none>   enabled   eu-west1"), "{kubelet}");
     let acme = home.pi(&["credential", "list", "--tenant=acme", "-o", "json"]);
-    let json: serde_json::Value = serde_json::from_str(&acme.out).unwrap();
+    let json = acme.json();
     let [only] = json["credentials"].as_array().unwrap().as_slice() else { panic!("{json}") };
     assert_eq!(only["for"], "tenant/acme");
     assert_eq!(only["regions"], serde_json::json!(["eu-west1", "us-central1"]));
@@ -315,7 +308,7 @@ fn a_name_selects_a_credential_only_if_it_is_unique() {
 
     let ran = home.pi(&["credential", "disable", "acme:ci"]);
     assert_eq!(
-        (ran.code, sorted(&ran.out)),
+        (ran.code, ran.sorted()),
         (0, vec!["eu-west1: credential/acme:ci was not there", "us-central1: credential/acme:ci disabled"])
     );
     assert_eq!(disabled(&fake), [acme]);

@@ -110,11 +110,7 @@ fn all_registries_are_imported_and_skipped_ones_reported() {
     let twice = r#"{"auths":{"https://quay.io":{"auth":"YTpvbmU="},"quay.io":{"auth":"Yjp0d28="}}}"#;
     let ran = create(&home(twice), None);
     assert_eq!(logins(&ran), ["quay.io b:two"]);
-    assert!(
-        ran.err.contains("skipped entry https://quay.io in config.json: Docker uses entry quay.io"),
-        "{}",
-        ran.err
-    );
+    ran.reports("skipped entry https://quay.io in config.json: Docker uses entry quay.io");
 }
 
 #[test]
@@ -140,11 +136,7 @@ fn the_variable_docker_auth_config_comes_first() {
     assert_eq!(logins(&ran), ["quay.io b:two", "r.io a:one"]);
     let ran = create(&with(r#"{"auths":{"quay.io":{"username":"b","password":"canary"}}}"#), Some("quay.io"));
     assert_eq!(logins(&ran), ["quay.io a:one"]);
-    assert!(
-        ran.err.contains("variable DOCKER_AUTH_CONFIG is invalid, so pi ignores it, as Docker does: auths"),
-        "{}",
-        ran.err
-    );
+    ran.reports("variable DOCKER_AUTH_CONFIG is invalid, so pi ignores it, as Docker does: auths");
     assert!(!ran.err.contains("canary"), "{}", ran.err);
     // The variable also works without `config.json`.
     let home = Home::new().var("DOCKER_AUTH_CONFIG", r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#);

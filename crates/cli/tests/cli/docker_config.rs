@@ -20,7 +20,7 @@ pub fn create(home: &Home, server: Option<&str>) -> Ran {
 
 pub fn payload(ran: &Ran) -> String {
     assert_eq!(ran.code, 0, "{}", ran.err);
-    let json: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let json = ran.json();
     let data = json["data"][".dockerconfigjson"].as_str().unwrap();
     String::from_utf8(base64::engine::general_purpose::STANDARD.decode(data).unwrap()).unwrap()
 }

@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::fake::Fake;
-use crate::home::{Home, client_of, create, home_of, two_regions};
+use crate::home::{Home, client_of, create, home_of, numbered_manifests, two_regions};
 
 const ID: &str = "--request-id";
 
 /// The payload's registries and users, such as `quay.io=bob`.
 fn logins(home: &Home, name: &str) -> Vec<String> {
-    let payload = home.pi(&["secret", "get", name, "--reveal"]).out;
-    let json: serde_json::Value = serde_json::from_str(&payload).unwrap();
+    let json = home.pi(&["secret", "get", name, "--reveal"]).json();
     let auths = json["auths"].as_object().unwrap();
     auths.iter().map(|(server, login)| format!("{server}={}", login["username"].as_str().unwrap())).collect()
 }
@@ -147,7 +146,7 @@ fn a_new_password_reaches_every_spelling_of_its_registry() {
 fn an_annotation_with_the_password_is_not_sent() {
     let home = two_regions();
     let created = create(&home, "x", &["--annotation=cause=--docker-password=pw", "--annotation=owner=web"]);
-    assert!(created.err.contains("annotation cause was dropped"), "{created:?}");
+    created.reports("annotation cause was dropped");
     home.pi(&["get", "secrets", "x", "-o", "jsonpath={.metadata.annotations}"]).prints(r#"{"owner":"web"}"#);
 
     // The copy exceeds the limit of annotations, and is dropped before that is checked.
@@ -169,7 +168,7 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
     let update = ["secret", "update", "x", "--docker-username=bob", "--docker-password-stdin"];
     let updated = home.pi_stdin(&[&update[..], &["--all-regions"]].concat(), "new\n");
     assert!(updated.code == 3 && updated.out == "us-central1: secret/x updated\n", "{updated:?}");
-    assert!(updated.err.contains("\nerror: eu-west1: region eu-west1 has had no leader"), "{}", updated.err);
+    updated.reports("\nerror: eu-west1: region eu-west1 has had no leader");
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
     home.pi_stdin(&["secret", "update", "y", "--docker-password-stdin"], "new\n").fails(1, "\"y\" not found");
 }
@@ -336,7 +335,7 @@ fn rows_of_healthy_regions_do_not_wait_for_one_that_is_down() {
     let longest = fake.down_timeouts.lock().unwrap().iter().max().copied().unwrap();
     assert!(longest < Duration::from_secs(1), "{longest:?}");
     assert!(ran.code == 3 && ran.out.contains("us-central1   x "), "{ran:?}");
-    assert!(ran.err.contains("error: eu-west1: region eu-west1 has had no leader"), "{}", ran.err);
+    ran.reports("error: eu-west1: region eu-west1 has had no leader");
 }
 
 #[test]
@@ -346,12 +345,11 @@ fn a_credential_file_is_a_whole_configuration() {
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "-r", "us-central1"];
     let created = operator.pi(&[&create[..], &["--output=alice.yaml"]].concat());
     assert_eq!(created.code, 0, "{created:?}");
-    let file = std::fs::read_to_string(operator.path("alice.yaml")).unwrap();
+    let file = operator.read("alice.yaml");
 
     let alice = Home::new();
     alice.file("alice.yaml", &file, 0o600);
-    let view = alice.pi(&["--config=alice.yaml", "config", "view", "-o", "json"]).out;
-    let view: serde_json::Value = serde_json::from_str(&view).unwrap();
+    let view = alice.pi(&["--config=alice.yaml", "config", "view", "-o", "json"]).json();
     assert_eq!(view["clusters"][0]["cluster"]["server"], fake.address);
     assert_eq!(view["clusters"][0]["cluster"]["cluster-name"], "dev");
     assert_eq!(view["contexts"][0]["context"]["region"], "us-central1");
@@ -366,7 +364,7 @@ fn a_credential_file_is_a_whole_configuration() {
     alice.pi(&["config", "set-context", "alice", "-n", "prod"]);
     alice.pi(&["config", "import", "alice.yaml"]).prints("Imported context alice (the current one).\n");
     operator.pi(&[&create[..], &["--output=other.yaml"]].concat());
-    alice.file("other.yaml", &std::fs::read_to_string(operator.path("other.yaml")).unwrap(), 0o600);
+    alice.file("other.yaml", &operator.read("other.yaml"), 0o600);
     alice
         .pi(&["config", "import", "other.yaml"])
         .prints("Imported context alice-2 (to use it: `pi config use-context alice-2`).\n");
@@ -430,13 +428,7 @@ fn create_secret_generic_accepts_dockerconfigjson() {
 
 #[test]
 fn a_manifest_far_over_the_quota_is_not_sent_whole() {
-    let document = |number| {
-        format!(
-            "---\napiVersion: v1\nkind: Secret\nmetadata: {{name: s{number}}}\ntype: kubernetes.io/dockerconfigjson\n\
-             stringData: {{.dockerconfigjson: '{{\"auths\":{{\"r.io\":{{\"auth\":\"Ym9iOnB3\"}}}}}}'}}\n"
-        )
-    };
-    let ran = two_regions().pi_stdin(&["create", "-f", "-"], &(0..150).map(document).collect::<String>());
+    let ran = two_regions().pi_stdin(&["create", "-f", "-"], &numbered_manifests(0..150));
     assert_eq!((ran.code, ran.out.lines().count(), ran.err.matches("quota exceeded").count()), (3, 8, 100));
     assert!(ran.err.ends_with("The remaining 42 objects were not sent\n"), "{}", ran.err);
 }

@@ -46,6 +46,10 @@ impl Home {
         path
     }
 
+    pub fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap()
+    }
+
     pub fn pi(&self, args: &[&str]) -> Ran {
         self.pi_with(args, "", self.directory.path())
     }
@@ -116,8 +120,26 @@ impl Ran {
     #[track_caller]
     pub fn fails(&self, code: i32, err: &str) -> &Ran {
         assert_eq!((self.code, self.out.as_str()), (code, ""), "standard error: {}", self.err);
+        self.reports(err)
+    }
+
+    /// Asserts that stderr contains `err`.
+    #[track_caller]
+    pub fn reports(&self, err: &str) -> &Ran {
         assert!(self.err.contains(err), "expected {err:?} in {:?}", self.err);
         self
+    }
+
+    #[track_caller]
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// The lines of stdout, sorted because regions respond in any order.
+    pub fn sorted(&self) -> Vec<&str> {
+        let mut lines: Vec<&str> = self.out.lines().collect();
+        lines.sort_unstable();
+        lines
     }
 }
 
@@ -140,4 +162,19 @@ pub fn two_regions() -> Home {
 pub fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
     let args = ["secret", "create", name, "--docker-username=bob", "--docker-password-stdin"];
     home.pi_stdin(&[&args[..], more].concat(), "pw\n")
+}
+
+/// The manifest of a secret with this payload as `stringData`.
+pub fn secret_manifest(name: &str, payload: &str) -> String {
+    format!(
+        "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson\nmetadata: {{name: {name}}}\n\
+         stringData: {{.dockerconfigjson: '{payload}'}}\n"
+    )
+}
+
+/// The manifests of the secrets `s1`, `s2` and so on with these numbers.
+pub fn numbered_manifests(numbers: impl IntoIterator<Item = u32>) -> String {
+    let manifest =
+        |number| secret_manifest(&format!("s{number}"), r#"{"auths":{"r.io":{"auth":"Ym9iOnB3"}}}"#);
+    numbers.into_iter().map(manifest).collect::<Vec<_>>().join("---\n")
 }

@@ -106,7 +106,7 @@ fn errors_and_warnings_in_a_payload_name_file_and_registry() {
     let ran = home.pi(&["apply", "-f", "f.yaml", "--dry-run=client"]);
     ran.prints("secret/a valid (dry run)\n");
     assert!(ran.err.contains(&format!("Warning: f.yaml: document 1: {place}")), "{}", ran.err);
-    assert!(ran.err.contains("auths[\"quay.io\"]: the password ends with a newline"), "{}", ran.err);
+    ran.reports("auths[\"quay.io\"]: the password ends with a newline");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn numbers_in_a_pod_are_parsed_like_kubectl() {
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers: [{name: a, image: 127.0.0.1:1/a}]\n  \
                volumes: [{name: v, secret: {secretName: s, defaultMode: 0400}}]\n  priority: 1e3\n";
     let ran = home.pi_stdin(&["apply", "-f", "-", "--dry-run=client", "-o", "json"], pod);
-    let json: serde_json::Value = serde_json::from_str(&ran.out).expect(&ran.err);
+    let json = ran.json();
     assert_eq!(json["spec"]["volumes"][0]["secret"]["defaultMode"].to_string(), "256");
     assert_eq!(json["spec"]["priority"].to_string(), "1000");
 }

@@ -46,7 +46,7 @@ fn write_keeps_the_other_entries_the_mode_the_owner_and_a_link() {
     let ran = home.pi(&line);
     ran.prints(&format!("{} updated\n", home.path(DOCKER).display()));
     assert!(ran.err.contains(r#"ecr.io gets its login from Pi instead of the helper "ecr-login""#));
-    assert!(ran.err.contains("r.io gets its login from Pi instead of its login"), "{}", ran.err);
+    ran.reports("r.io gets its login from Pi instead of its login");
 
     let after = before.replace(r#""ecr-login""#, "\"pi\",\n    \"r.io\": \"pi\"");
     assert_eq!(fs::read_to_string(&real).unwrap(), after);

@@ -74,12 +74,12 @@ fn commands_that_rewrite_the_configuration_keep_unknown_fields() {
         "config use-context scoped",
         "config import other",
     ] {
-        let ran = home.pi(&command.split(' ').collect::<Vec<_>>());
+        let ran = home.run(command);
         assert_eq!((ran.code, ran.err.matches(".pi/config: ignoring").count()), (0, 1), "{command}: {ran:?}");
     }
 
     let raw = home.pi(&["config", "view", "--raw", "-o=json"]);
-    let config: serde_json::Value = serde_json::from_str(&raw.out).unwrap();
+    let config = raw.json();
     for (pointer, expected) in [
         ("/color", r#""canary-1""#),
         ("/clusters/0/cluster/hints", r#"{"a":["canary-2",7,"on",null]}"#),
@@ -97,7 +97,7 @@ fn commands_that_rewrite_the_configuration_keep_unknown_fields() {
 fn every_command_that_reads_a_credential_file_applies_the_rule() {
     let home = Home::new();
     home.pi(&["credential", "create", "a", "--tenant=acme", "--role=read", "--offline", "--output=a.yaml"]);
-    let keys = std::fs::read_to_string(home.path("a.yaml")).unwrap();
+    let keys = home.read("a.yaml");
     let file = format!("{keys}connection: {{server: '127.0.0.1:1', cluster-name: dev}}\n");
     home.file("harmless", &format!("{file}note: canary\n"), 0o600);
     home.file("scoped", &format!("{file}allowed-hours: [canary]\n"), 0o600);
@@ -113,7 +113,7 @@ fn every_command_that_reads_a_credential_file_applies_the_rule() {
     }
 
     // An import adds no field that would make the configuration unreadable for version 0.2.0.
-    assert!(!std::fs::read_to_string(home.path(".pi/config")).unwrap().contains("note"));
+    assert!(!home.read(".pi/config").contains("note"));
 }
 
 #[test]
@@ -127,7 +127,7 @@ users: [{{name: a, user: {{token: {text}, note: {text}}}}}]"
         )
     };
     let pi = |command: &str| {
-        let ran = home.pi(&command.split(' ').collect::<Vec<_>>());
+        let ran = home.run(command);
         assert_eq!(ran.code, 0, "{command}: {ran:?}");
         ran.out
     };

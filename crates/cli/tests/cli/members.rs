@@ -28,7 +28,7 @@ fn status_exits_with_0_if_healthy_and_4_on_an_alarm() {
         assert!(ran.out.contains(part), "{part}: {}", ran.out);
     }
     let ran = home.pi(&["cluster", "status", "--all-regions", "-o", "json"]);
-    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let value = ran.json();
     let regions = value["regions"].as_array().unwrap();
     let healthy: Vec<_> = regions.iter().map(|it| (it["region"].as_str().unwrap(), &it["healthy"])).collect();
     assert_eq!(healthy, [("eu-west1", &false.into()), ("us-central1", &true.into())]);
@@ -52,11 +52,7 @@ fn add_node_prints_each_step_and_survives_an_election() {
         assert!(given.err.contains(part), "{part}: {}", given.err);
     }
     let replaced = home.pi(&["cluster", "replace-node", "2"]);
-    assert!(
-        replaced.err.contains("pi cluster replace-node 2 --with 4 --address ADDRESS"),
-        "{}",
-        replaced.err
-    );
+    replaced.reports("pi cluster replace-node 2 --with 4 --address ADDRESS");
 
     let add = ["cluster", "add-node", "4", "--address", "h4:7102"];
     let dry = home.pi(&[&add[..], &["--dry-run"]].concat());

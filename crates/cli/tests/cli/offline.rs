@@ -147,7 +147,7 @@ fn only_a_password_on_the_command_line_causes_a_warning() {
     let with = |more: &[&'static str]| create.iter().copied().chain(more.iter().copied()).collect::<Vec<_>>();
     let argv = home.pi(&with(&["--docker-password=pw"]));
     assert_eq!(argv.err.matches("Warning: ").count(), 1, "{}", argv.err);
-    assert!(argv.err.contains("process list"), "{}", argv.err);
+    argv.reports("process list");
 
     let stdin = home.pi_stdin(&with(&["--docker-password-stdin"]), "pw\n");
     home.file("password", "pw\n", 0o600);
@@ -168,12 +168,8 @@ fn a_token_too_long_for_kubectls_form_is_written_with_auth_alone() {
         ["secret", "create", "ecr", "--docker-username=AWS", "--docker-password-stdin", "--dry-run=client"];
     let ran = home.pi_stdin(&create, &"x".repeat(2_714));
     ran.prints("secret/ecr created (dry run)\n");
-    assert!(
-        ran.err.contains("note: the generated .dockerconfigjson was too large (6422 bytes"),
-        "{}",
-        ran.err
-    );
-    assert!(ran.err.contains("limit 4096), so it was rewritten"), "{}", ran.err);
+    ran.reports("note: the generated .dockerconfigjson was too large (6422 bytes");
+    ran.reports("limit 4096), so it was rewritten");
     home.pi_stdin(&create, &"x".repeat(4_100)).fails(1, "the limit is 4096");
 }
 
@@ -251,7 +247,7 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
     home.pi(&["config", "delete-credentials", "acme"]).fails(1, "error: cannot delete user acme, not in ");
     let deleted = home.pi(&["config", "delete-context", "tenant"]);
     deleted.prints(&format!("deleted context tenant from {}\n", path.display()));
-    assert!(deleted.err.contains("this removed your active context"), "{}", deleted.err);
+    deleted.reports("this removed your active context");
     home.pi(&["config", "delete-context", "tenant"]).fails(1, "error: cannot delete context tenant, not in ");
 }
 
@@ -295,7 +291,7 @@ fn a_credential_is_created_for_exactly_one_purpose() {
     // The first operator is created before any region runs. `pi` prints the nodes' configuration.
     create(&["root", "--operator", "--offline"]).fails(2, "--offline requires --output FILE");
     let root = create(&["root", "--operator", "--offline", "--output=root.yaml"]);
-    let yaml = std::fs::read_to_string(home.path("root.yaml")).unwrap();
+    let yaml = home.read("root.yaml");
     home.file("shown.yaml", &yaml, 0o644);
     create(&["--resume=shown.yaml"]).fails(1, "Run `chmod 600 shown.yaml`");
     let field = |key: &str| yaml.lines().find_map(|it| it.strip_prefix(key)).unwrap().to_owned();
@@ -391,7 +387,7 @@ fn helpers_are_called_without_secrets_in_their_arguments() {
     assert!(hub.starts_with(r#"{"auths":{"https://index.docker.io/v1/":{"username":"hub","#), "{hub}");
     let all = payload(&home, &[]);
     assert!(all.contains("index.docker.io") && all.contains(r#"},"quay.io":{"#), "{all}");
-    let called = std::fs::read_to_string(home.path("called")).unwrap();
+    let called = home.read("called");
     assert!(called.lines().all(|line| line.starts_with("get|") || line == "list|unused"), "{called}");
 }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::fake::Fake;
-use crate::home::{Home, Ran, create, home_of};
+use crate::home::{Home, create, home_of, numbered_manifests};
 
 /// A tenant in `us-central1`. The cluster also has `eu-west1` (up) and `asia-east1` (down).
 fn home() -> Home {
@@ -55,15 +55,8 @@ fn a_secret_is_created_shown_updated_and_deleted() {
     home.pi(&["secret", "update", "my-secret", "-l", "team=a,tier=b"]).prints("secret/my-secret unchanged\n");
     home.pi(&["secret", "update", "my-secret", "--clear-labels", "--expect-revision=999"])
         .fails(1, "error: at another revision");
-    home.pi(&[
-        "secret",
-        "update",
-        "my-secret",
-        "--docker-username=x",
-        "--docker-password=y",
-        "--dry-run=server",
-    ])
-    .prints("secret/my-secret updated (server dry run)\n");
+    home.run("secret update my-secret --docker-username=x --docker-password=y --dry-run=server")
+        .prints("secret/my-secret updated (server dry run)\n");
     home.pi(&["secret", "get", "my-secret", "--reveal"]).prints(PAYLOAD);
 
     home.pi(&["delete", "secrets/my-secret"]).prints("secret \"my-secret\" deleted\n");
@@ -92,8 +85,7 @@ fn lists_follow_pages_selectors_and_namespaces() {
     assert_eq!(names(&["-A"]), "abcdef");
     let all = home.pi(&["get", "secrets", "-A", "-o", "wide"]).out;
     assert!(all.starts_with("NAMESPACE   NAME   TYPE "), "{all}");
-    let json: serde_json::Value =
-        serde_json::from_str(&home.pi(&["get", "secrets", "-A", "-o", "json"]).out).unwrap();
+    let json = home.pi(&["get", "secrets", "-A", "-o", "json"]).json();
     assert_eq!((json["kind"].as_str(), json["items"].as_array().map(Vec::len)), (Some("List"), Some(6)));
 
     home.pi(&["delete", "secrets", "-l", "team=x"]).prints("secret \"a\" deleted\nsecret \"b\" deleted\n");
@@ -116,23 +108,19 @@ fn the_ninth_secret_is_refused_with_the_limit() {
 #[test]
 fn regions_succeed_and_fail_independently() {
     let home = home();
-    let lines = |ran: &Ran| {
-        let mut lines: Vec<String> = ran.out.lines().map(str::to_owned).collect();
-        lines.sort();
-        lines
-    };
+
     let both = create(&home, "x", &["--region", "us-central1,eu-west1"]);
     assert_eq!(
-        (both.code, lines(&both)),
-        (0, vec!["eu-west1: secret/x created".into(), "us-central1: secret/x created".into()])
+        (both.code, both.sorted()),
+        (0, vec!["eu-west1: secret/x created", "us-central1: secret/x created"])
     );
 
     let some = create(&home, "y", &["--all-regions", "--request-timeout=60s"]);
     assert_eq!(
-        (some.code, lines(&some)),
-        (3, vec!["eu-west1: secret/y created".into(), "us-central1: secret/y created".into()])
+        (some.code, some.sorted()),
+        (3, vec!["eu-west1: secret/y created", "us-central1: secret/y created"])
     );
-    assert!(some.err.contains("error: asia-east1: "), "{}", some.err);
+    some.reports("error: asia-east1: ");
     let duplicate = create(&home, "y", &["-r", "us-central1,eu-west1"]);
     duplicate.fails(1, "error: eu-west1: secret \"y\" already exists");
 
@@ -144,7 +132,7 @@ fn regions_succeed_and_fail_independently() {
     );
     let info = home.pi(&["info", "--all-regions", "--request-timeout=60s", "-o", "json"]);
     assert_eq!(info.code, 3, "{}", info.err);
-    let json: serde_json::Value = serde_json::from_str(&info.out).unwrap();
+    let json = info.json();
     assert_eq!(json["regions"][1]["resources"]["secret"]["used"], 2);
 
     let one = home.pi(&["delete", "secrets", "x", "nope", "-r", "us-central1"]);
@@ -204,7 +192,7 @@ fn warnings_and_the_stale_note_are_printed_to_stderr() {
     assert_eq!(odd.err, "Warning: odd, but allowed\n");
     let stale = home.pi(&["get", "secrets", "odd", "-o", "name", "--stale"]);
     stale.prints("secret/odd\n");
-    assert!(stale.err.contains("may be out of date"), "{}", stale.err);
+    stale.reports("may be out of date");
 }
 
 #[test]
@@ -212,8 +200,7 @@ fn a_watch_prints_existing_secrets() {
     let home = home();
     create(&home, "x", &[]);
     home.pi(&["secret", "watch", "--once", "-o", "name"]).prints("secret/x ADDED\n");
-    let json = home.pi(&["secret", "watch", "--once", "-o", "json"]).out;
-    let event: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let event = home.pi(&["secret", "watch", "--once", "-o", "json"]).json();
     assert_eq!(
         (event["type"].as_str(), event["object"]["metadata"]["name"].as_str()),
         (Some("ADDED"), Some("x"))
@@ -280,17 +267,14 @@ fn an_invalid_credential_is_reported() {
 fn a_server_dry_run_counts_all_its_objects_against_the_quota_of_each_region() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
     let home = home_of(&fake);
-    let manifests = |numbers: &[u32]| {
-        let data = r#"stringData: {.dockerconfigjson: '{"auths": {"r.io": {"auth": "YTpi"}}}'}"#;
-        let kind = "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson";
-        let documents =
-            numbers.iter().map(|number| format!("{kind}\nmetadata: {{name: s{number}}}\n{data}\n"));
-        documents.collect::<Vec<_>>().join("---\n")
-    };
+
     let dry_run = |verb, numbers: &[u32]| {
-        home.pi_stdin(&[verb, "-f", "-", "--dry-run=server", "--all-regions"], &manifests(numbers))
+        home.pi_stdin(
+            &[verb, "-f", "-", "--dry-run=server", "--all-regions"],
+            &numbered_manifests(numbers.to_vec()),
+        )
     };
-    assert_eq!(home.pi_stdin(&["apply", "-f", "-"], &manifests(&[1, 2])).code, 0);
+    assert_eq!(home.pi_stdin(&["apply", "-f", "-"], &numbered_manifests(1..=2)).code, 0);
 
     // An update and a repeated document need no further quota.
     assert_eq!(dry_run("apply", &[1, 2, 3, 4, 5, 6, 7, 8, 8]).code, 0);
@@ -299,7 +283,7 @@ fn a_server_dry_run_counts_all_its_objects_against_the_quota_of_each_region() {
     for verb in ["apply", "create"] {
         let ran = dry_run(verb, &[3, 4, 5, 6, 7, 8, 9]);
         assert_eq!((ran.code, ran.out.lines().count(), ran.err.lines().count()), (3, 13, 1), "{ran:?}");
-        assert!(ran.err.contains("set-quota acme --secrets 9 -r us-central1`"), "{}", ran.err);
+        ran.reports("set-quota acme --secrets 9 -r us-central1`");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Valid commands that the user probably did not mean get a warning. They are refused if their harm
 //! would be final.
 
-use crate::home::{Home, two_regions};
+use crate::home::{Home, secret_manifest, two_regions};
 
 const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password-stdin";
 const UNDO: &str = "`pi secret rollback db -n default -r us-central1`";
@@ -14,11 +14,8 @@ fn home() -> Home {
 }
 
 fn manifest(password: &str) -> String {
-    format!(
-        "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson\nmetadata: {{name: db}}\n\
-         stringData: {{.dockerconfigjson: '{{\"auths\": {{\"r.io\": {{\"username\": \"bob\", \"password\": \
-         \"{password}\"}}}}}}'}}\n"
-    )
+    let payload = serde_json::json!({"auths": {"r.io": {"username": "bob", "password": password}}});
+    secret_manifest("db", &payload.to_string())
 }
 
 #[test]
@@ -39,7 +36,7 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
     let applied = home.run_stdin("apply -f -", &manifest("${PW}"));
     assert!(applied.err.contains("unexpanded variable") && applied.err.contains(UNDO), "{applied:?}");
     let created = home.run_stdin(&format!("secret create new {LOGIN}"), "a\nb");
-    assert!(created.err.contains("Warning: the password for r.io "), "{created:?}");
+    created.reports("Warning: the password for r.io ");
     home.run_stdin("secret update db --docker-server=r.io --docker-password -", "pw")
         .fails(2, "use --docker-password-stdin");
 }
@@ -74,7 +71,7 @@ fn a_region_is_not_taken_for_a_name_unless_a_secret_has_it() {
 fn slips_in_manifests_are_explained() {
     let home = home();
     let twice = home.run_stdin("apply -f -", &format!("{}---\n{}", manifest("a"), manifest("b")));
-    assert!(twice.err.contains("document 1 and standard input: document 2 both define"), "{twice:?}");
+    twice.reports("document 1 and standard input: document 2 both define");
     assert_eq!(home.run_stdin("apply -f -", &manifest("c")).err, "");
 
     let moved = manifest("c").replace("r.io", "t.io").replace("name: db", "name: db, labels: {a: b}");

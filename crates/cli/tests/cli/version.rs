@@ -29,8 +29,7 @@ fn versions_fit_unless_a_region_is_older_than_the_gateway() {
         *fake.versions.lock().unwrap() = (gateway, region);
         let ran = home.pi(&["version", LONG_TIMEOUT]);
         assert!(ran.code == 0 && ran.out.contains(verdict), "{ran:?}");
-        let value: Value =
-            serde_json::from_str(&home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).out).unwrap();
+        let value = home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).json();
         assert_eq!(value["fit"], fit, "{value}");
         assert_eq!((&value["gateway"], &value["regions"]), (&json!(gateway), &json!({"eu": region})));
     }
@@ -46,8 +45,8 @@ fn releases_that_report_no_version_or_a_wrong_one_are_recognised() {
     ran.prints(&format!(
         "pi {CLIENT_VERSION}\ngateway 0.2.0\nregion eu 0.2.0\nAll versions are compatible.\n"
     ));
-    assert!(ran.err.contains("0.2.0 incorrectly report their version as 0.1.0 in --version"), "{ran:?}");
-    assert!(ran.err.contains("lack the newer features (the gateway, region eu)"), "{ran:?}");
+    ran.reports("0.2.0 incorrectly report their version as 0.1.0 in --version");
+    ran.reports("lack the newer features (the gateway, region eu)");
 
     *fake.versions.lock().unwrap() = ("0.1.0", "");
     let ran = home.pi(&["version", LONG_TIMEOUT]);
@@ -55,12 +54,9 @@ fn releases_that_report_no_version_or_a_wrong_one_are_recognised() {
         ran.out.contains("region eu 0.1.0\nThe versions are not compatible: region eu runs an older"),
         "{ran:?}"
     );
-    assert!(
-        ran.err.contains("servers that report no version are assumed to run 0.1.0 (region eu)"),
-        "{ran:?}"
-    );
+    ran.reports("servers that report no version are assumed to run 0.1.0 (region eu)");
 
-    let value: Value = serde_json::from_str(&home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).out).unwrap();
+    let value = home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).json();
     assert_eq!((&value["gateway"], &value["regions"]["eu"]), (&json!("0.2.0"), &json!("0.1.0")));
     assert_eq!(value["reported"], json!({"gateway": "0.1.0", "regions": {"eu": ""}}));
 }
@@ -84,11 +80,11 @@ fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
     let ran = home.pi(&["cluster", "status", "-r", "mixed"]);
     let column: Vec<_> = ran.out.lines().skip(2).filter_map(|row| row.split_whitespace().nth(11)).collect();
     assert_eq!((ran.code, column), (0, vec!["0.1.0", "0.2.0", "0.3.0"]), "{ran:?}");
-    assert!(ran.err.contains("different versions (0.1.0, 0.2.0, 0.3.0)"), "{ran:?}");
+    ran.reports("different versions (0.1.0, 0.2.0, 0.3.0)");
     assert!(!ran.err.contains("finalize"), "{ran:?}");
 
     let ran = home.pi(&["cluster", "status", "-r", "mixed", "-o", "json"]);
-    let value: Value = serde_json::from_str(&ran.out).unwrap();
+    let value = ran.json();
     let node = &value["regions"][0]["nodes"][1];
     assert_eq!((&node["version"], &node["reportedVersion"]), (&json!("0.2.0"), &json!("0.1.0")));
     assert_eq!((&node["logFormat"], &node["regionLogFormat"]), (&json!(7), &json!(5)));
@@ -108,10 +104,10 @@ fn a_failed_version_query_does_not_hide_other_versions() {
     };
     let ran = home_of(&fake).pi(&["version", LONG_TIMEOUT, "-r", "eu,mars"]);
     ran.prints(&text(&format!("region eu {CLIENT_VERSION}\nregion mars <unknown>\n")));
-    assert!(ran.err.contains("Warning: mars: "), "{ran:?}");
+    ran.reports("Warning: mars: ");
     let ran = home_of(&fake).var("PI_TOKEN", "").pi(&["version", LONG_TIMEOUT]);
     ran.prints(&text("region eu <unknown>\nregion us <unknown>\n"));
-    assert!(ran.err.contains("credential"), "{ran:?}");
+    ran.reports("credential");
 }
 
 #[test]

@@ -21,10 +21,7 @@ fn a_merge_that_overrides_an_earlier_key_gets_a_warning() {
     let labels = format!("{SECRET}  labels: &common {{team: a}}\n");
 
     let overridden = dry_run(&format!("{labels}  annotations: {{team: b, <<: *common}}\n"));
-    assert!(
-        overridden.err.contains("line 8, column 26: the YAML merge key '<<' overwrites an earlier value"),
-        "{overridden:?}"
-    );
+    overridden.reports("line 8, column 26: the YAML merge key '<<' overwrites an earlier value");
     assert_eq!(dry_run(&format!("{labels}  annotations: {{<<: *common, team: b}}\n")).err, "");
 }
 
