@@ -9,7 +9,7 @@ use pi_client::admin::{BootstrapRequest, Member};
 use pi_client::secrets::{CreateRequest, Secret};
 use pi_client::{CallOptions, Client};
 use rustix::process::{Pid, Signal, kill_process};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 pub const REGION: &str = "us-central1";
 /// Ends a test whose event never comes.
@@ -89,6 +89,7 @@ impl Machine {
 /// A node's process, which is killed on drop, and its clients.
 pub struct Node {
     pub child: Child,
+    log: NamedTempFile,
     pub operator: Client,
     /// A user of tenant acme.
     pub acme: Client,
@@ -97,14 +98,16 @@ pub struct Node {
 impl Node {
     /// Starts `serve`, and waits until it listens on `address`.
     pub async fn spawn(serve: &mut Command, address: &str) -> Self {
+        let log = NamedTempFile::new().unwrap();
         let mut node = Self {
-            child: serve.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+            child: serve.stdout(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap(),
+            log,
             operator: client(address, "insecure-operator:root"),
             acme: client(address, "insecure:acme"),
         };
 
         retry("listen", async || {
-            assert!(node.child.try_wait().unwrap().is_none(), "the node has exited");
+            assert!(node.child.try_wait().unwrap().is_none(), "the node has exited: {}", node.log());
             std::net::TcpStream::connect(address)
         })
         .await;
@@ -121,7 +124,11 @@ impl Node {
     /// Sends SIGTERM, and asserts that the node exits with 0.
     pub fn stop(mut self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        assert_eq!(self.child.wait().unwrap().code(), Some(0));
+        assert_eq!(self.child.wait().unwrap().code(), Some(0), "{}", self.log());
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap()
     }
 }
 
