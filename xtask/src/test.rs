@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use self::program::Program;
+use self::program::{Program, Selection};
 use self::runner::Job;
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
@@ -101,7 +101,7 @@ pub fn run(args: &[String]) -> Result<()> {
 
     eprintln!("\nThe run took {}.", step::minutes_and_seconds(begun.elapsed()));
     if is_whole_run && !options.all {
-        let total: usize = programs.iter().map(|program| program.count(&[])).sum();
+        let total: usize = programs.iter().map(|program| program.count(&Selection::default())).sum();
         let left = total - summary.tests_run();
         eprintln!("`cargo xtask test --all` adds {left} slower tests, the linter and the documentation.");
     }
@@ -154,17 +154,17 @@ fn use_release(jobs: &mut [Job], released: &Path) {
 fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for program in programs {
-        let filters = if options.all || !options.filters.is_empty() {
-            Some(options.filters.clone())
+        let selection = if options.all || !options.filters.is_empty() {
+            Some(Selection::of(&options.filters))
         } else {
-            quick::filters(program)?
+            quick::selection(program)?
         };
-        let Some(filters) = filters else { continue };
-        if program.count(&filters) == 0 {
+        let Some(selection) = selection else { continue };
+        if program.count(&selection) == 0 {
             continue;
         }
 
-        let mut job = Job::new(program, &filters);
+        let mut job = Job::new(program, &selection);
         if options.show_output {
             job.show_output();
         }

@@ -21,6 +21,33 @@ pub struct Program {
     executable: PathBuf,
 }
 
+/// Some tests of a program, by parts of their names. The default selects all.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// A selected test contains one of these, unless the list is empty.
+    pub filters: Vec<String>,
+    /// A selected test contains none of these.
+    pub skips: Vec<String>,
+}
+
+impl Selection {
+    /// The tests whose names contain one of `filters`, or all if there is no filter.
+    pub fn of(filters: &[impl ToString]) -> Self {
+        Self { filters: filters.iter().map(ToString::to_string).collect(), skips: Vec::new() }
+    }
+
+    /// The options that make the test harness run these tests.
+    pub fn options(&self) -> impl Iterator<Item = String> {
+        let skips = self.skips.iter().map(|skip| format!("--skip={skip}"));
+        self.filters.iter().cloned().chain(skips)
+    }
+
+    fn contains(&self, test: &str) -> bool {
+        let matches = |parts: &[String]| parts.iter().any(|part| test.contains(part));
+        (self.filters.is_empty() || matches(&self.filters)) && !matches(&self.skips)
+    }
+}
+
 impl Program {
     /// Builds all test programs, and the programs that they start.
     pub fn build_all(profile: Profile) -> Result<Vec<Self>> {
@@ -62,10 +89,9 @@ impl Program {
         format!("{} {}", self.package.display(), self.target)
     }
 
-    /// The number of tests that the harness selects for `filters`: all, if there is no filter.
-    pub fn count(&self, filters: &[String]) -> usize {
-        let matches = |test: &str| filters.iter().any(|filter| test.contains(filter));
-        self.tests.iter().filter(|test| filters.is_empty() || matches(test)).count()
+    /// The number of its tests in `selection`.
+    pub fn count(&self, selection: &Selection) -> usize {
+        self.tests.iter().filter(|test| selection.contains(test)).count()
     }
 
     /// Starts the program like `cargo test`, in its package's directory.

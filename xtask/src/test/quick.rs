@@ -5,7 +5,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::program::Program;
+use super::program::{Program, Selection};
 
 /// The quick tests outside `crates/`: a program's name, and parts of the names of its tests.
 const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
@@ -33,25 +33,31 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
     ("xtask unit", &[]),
 ];
 
-/// The filters that select a program's quick tests. An empty list selects all, and `None` none.
+/// The tests in `crates/` that are slow by nature, and left to `--all`, in the same form.
+const SLOW: &[(&str, &[&str])] = &[("crates/audit audit", &["defaults::"])];
+
+/// The quick tests of a program, or `None` if it has none.
 ///
 /// # Errors
-/// A filter matches no test, so a renamed test would drop out unnoticed.
-pub fn filters(program: &Program) -> Result<Option<Vec<String>>> {
+/// A listed name matches no test, so a renamed test would change sides unnoticed.
+pub fn selection(program: &Program) -> Result<Option<Selection>> {
     if program.package.starts_with("crates") {
-        return Ok(Some(Vec::new()));
+        let skips = listed(SLOW, program)?.unwrap_or_default();
+        return Ok(Some(Selection { filters: Vec::new(), skips }));
     }
+    Ok(listed(OUTSIDE_CRATES, program)?.map(|filters| Selection::of(&filters)))
+}
 
+/// The parts of names that `table` has for `program`.
+fn listed(table: &[(&str, &[&str])], program: &Program) -> Result<Option<Vec<String>>> {
     let name = program.name();
-    let Some((_, filters)) = OUTSIDE_CRATES.iter().find(|(listed, _)| *listed == name) else {
-        return Ok(None);
-    };
-    let filters: Vec<String> = filters.iter().map(|&filter| filter.to_owned()).collect();
-    for filter in &filters {
-        let matches = program.count(std::slice::from_ref(filter));
-        ensure!(matches > 0, "{name} has no test {filter}. Update xtask/src/test/quick.rs");
+    let Some((_, parts)) = table.iter().find(|(listed, _)| *listed == name) else { return Ok(None) };
+
+    for part in *parts {
+        let matches = program.count(&Selection::of(&[part]));
+        ensure!(matches > 0, "{name} has no test {part}. Update xtask/src/test/quick.rs");
     }
-    Ok(Some(filters))
+    Ok(Some(parts.iter().map(|&part| part.to_owned()).collect()))
 }
 
 #[cfg(test)]
@@ -59,14 +65,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_test_of_a_crate_is_quick_and_chaos_is_not() {
-        assert_eq!(filters(&Program::example("crates/new", "unit", &["a"])).unwrap(), Some(Vec::new()));
-        assert_eq!(filters(&Program::example("tests/chaos", "chaos", &["a"])).unwrap(), None);
+    fn every_test_of_a_new_crate_is_quick_and_chaos_is_not() {
+        let quick = |package, target| selection(&Program::example(package, target, &["a"])).unwrap();
+        assert_eq!(quick("crates/new", "unit"), Some(Selection::default()));
+        assert_eq!(quick("tests/chaos", "chaos"), None);
     }
 
     #[test]
-    fn a_renamed_quick_test_is_an_error() {
-        let error = filters(&Program::example("tests/sim", "sim", &["renamed"])).unwrap_err();
-        assert!(error.to_string().contains("has no test promised_times::"), "{error}");
+    fn a_slow_test_of_a_crate_is_left_out() {
+        let audit = Program::example("crates/audit", "audit", &["defaults::rotates", "trail::appends"]);
+        let quick = selection(&audit).unwrap().unwrap();
+
+        assert_eq!(audit.count(&quick), 1);
+        assert!(quick.options().any(|option| option == "--skip=defaults::"));
+    }
+
+    #[test]
+    fn a_renamed_quick_or_slow_test_is_an_error() {
+        for (package, target, missing) in
+            [("tests/sim", "sim", "promised_times::"), ("crates/audit", "audit", "defaults::")]
+        {
+            let error = selection(&Program::example(package, target, &["renamed"])).unwrap_err();
+            assert!(error.to_string().contains(&format!("has no test {missing}")), "{error}");
+        }
     }
 }

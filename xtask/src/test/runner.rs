@@ -9,17 +9,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use super::program::Program;
+use super::program::{Program, Selection};
 use crate::step;
 use crate::summary::{Outcome, Summary};
 
-/// How many programs run concurrently. More would starve the tests that have deadlines.
-const CONCURRENT_MAX: usize = 2;
-
 /// The longest program. It starts first, and the others run beside it.
 const LONGEST: &str = "tests/e2e e2e";
-/// Concurrent tests in [`LONGEST`]. `tests/e2e/src/cluster.rs` limits their clusters.
-const LONGEST_THREADS: &str = "--test-threads=3";
 
 /// A program that uses all cores. It runs alone, because it would starve tests with deadlines.
 const ALONE: &str = "tests/sim sim";
@@ -36,14 +31,16 @@ pub struct Job {
 }
 
 impl Job {
-    /// A run of the tests in `program` that match `filters`.
-    pub fn new(program: &Program, filters: &[String]) -> Self {
-        let selected = program.count(filters);
+    /// A run of some tests of `program`.
+    pub fn new(program: &Program, selection: &Selection) -> Self {
+        let selected = program.count(selection);
         let mut job =
             Self { name: program.name(), command: program.command(), selected, shows_output: false };
-        job.command.args(filters);
+        job.command.args(selection.options());
+
+        // The harness runs one test for each core, but these tests mostly wait for their clusters.
         if job.name == LONGEST && std::env::var_os("RUST_TEST_THREADS").is_none() {
-            job.command.arg(LONGEST_THREADS);
+            job.command.arg(format!("--test-threads={}", (3 * cores()).div_ceil(2)));
         }
         job
     }
@@ -102,8 +99,14 @@ pub fn run(mut jobs: Vec<Job>, summary: &mut Summary) -> Result<()> {
     jobs.sort_by_key(|job| job.name != LONGEST);
     let (alone, together) = jobs.into_iter().partition(|job| job.name == ALONE);
 
-    run_queue(together, CONCURRENT_MAX, summary)?;
+    // Each program has a thread for each core, so a program for each core would overload a large
+    // machine, and starve the tests that have deadlines.
+    run_queue(together, 1 + cores().isqrt(), summary)?;
     run_queue(alone, 1, summary)
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn run_queue(mut waiting: VecDeque<Job>, concurrent_max: usize, summary: &mut Summary) -> Result<()> {
