@@ -1,6 +1,5 @@
 //! `cargo xtask bench`: compares Pi Secrets with etcd, Vault and Kubernetes on this machine.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
@@ -12,17 +11,6 @@ use crate::step;
 /// # Errors
 /// The build or the benchmark failed.
 pub fn run(args: &[String]) -> Result<()> {
-    let bin = build()?;
-    let mut bench = Command::new(bin.join("pi-bench"));
-    bench.env("PI_BIN_DIR", &bin).args(args);
-    step::run("benchmark", &mut bench)
-}
-
-/// Builds `pi-bench` and the programs that it starts, and returns their directory.
-///
-/// # Errors
-/// The build failed.
-pub fn build() -> Result<PathBuf> {
     eprintln!("Building the release profile. RocksDB comes out of ccache if it was ever compiled here.");
     // The same programs as in the packages. Not the whole workspace: the simulation enables
     // tokio's paused time, which slows down every clock read.
@@ -30,5 +18,8 @@ pub fn build() -> Result<PathBuf> {
     let mut build = step::cargo(&["build", "--bins", "--release", "--locked"]);
     step::run("build (release)", build.args(packages.map(|name| format!("--package=pi-{name}"))))?;
 
-    step::bin_dir("release")
+    let bin = step::bin_dir("release")?;
+    let mut bench = Command::new(bin.join("pi-bench"));
+    bench.env("PI_BIN_DIR", &bin).args(args);
+    step::run("benchmark", &mut bench)
 }
