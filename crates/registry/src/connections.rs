@@ -86,26 +86,12 @@ impl Connections {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
     use super::*;
-
-    pub(crate) fn session<'a>(connections: &'a Connections, registry: &'a str) -> crate::Session<'a> {
-        crate::Session::new(connections, registry, None, None).unwrap()
-    }
-
-    pub(crate) fn settings() -> Settings {
-        Settings {
-            agent: "test",
-            connect_timeout: Duration::from_secs(5),
-            ca: None,
-            insecure: vec!["[::1]:5000".to_owned()],
-            token_servers: TokenServers::Any,
-            options: Options { insecure: "--insecure", ca: "the file of --ca" },
-        }
-    }
+    use crate::tests::{session, settings};
 
     #[test]
     fn logins_go_to_token_servers_on_other_hosts_only_if_these_are_listed() {

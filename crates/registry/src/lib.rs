@@ -17,6 +17,8 @@ mod connections;
 mod failure;
 pub mod reference;
 mod session;
+#[cfg(test)]
+mod tests;
 mod time;
 
 pub use check::{Checked, Wanted, check};

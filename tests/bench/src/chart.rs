@@ -138,7 +138,7 @@ fn escape(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::report::Timed;
-    use crate::report::tests::{report, round};
+    use crate::samples::{report, round};
 
     #[test]
     fn bars_are_proportional_and_labelled_with_the_median() {

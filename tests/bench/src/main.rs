@@ -19,6 +19,8 @@ mod peers;
 mod proc;
 mod report;
 mod rounds;
+#[cfg(test)]
+mod samples;
 mod scenarios;
 mod servers;
 mod target;

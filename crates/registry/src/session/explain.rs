@@ -86,7 +86,7 @@ mod tests {
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
-    use crate::connections::tests::{session, settings};
+    use crate::tests::{session, settings};
 
     /// A resolver that fails every lookup without using the network.
     struct NoNames;

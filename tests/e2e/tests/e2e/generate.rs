@@ -35,7 +35,7 @@ async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
     assert!(files_below(&cluster.path("")) == before, "files changed: {text}");
 }
 
-async fn rotate(cluster: &Generated, line: &str) -> CommandOutput {
+async fn run_rotate(cluster: &Generated, line: &str) -> CommandOutput {
     cluster.pi_region(&Vec::from_iter(format!("rotate {line} cluster.toml").split(' '))).await.unwrap()
 }
 

@@ -129,13 +129,14 @@ async fn on_sigterm_a_gateway_reports_not_serving_and_exits_with_0() {
     let mut cluster = TestCluster::start("gateway", one_region).await.unwrap();
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
     let mut own = ChildServer::start(&cluster, Role::Gateway, "", 1);
-    cluster.ready().await.unwrap();
-    let client = cluster.client(&tenant("gateway"), US).await.unwrap();
-    store(&client, "one", payload("x")).await;
     let address = cluster.gateways()[0].clone();
-    let status = tokio::spawn(health(channel(&cluster, &address).await.unwrap()));
     let serving = || is_serving(&cluster, &address);
     eventually("the gateway reports SERVING", serving).await.unwrap();
+
+    let client = cluster.client(&tenant("gateway"), US).await.unwrap();
+    store(&client, "one", payload("x")).await;
+    let status = tokio::spawn(health(channel(&cluster, &address).await.unwrap()));
+    eventually("the gateway still reports SERVING", serving).await.unwrap();
     let started = Instant::now();
     own.terminate();
     assert_eq!(own.exit_code().await, Some(0));

@@ -12,7 +12,7 @@ use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::released::shifted_clock;
 use pi_e2e::{CommandOutput, Generated};
 
-use super::{assert_ends, generated, install, rotate};
+use super::{assert_ends, generated, install, run_rotate};
 
 const REPLACE: &[&str] = &["--replace-seal-keys"];
 const STEPS: [&str; 3] = ["add", "activate", "retire"];
@@ -58,7 +58,7 @@ async fn rotate_twice(kind: &str, machines: &[u8]) {
     let mut earlier = Vec::<PathBuf>::new();
     for (at, step) in [""].into_iter().chain(STEPS).chain(STEPS).enumerate() {
         if at > 0 {
-            assert_ends(&rotate(&cluster, &format!("{kind} {step} --force")).await, 0, "Next:");
+            assert_ends(&run_rotate(&cluster, &format!("{kind} {step} --force")).await, 0, "Next:");
         }
         let latest = clone(&cluster, &format!("step-{at}")).await;
         for &machine in machines {
@@ -109,7 +109,7 @@ async fn a_retired_seal_key_returns_only_for_a_restore_and_never_encrypts() {
     let old_key = fs::read_to_string(cluster.path(SEAL_KEYS)).unwrap().lines().last().unwrap().to_owned();
     assert_ends(&install(&cluster, 2, &[]).await, 0, "installed");
     for step in STEPS {
-        assert_ends(&rotate(&cluster, &format!("seal-key {step} --force")).await, 0, "Next:");
+        assert_ends(&run_rotate(&cluster, &format!("seal-key {step} --force")).await, 0, "Next:");
         assert_ends(&install(&cluster, 1, REPLACE).await, 0, "installed");
     }
     let latest = installed(&cluster, 1, "seal.keys");
@@ -134,7 +134,7 @@ async fn a_retired_seal_key_returns_only_for_a_restore_and_never_encrypts() {
     assert_ends(&install(&cluster, 1, REPLACE).await, 0, "adds the retired seal key");
     assert!(installed(&cluster, 1, "seal.keys") == with_old_key);
 
-    assert_ends(&rotate(&cluster, "seal-key retire --force").await, 0, "Next:");
+    assert_ends(&run_rotate(&cluster, "seal-key retire --force").await, 0, "Next:");
     assert_ends(&install(&cluster, 1, REPLACE).await, 0, "installed");
     assert!(installed(&cluster, 1, "seal.keys") == latest);
 }
@@ -261,7 +261,7 @@ async fn a_dry_run_shows_what_would_change_and_changes_nothing() {
     let settings =
         "[regions.us-central1.settings]\nlimits.watches_max = 7\nmonitor.token_file = 'metrics.token'";
     cluster.write_file(&with_issuer(&cluster, "first", settings)).unwrap();
-    assert_ends(&rotate(&cluster, "seal-key add --force").await, 0, "Next:");
+    assert_ends(&run_rotate(&cluster, "seal-key add --force").await, 0, "Next:");
     let changed = dry_run(&cluster, &file).await;
     for text in [
         "would change `limits.watches_max` from unset to 7",

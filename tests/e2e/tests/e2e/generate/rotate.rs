@@ -9,15 +9,15 @@ use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::status::healthy;
 use pi_e2e::{Generated, eventually};
 
-use super::{assert_ends, await_readable, create, generated, install, rotate};
+use super::{assert_ends, await_readable, create, generated, install, run_rotate};
 
 const ALL: [u8; 4] = [1, 2, 3, GATEWAY];
 
 /// Takes a step, and checks that repeating it changes nothing.
 async fn take(cluster: &Generated, line: &str, text: &str) {
-    assert_ends(&rotate(cluster, line).await, 0, text);
+    assert_ends(&run_rotate(cluster, line).await, 0, text);
     let before = files_below(&cluster.path(""));
-    assert_ends(&rotate(cluster, line).await, 0, "Next:");
+    assert_ends(&run_rotate(cluster, line).await, 0, "Next:");
     assert!(files_below(&cluster.path("")) == before, "{line}");
 }
 
@@ -25,7 +25,7 @@ async fn take(cluster: &Generated, line: &str, text: &str) {
 async fn await_refusal(cluster: &Generated, line: &str, cause: &str) {
     let before = files_below(&cluster.path(""));
     let is_refused = || async {
-        let ran = rotate(cluster, &format!("{line} --wait 0")).await;
+        let ran = run_rotate(cluster, &format!("{line} --wait 0")).await;
         assert!(ran.code == 1 && files_below(&cluster.path("")) == before, "{ran:#?}");
         ran.err.contains(cause).then_some(())
     };
@@ -89,7 +89,7 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
         fs::rename(copy, path).unwrap();
     }
     await_refusal(&cluster, "seal-key add", "does not encrypt with").await;
-    let refused = rotate(&cluster, "seal-key add --wait 0").await.err;
+    let refused = run_rotate(&cluster, "seal-key add --wait 0").await.err;
     assert!(refused.contains("install nothing") && !refused.contains("Next:"), "{refused}");
 }
 
