@@ -203,3 +203,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_secret_is_known_to_match_only_if_its_summary_lists_the_registry() {
+    let age = |name: &str| Age { create_time_ms: 0, name: name.parse().unwrap() };
+    let mut catalog = Catalog::default();
+    assert!(catalog.is_empty());
+    catalog.insert(age("listed"), Some(&Summary::new(vec!["r.io".to_owned()], None).unwrap()));
+    catalog.insert(age("older"), None);
+    assert!(!catalog.is_empty());
+
+    let candidates = catalog.candidates(&"r.io/app".parse().unwrap());
+    let known: Vec<_> = candidates.iter().map(|it| (it.secret().as_str(), it.is_known_to_match())).collect();
+    assert_eq!(known, [("older", false), ("listed", true)]);
+}
+
+#[test]
+fn a_login_has_expired_at_its_expiry_time() {
+    // The claims of the password are `{"exp":7}`.
+    let payload = br#"{"auths":{"r.io":{"username":"bob","password":"a.eyJleHAiOjd9.c"}}}"#;
+    let age = Age { create_time_ms: 0, name: "a".parse().unwrap() };
+    let rank = |now_ms| Offer::of(payload, &age, &"r.io/app".parse().unwrap(), now_ms).unwrap().rank;
+    assert!(rank(6_999) > rank(7_000) && rank(7_000) == rank(7_001));
+}

@@ -30,3 +30,17 @@ fn other_texts_are_refused() {
     assert_eq!(parse("2562048h"), Err(NotADuration::TooLong));
     assert_eq!(parse(&format!("{}h1s", "9".repeat(99))), Err(NotADuration::TooLong));
 }
+
+#[test]
+fn a_span_has_the_largest_unit_of_which_it_has_two() {
+    for (seconds, text) in [
+        (119, "119 s"),
+        (120, "2 minutes"),
+        (7_199, "119 minutes"),
+        (7_200, "2 hours"),
+        (172_799, "47 hours"),
+        (172_800, "2 days"),
+    ] {
+        assert_eq!(pi_types::duration::span(seconds * 1_000 + 999), text);
+    }
+}

@@ -73,3 +73,20 @@ fn request_ids_of_another_length_are_refused() {
         assert!(reason.ends_with(&format!("{bytes} bytes instead of 16")), "{reason}");
     }
 }
+
+#[test]
+fn a_seed_id_is_32_lower_case_hexadecimal_digits() {
+    let text = "000102030405060708090a0b0c0d0e0f";
+    let id: pi_types::SeedId = text.parse().unwrap();
+    assert_eq!(id.as_bytes(), &std::array::from_fn(|at| at as u8));
+    assert_eq!(id.to_string(), text);
+
+    for wrong in [&text[1..], &format!("{text}0"), &text.to_uppercase(), V7] {
+        assert_eq!(wrong.parse::<pi_types::SeedId>().unwrap_err().field, "seed", "{wrong}");
+    }
+}
+
+#[test]
+fn hyphens_in_other_places_are_refused() {
+    assert!("0190163d8-694-739b-aea5-966c26f8ad91".parse::<Uid>().is_err());
+}

@@ -192,3 +192,44 @@ fn a_common_mistake_in_an_image_name_is_named() {
     let refusal = "r.example.com/MyOrg/web".parse::<ImageName>().unwrap_err().to_string();
     assert!(refusal.ends_with("must be in lower case") && !refusal.contains("MyOrg"), "{refusal}");
 }
+
+#[test]
+fn a_name_shows_whether_it_is_a_registry_and_whether_it_is_on_the_hub() {
+    for (text, is_registry, is_on_hub) in [
+        ("alpine", false, true),
+        ("https://index.docker.io/v1/", true, true),
+        ("r.io", true, false),
+        ("nas/", true, false),
+        ("r.io/a", false, false),
+    ] {
+        let name: ImageName = text.parse().unwrap();
+        assert_eq!((name.is_registry(), name.is_on_hub()), (is_registry, is_on_hub), "{text}");
+    }
+}
+
+#[test]
+fn each_part_of_a_name_may_have_exactly_its_limit() {
+    let name = |bytes: usize| format!("r.io/{}", "a".repeat(bytes - "r.io/".len()));
+    let tag = |bytes| format!("r.io/a:{}", "1".repeat(bytes));
+    let port = |digits| format!("r.io:{}/a", "1".repeat(digits));
+    let digest = |digits| format!("r.io/a@sha256:{}", "1".repeat(digits));
+
+    for (valid, invalid) in
+        [(name(255), name(256)), (tag(128), tag(129)), (port(5), port(6)), (digest(32), digest(31))]
+    {
+        assert!(valid.parse::<ImageName>().is_ok(), "{valid}");
+        assert!(invalid.parse::<ImageName>().is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn a_decoded_summary_is_validated() {
+    let decode = |registries: Vec<String>, expire_time_ms: Option<i64>| {
+        minicbor::decode::<Summary>(&minicbor::to_vec((registries, expire_time_ms)).unwrap()).ok()
+    };
+    let registries = |count| vec!["r.io".to_owned(); count];
+
+    let full = decode(registries(64), Some(1)).unwrap();
+    assert_eq!((full.registries().len(), full.expire_time_ms()), (64, Some(1)));
+    assert_eq!([decode(registries(65), None), decode(registries(1), Some(0))], [None, None]);
+}

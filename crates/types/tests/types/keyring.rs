@@ -176,3 +176,33 @@ fn spellings_of_one_registry_are_recognised_and_paths_stay_apart() {
     assert_eq!(names, expected.map(|it| vec![Some(it.to_owned())]));
     assert_eq!([registry(""), registry("a b"), registry("https://")], [None, None, None]);
 }
+
+#[test]
+fn an_entry_shows_its_key_as_written_its_payload_and_its_expiry() {
+    // The claims of the password are `{"exp":7}`.
+    let payload = br#"{"auths":{"https://r.io/v2/":{"username":"bob","password":"a.eyJleHAiOjd9.c"}}}"#;
+    let mut keyring = Keyring::default();
+    assert!(keyring.add(b"malformed").is_err());
+    keyring.add(payload).unwrap();
+
+    let [entry] = keyring.lookup("r.io/app")[..] else { panic!("one entry") };
+    assert_eq!(entry.expose_registry_key(), "https://r.io/v2/");
+    assert_eq!((entry.payload, entry.expire_time_ms()), (1, Some(7_000)));
+}
+
+#[test]
+fn the_hubs_login_serves_only_images_that_name_no_other_registry() {
+    let payload = br#"{"auths":{"https://index.docker.io/v1/":{"auth":"Ym9iOnB3"}}}"#;
+    let keyring = Keyring::parse([&payload[..]]).unwrap();
+    for (image, found) in [
+        ("alpine", 1),
+        ("team/app", 1),
+        ("docker.io/team/app", 1),
+        ("r.io/app", 0),
+        ("nas:5000/app", 0),
+        ("/app", 0),
+        ("", 0),
+    ] {
+        assert_eq!(keyring.lookup(image).len(), found, "{image:?}");
+    }
+}

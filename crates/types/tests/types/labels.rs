@@ -105,3 +105,10 @@ fn bad_annotation_keys_are_refused_without_showing_values() {
     let error = Annotations::try_from(map([("bad key", "hunter2")])).unwrap_err().to_string();
     assert!(error.contains("\"bad key\"") && !error.contains("hunter2"), "{error}");
 }
+
+#[test]
+fn a_refused_value_is_quoted_up_to_80_characters() {
+    let reason = |chars| Labels::from_map([("a".into(), "é".repeat(chars))].into()).unwrap_err().reason;
+    assert!(reason(80).starts_with(&format!("Invalid value: \"{}\": ", "é".repeat(80))));
+    assert!(reason(81).starts_with(&format!("Invalid value: \"{}\"… (162 bytes): ", "é".repeat(80))));
+}

@@ -117,3 +117,53 @@ fn comparisons_with_many_passwords_count_against_the_budget() {
     assert!(warnings("text ".repeat(700) + "aa-made-up-99")[0].contains("it contains a password"));
     assert!(warnings("a".repeat(4_000))[0].contains("too much text like a password"));
 }
+
+#[test]
+fn a_password_counts_from_six_bytes_as_a_word_and_from_eight_within_one() {
+    for (annotation, password, expected) in [
+        ("see abcde.", "abcde", false),
+        ("see abcdef.", "abcdef", true),
+        ("see xabcdefg.", "abcdefg", false),
+        ("see abcdefgx.", "abcdefg", false),
+        ("see xabcdefghx.", "abcdefgh", true),
+    ] {
+        assert_eq!(is_dropped(annotation, "bob", password), expected, "{annotation}");
+    }
+}
+
+#[test]
+fn a_long_username_alone_reveals_nothing() {
+    assert!(!is_dropped("owned by robot-account", "robot-account", "pw"));
+}
+
+#[test]
+fn four_layers_of_encoding_are_removed_and_no_more() {
+    let encoded = |layers| (0..layers).fold("hunter2!".to_owned(), |text, _| STANDARD.encode(text));
+    assert!(is_dropped(&encoded(4), "bob", "hunter2!"));
+    assert!(!is_dropped(&encoded(5), "bob", "hunter2!"));
+}
+
+#[test]
+fn each_json_escape_is_decoded() {
+    for (escaped, password) in [
+        (r"first\rsecond", "first\rsecond"),
+        (r"first\tsecond", "first\tsecond"),
+        (r"first\u00e9second", "firstésecond"),
+        (r"first\ésecond", "firstésecond"),
+    ] {
+        assert!(is_dropped(escaped, "bob", password), "{escaped}");
+    }
+}
+
+#[test]
+fn an_annotation_is_searched_up_to_kubernetes_size_limit() {
+    let padded = |bytes: usize| format!("hunter2!{}", " ".repeat(bytes - "hunter2!".len()));
+    assert!(is_dropped(&padded(256 * 1024), "bob", "hunter2!"));
+    assert!(!is_dropped(&padded(256 * 1024 + 1), "bob", "hunter2!"), "it is refused for its size");
+}
+
+#[test]
+fn a_long_password_is_found() {
+    let password = "0123456789".repeat(200);
+    assert!(is_dropped(&format!("token: {password}"), "bob", &password));
+}

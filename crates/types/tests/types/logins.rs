@@ -69,3 +69,19 @@ fn long_passwords_and_identity_tokens_can_be_merged() {
         assert_eq!(Logins::parse(payload.expose()).unwrap().find("r.io").unwrap().username, username);
     }
 }
+
+#[test]
+fn a_login_shows_its_user_and_email_and_ignores_empty_fields() {
+    let payload = br#"{"auths":{"r.io":{"auth":"","username":"bob","email":"bob@example.com"}}}"#;
+    let logins = Logins::parse(payload).unwrap();
+    let login = logins.find("r.io").unwrap();
+    assert_eq!((login.username.as_str(), login.email), ("bob", Some("bob@example.com")));
+    assert!(!logins.is_empty());
+}
+
+#[test]
+fn another_users_login_is_replaced_only_under_its_exact_spelling() {
+    let mut merged = logins("r.io=a:1");
+    merged.merge_passwords(&logins("r.io=b:2"));
+    assert_eq!(text(&merged), text(&logins("r.io=b:2")));
+}

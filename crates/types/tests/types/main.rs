@@ -2,6 +2,9 @@
 
 mod check;
 mod choice;
+mod compare;
+mod credentials;
+mod document;
 mod duration;
 mod ids;
 mod image;
@@ -11,6 +14,7 @@ mod leak;
 mod limits;
 mod logins;
 mod names;
+mod patterns;
 mod pods;
 mod properties;
 mod secrecy;

@@ -314,3 +314,87 @@ fn an_image_named_latest_is_pulled_each_time_whatever_its_digest() {
         assert_eq!(pod.containers()[0].pull_policy(), expected, "{image}");
     }
 }
+
+#[test]
+fn a_manifest_shows_its_labels_annotations_and_node_selector() {
+    let mut manifest = with("/spec/nodeSelector", json!({"zone": "a"}));
+    manifest["metadata"]["labels"] = json!({"app": "web"});
+    manifest["metadata"]["annotations"] = json!({"Example.com/note": "any text"});
+
+    let pod = parse(&manifest).unwrap();
+    assert_eq!((pod.labels().get("app"), pod.node_selector().get("zone")), (Some("web"), Some("a")));
+    assert_eq!(Vec::from_iter(pod.annotations()), [(&"Example.com/note".into(), &"any text".into())]);
+}
+
+#[test]
+fn a_manifest_may_have_exactly_the_limits_of_containers_and_pull_secrets() {
+    for (path, limit) in
+        [("/spec/containers", POD_CONTAINERS_MAX), ("/spec/imagePullSecrets", POD_PULL_SECRETS_MAX)]
+    {
+        let item = |at| match path {
+            "/spec/containers" => json!({"name": format!("n{at}"), "image": "a"}),
+            _ => json!({"name": format!("n{at}")}),
+        };
+        assert!(parse(&with(path, (0..limit).map(item).collect())).is_ok(), "{path}");
+        assert!(refused(&with(path, (0..=limit).map(item).collect())).contains("Too many: 33"), "{path}");
+    }
+}
+
+#[test]
+fn a_status_may_have_exactly_each_limit() {
+    let condition = |at: usize| Condition {
+        kind: at.to_string(),
+        status: ConditionStatus::True,
+        reason: String::new(),
+        message: String::new(),
+        transition_ms: 0,
+    };
+    let conditions = |count| Status { conditions: (0..count).map(condition).collect(), ..Status::default() };
+    let message = |bytes| Status { message: "x".repeat(bytes), ..Status::default() };
+
+    assert!(conditions(POD_CONDITIONS_MAX).check().is_ok() && message(POD_STATUS_BYTES_MAX).check().is_ok());
+    assert_eq!(conditions(POD_CONDITIONS_MAX + 1).check().unwrap_err().field, "status.conditions");
+    assert_eq!(message(POD_STATUS_BYTES_MAX + 1).check().unwrap_err().field, "status");
+}
+
+#[test]
+fn phases_conditions_and_events_have_kubernetes_names() {
+    use pi_types::pod::Phase::{Failed, Pending, Running, Succeeded, Unknown};
+
+    let phases = [Pending, Running, Succeeded, Failed, Unknown].map(|phase| phase.as_str());
+    assert_eq!(phases, ["Pending", "Running", "Succeeded", "Failed", "Unknown"]);
+    let statuses = [ConditionStatus::True, ConditionStatus::False, ConditionStatus::Unknown];
+    assert_eq!(statuses.map(ConditionStatus::as_str), ["True", "False", "Unknown"]);
+    assert_eq!([EventKind::Normal, EventKind::Warning].map(EventKind::as_str), ["Normal", "Warning"]);
+}
+
+#[test]
+fn a_short_field_is_suggested_only_after_fewer_edits() {
+    for (key, advice) in [
+        ("imagePullSecre", "did you mean imagePullSecrets?"),
+        ("imagePullSecr", "it is ignored"),
+        ("volume", "did you mean volumes?"),
+        ("volum", "it is ignored"),
+        ("vxlxmes", "it is ignored"),
+        ("ox", "it is ignored"),
+    ] {
+        let pod = parse(&with(&format!("/spec/{key}"), json!([]))).unwrap();
+        assert_eq!(pod.warnings(), [format!("unknown field \"spec.{key}\": {advice}")]);
+    }
+}
+
+#[test]
+fn ten_unknown_fields_are_all_named() {
+    let mut manifest = example();
+    (0..10).for_each(|at| manifest[format!("unknown-{at}")] = json!(1));
+    let pod = parse(&manifest).unwrap();
+    assert_eq!(pod.warnings().len(), 10);
+    assert!(pod.warnings().iter().all(|warning| warning.starts_with("unknown field")));
+}
+
+#[test]
+fn a_generated_name_is_refused_only_without_a_name() {
+    assert!(parse(&with("/metadata/generateName", json!("foo-"))).is_ok());
+    assert!(refused(&with("/metadata", json!({"generateName": "foo-"}))).contains("is not supported"));
+    assert_eq!(refused(&with("/metadata", json!({}))), "metadata.name: Required value");
+}

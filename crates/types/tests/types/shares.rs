@@ -83,3 +83,35 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_entry_is_taken_only_from_a_holder_that_has_two_more() {
+    let (dev, bounds) = (holder("acme", "dev"), Bounds::for_table(3));
+    for other in [holder("acme", "prod"), holder("zeta", "dev")] {
+        let mut shares = Shares::default();
+        fill(&mut shares, &dev, bounds);
+        assert_eq!(shares.make_room(&other, bounds), Room::Taken((), Reached::Table));
+        shares.insert(&other, ());
+        assert_eq!(shares.make_room(&other, bounds), Room::Full(Reached::Table));
+    }
+}
+
+#[test]
+fn a_callers_changes_have_their_own_share_within_its_tenant() {
+    let (reads, changes) = (holder("acme", "dev"), holder("acme", "dev").for_changes());
+    let mut shares = Shares::default();
+    for (holder, item) in [(&reads, "a"), (&changes, "b"), (&reads, "c")] {
+        shares.insert(holder, item);
+    }
+    assert_eq!(shares.items(&reads).copied().collect::<String>(), "ac");
+    assert_eq!((shares.entries_of(&changes), shares.entries_of_group(&reads.group)), (1, 3));
+}
+
+#[test]
+fn a_renewed_entry_is_removed_by_its_new_ticket() {
+    let (dev, mut shares) = (holder("acme", "dev"), Shares::default());
+    let old = shares.insert(&dev, "a");
+    let new = shares.renew(&dev, old, "b").unwrap();
+    assert_eq!((shares.remove(&dev, old), shares.remove(&dev, new)), (None, Some("b")));
+    assert_eq!(shares.largest(), None);
+}

@@ -90,3 +90,16 @@ fn the_error_reports_sizes_and_the_largest_part() {
     );
     assert_eq!(refused(&[b'x'; 5_000]), "payload: has 5000 bytes, but the limit is 4096 bytes");
 }
+
+#[test]
+fn a_form_of_exactly_the_limit_is_short_enough() {
+    let compact = |bytes: usize| {
+        let (start, end) = (r#"{"auths":{"r.io":{"email":""#, r#""}}}"#);
+        format!("{start}{}{end}", "x".repeat(bytes - start.len() - end.len()))
+    };
+    let shortened = shorten(format!(" {}", compact(4_096)).as_bytes()).unwrap();
+    assert_eq!(*shortened.bytes, compact(4_096).as_bytes());
+
+    let reason = shorten(compact(4_097).as_bytes()).err().unwrap().reason;
+    assert!(reason.starts_with("has 4097 bytes, but the limit is 4096 bytes"), "{reason}");
+}

@@ -27,3 +27,8 @@ fn a_shell_reads_a_quoted_word_back_unchanged() {
     let printed = Command::new("bash").args(["-c", &format!("printf '%s|' {quoted}")]).output().unwrap();
     assert_eq!(String::from_utf8(printed.stdout).unwrap(), words.join("|") + "|");
 }
+
+#[test]
+fn only_the_control_characters_of_a_word_are_written_in_octal() {
+    assert_eq!(shell_word("é\n'"), r"$'é\012\''");
+}

@@ -60,3 +60,33 @@ fn passwords_are_trimmed_and_control_characters_refused() {
         assert_eq!(password(bytes), Err(expected));
     }
 }
+
+#[test]
+fn a_pem_file_loses_every_byte_order_mark_and_keeps_comments_in_any_encoding() {
+    let decoded = |bytes: &[u8]| text::ascii_format(bytes).map(|it| it.to_vec());
+    assert_eq!(decoded("\u{feff}a\n\u{feff}b".as_bytes()).unwrap(), b"a\nb");
+    assert_eq!(decoded(&utf16("\u{feff}a\n", u16::to_le_bytes)).unwrap(), b"a\n");
+    assert_eq!(decoded(b"# caf\xe9\na").unwrap(), b"# caf\xe9\na");
+    assert_eq!(decoded(b"a\0b").unwrap(), b"a\0b");
+    assert_eq!(decoded(&utf32("\u{feff}a")), Err(NotText::Utf32));
+}
+
+#[test]
+fn text_without_a_mark_is_utf16_only_if_most_of_it_is_ascii() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        assert_eq!(*text::read(&utf16("abc中中", unit)).unwrap(), "abc中中");
+        for text in ["ab中中", "abc中中中", "a中中"] {
+            let refusal = text::read(&utf16(text, unit)).err();
+            assert!(matches!(refusal, Some(NotText::Control { .. })), "{text}: {refusal:?}");
+        }
+    }
+}
+
+#[test]
+fn text_without_a_mark_is_utf32_only_if_most_bytes_of_whole_units_are_nul() {
+    for bytes in [&b"ab\0\0"[..], b"ab\0\0cd\0\0", b"a\0\0\0\0\0", b"\0\0\0abcde", b"\0\0\0\0\0\0abcdef"] {
+        let refusal = text::read(bytes).err();
+        assert!(matches!(refusal, Some(NotText::Control { .. })), "{bytes:?}: {refusal:?}");
+    }
+    assert_eq!(text::read(b"a\0\0\0").err(), Some(NotText::Utf32));
+}

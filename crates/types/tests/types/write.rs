@@ -34,3 +34,26 @@ fn empty_fields_are_left_out() {
     let written = write(&credential("quay.io", "bob", "", Some("")));
     assert_eq!(&written[..], br#"{"auths":{"quay.io":{"username":"bob","auth":"Ym9iOg=="}}}"#);
 }
+
+#[test]
+fn several_credentials_are_written_in_the_order_of_their_servers() {
+    let all = [credential("r.io", "", "", None), credential("q.io", "", "", None)];
+    let written = pi_types::docker_config::Credential::write_all(&all);
+    assert_eq!(*written, br#"{"auths":{"q.io":{"auth":"Og=="},"r.io":{"auth":"Og=="}}}"#);
+}
+
+/// A buffer that grows would leave a copy of the password in freed memory.
+#[test]
+fn the_buffer_fits_any_field_that_consists_of_escapes() {
+    let long = "<".repeat(1_000);
+    for credential in [
+        credential("", "", "", None),
+        credential(&long, "", "", None),
+        credential("", &long, "", None),
+        credential("", "", &long, None),
+        credential("", "", "", Some(&long)),
+    ] {
+        let written = write(&credential);
+        assert!(written.capacity() < written.len() + 4_000, "{} bytes", written.capacity());
+    }
+}
