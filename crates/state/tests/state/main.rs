@@ -2,7 +2,13 @@
 
 mod clocks;
 mod faults;
+mod invariants;
+mod limits;
 mod model;
+mod properties;
+mod queries;
+mod region;
+mod rights;
 mod scripts;
 mod stored_bytes;
 mod support;

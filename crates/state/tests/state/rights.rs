@@ -1,0 +1,137 @@
+//! Tests what a tenant's credential may do at its command's place in the log: its expiry, its
+//! namespaces, and the credentials that it manages.
+
+use pi_state::{Caller, Command, CommandKind, NewCredential, Outcome, Reject, query};
+use pi_types::credential::{AccessKeyId, Grant, PublicKey, RawRestrictions};
+
+use crate::region::{Region, create, put_credential, user};
+use crate::support::{EPOCH_MS, access_key, parse};
+
+const EXPIRY_MS: i64 = EPOCH_MS + 1_000;
+
+fn expiring(roles: &str, time_ms: i64) -> Grant {
+    let raw = RawRestrictions { expire_time_ms: Some(time_ms), ..Default::default() };
+    Grant::for_tenant(parse("acme"), parse(roles), raw).unwrap()
+}
+
+/// A region in which credential 1 has this grant.
+fn region_with(grant: Grant) -> Region {
+    let mut region = Region::new();
+    region.run("acme", put_credential(1, grant));
+    region
+}
+
+/// Applies a command of credential 1 for the tenant `acme`, and returns why it was refused.
+fn refusal(region: &mut Region, kind: CommandKind) -> Option<Reject> {
+    let command = region.command("acme", kind);
+    let command =
+        Command { tenant: Some(parse("acme")), caller: Caller::Credential(access_key(1)), ..command };
+    if let (Outcome::Rejected(reject), _) = region.apply(&command) { Some(reject) } else { None }
+}
+
+fn credential(access_key_id: AccessKeyId, grant: Grant) -> NewCredential {
+    NewCredential {
+        access_key_id,
+        public_key: PublicKey::from_bytes([1; 32]),
+        principal: parse("alice"),
+        grant,
+    }
+}
+
+#[test]
+fn a_credential_is_refused_from_its_expiry_on() {
+    for (ago_ms, is_refused) in [(-1, false), (0, true), (7, true)] {
+        let mut region = region_with(expiring("write", EXPIRY_MS));
+        region.now_ms = EXPIRY_MS + ago_ms;
+        assert_eq!(refusal(&mut region, create(1)), is_refused.then_some(Reject::CallerExpired { ago_ms }));
+    }
+}
+
+#[test]
+fn a_credential_writes_only_in_its_namespaces() {
+    for (namespace, expected) in [("default", None), ("dev", Some(Reject::NotPermitted))] {
+        let raw = RawRestrictions { namespaces: vec![namespace.to_owned()], ..Default::default() };
+        let mut region = region_with(Grant::for_tenant(parse("acme"), parse("write"), raw).unwrap());
+        assert_eq!(refusal(&mut region, create(1)), expected);
+    }
+}
+
+#[test]
+fn a_tenant_creates_credentials_only_within_its_own_rights() {
+    let marked = access_key(2).marked_for(&parse("acme"));
+    for (access_key_id, grant, refused_for) in [
+        (marked, expiring("pull", EXPIRY_MS), None),
+        (marked, expiring("pull", EXPIRY_MS + 1), Some("must not outlive")),
+        (marked, user("acme", "pull"), Some("must not outlive")),
+        (marked, expiring("pull,write", EXPIRY_MS), Some("cannot grant the role write")),
+        (marked, expiring("manage", EXPIRY_MS), Some("only an operator")),
+        (marked, user("zeta", "pull"), Some("only for tenant acme")),
+        (marked, Grant::Operator, Some("only for tenant acme")),
+        (access_key(2), expiring("pull", EXPIRY_MS), Some("not generated for tenant acme")),
+    ] {
+        let mut region = region_with(expiring("access,manage", EXPIRY_MS));
+        match (
+            refusal(&mut region, CommandKind::PutCredential(credential(access_key_id, grant))),
+            refused_for,
+        ) {
+            (None, None) => {}
+            (Some(Reject::BeyondOwnRights { cause }), Some(part)) if cause.contains(part) => {}
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_tenant_revokes_any_of_its_credentials_but_gives_none_more_than_its_own_rights() {
+    let mut region = region_with(user("acme", "read,manage"));
+    region.run("acme", put_credential(2, user("acme", "admin")));
+    region.run("zeta", put_credential(3, user("zeta", "read")));
+    let disable = |number, disabled| CommandKind::SetCredentialDisabled {
+        access_key_id: access_key(number),
+        disabled,
+        keep_an_operator: false,
+    };
+    let set_roles =
+        |roles| CommandKind::SetCredentialRoles { access_key_id: access_key(2), roles: parse(roles) };
+
+    assert_eq!(refusal(&mut region, disable(3, true)), Some(Reject::CredentialNotFound));
+    assert_eq!(refusal(&mut region, disable(2, true)), None);
+    for beyond in [disable(2, false), set_roles("write")] {
+        assert!(matches!(refusal(&mut region, beyond), Some(Reject::BeyondOwnRights { .. })));
+    }
+    assert_eq!([set_roles("read"), disable(2, false)].map(|kind| refusal(&mut region, kind)), [None, None]);
+}
+
+#[test]
+fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
+    let stored = credential(access_key(1), expiring("pull", EXPIRY_MS));
+    let with_grant = |grant| NewCredential { grant, ..stored.clone() };
+    let later = with_grant(expiring("pull", EXPIRY_MS + 1));
+
+    // The age of the credential afterwards, or `None` if the change is refused.
+    for (new, replace, disabled, age_ms) in [
+        (stored.clone(), false, false, Some(5)),
+        (with_grant(expiring("read", EXPIRY_MS)), false, true, Some(5)),
+        (later.clone(), true, false, Some(0)),
+        (later.clone(), false, false, None),
+        (later, true, true, None),
+        (with_grant(user("zeta", "pull")), true, false, None),
+        (NewCredential { principal: parse("bob"), ..stored.clone() }, true, false, None),
+        (NewCredential { public_key: PublicKey::NONE, ..stored.clone() }, true, false, None),
+    ] {
+        let mut region = region_with(stored.grant.clone());
+        let access_key_id = stored.access_key_id;
+        region.run(
+            "acme",
+            CommandKind::SetCredentialDisabled { access_key_id, disabled, keep_an_operator: false },
+        );
+        region.now_ms += 5;
+        let refusal =
+            region.refusal("acme", CommandKind::ApplyCredential { credential: new.clone(), replace });
+        assert_eq!(refusal, age_ms.is_none().then_some(Reject::CredentialExists), "{new:?}");
+
+        let now = query::credential(&region.state, &access_key_id).unwrap().unwrap();
+        let expected = age_ms.map_or((&stored.grant, 5), |age_ms| (&new.grant, age_ms));
+        assert_eq!(((&now.grant, region.now_ms - now.created_ms), now.disabled), (expected, disabled));
+    }
+}
