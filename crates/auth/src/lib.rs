@@ -185,4 +185,10 @@ mod tests {
             assert_eq!(on_loopback(header), Err(Error::Malformed), "{header}");
         }
     }
+
+    #[test]
+    fn the_labels_of_refusals_never_change() {
+        let errors = [Error::Missing, Error::Malformed, Error::InsecureRefused, Error::NotLoopback];
+        assert_eq!(errors.map(|it| it.cause()), ["missing", "malformed", "insecure_refused", "not_loopback"]);
+    }
 }

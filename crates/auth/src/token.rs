@@ -141,4 +141,33 @@ mod tests {
         let too_long = Token::new("a".repeat(TOKEN_BYTES_MAX + 1)).err();
         assert_eq!(too_long, Some(InvalidToken::TooLong(TOKEN_BYTES_MAX + 1)));
     }
+
+    #[test]
+    fn a_token_may_have_32_kib() {
+        assert_eq!(Token::new("a".repeat(32_768)).unwrap().expose().len(), 32_768);
+    }
+
+    struct Failing(ClusterName);
+
+    impl TokenSource for Failing {
+        fn cluster(&self) -> &ClusterName {
+            &self.0
+        }
+
+        fn token<'a>(&'a self, _: &'a Audience) -> TokenFuture<'a> {
+            Box::pin(async { Err("no file".to_owned()) })
+        }
+
+        fn forget(&self) {}
+    }
+
+    #[tokio::test]
+    async fn a_token_with_a_source_has_no_text_and_its_failures_are_final_by_default() {
+        let token = Token::from_source(Arc::new(Failing("pi".parse().unwrap())));
+        assert_eq!(token.expose(), "");
+
+        let audience = "pi/eu".parse().unwrap();
+        let failure = token.source().unwrap().token_before(&audience, Instant::now()).await.err();
+        assert_eq!(failure, Some(NoToken::Invalid("no file".to_owned())));
+    }
 }

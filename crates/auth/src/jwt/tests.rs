@@ -473,3 +473,53 @@ proptest! {
         _ = fixture.verify(&fixture.with_times(number, number.wrapping_add(300)));
     }
 }
+
+#[test]
+fn a_token_of_exactly_the_size_limit_is_verified_and_cached() {
+    let fixture = Fixture::new();
+    let times = format!(r#""iat":{NOW_S},"exp":{}"#, NOW_S + 300);
+    let padded =
+        |bytes| fixture.with_claims(&format!(r#"{{"aud":"prod/us-central1",{times}{:bytes$}}}"#, ""));
+    let longest = (1_200..).map(padded).find(|token| token.len() >= TOKEN_BYTES_MAX).unwrap();
+    assert_eq!(longest.len(), TOKEN_BYTES_MAX);
+
+    let header = format!("Bearer {longest}");
+    assert_eq!(fixture.verifier.cached(&header, NOW_MS), None);
+    let verified = fixture.verify(&longest).unwrap();
+    assert_eq!(fixture.verifier.cached(&header, NOW_MS), Some(verified));
+    assert_eq!(codec::parse(&format!("{longest}A")).err(), Some(Error::TooLong));
+}
+
+#[test]
+fn a_credential_is_refused_from_its_expiry_on_also_with_a_cached_token() {
+    let fixture = Fixture::new();
+    let raw =
+        pi_types::credential::RawRestrictions { expire_time_ms: Some(NOW_MS + 1), ..Default::default() };
+    let grant = Grant::for_tenant("acme".parse().unwrap(), Roles::ALL, raw).unwrap();
+    fixture.records.change(&fixture.kid, |record| record.grant = grant);
+
+    let good = fixture.good();
+    let refusals = [0, 1, 7_001].map(|ms| fixture.verifier.verify_token(&good, NOW_MS + ms).err());
+    assert_eq!(
+        refusals,
+        [None, Some(0), Some(7)].map(|it| it.map(|ago_s| Error::CredentialExpired { ago_s }))
+    );
+}
+
+#[test]
+fn only_a_refusal_that_newer_state_could_reverse_depends_on_the_record() {
+    use crate::oidc::Error as Issuer;
+
+    for (error, depends) in [
+        (Error::UnknownKey, true),
+        (Error::BadSignature, true),
+        (Error::Disabled, true),
+        (Error::CredentialExpired { ago_s: 1 }, true),
+        (Issuer::UnknownIssuer("ci".parse().unwrap()).into(), true),
+        (Error::Malformed, false),
+        (Error::Expired { ago_s: 1 }, false),
+        (Issuer::Expired { ago_s: 1 }.into(), false),
+    ] {
+        assert_eq!(error.depends_on_record(), depends, "{error:?}");
+    }
+}

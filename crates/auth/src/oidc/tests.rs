@@ -1,6 +1,9 @@
 //! The verifier with an issuer whose fetches the tests control. The end-to-end tests use tokens
 //! that another library signs.
 
+mod algorithms;
+mod claims;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -113,3 +113,74 @@ fn identities_names_and_dates_are_checked() {
     assert!(matches!(issue(&ca, &node_1(), &[], empty), Err(Error::Validity)));
     assert!(matches!(issue(&ca, &node_1(), &[], days(u32::MAX)), Err(Error::Validity)));
 }
+
+fn describe(pem: &str) -> Description {
+    Description::first(pem).unwrap()
+}
+
+#[test]
+fn a_description_has_the_names_dates_issuer_and_key_of_a_certificate() {
+    let [directory, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let authorities = [&directory, &other].map(|dir| ca(dir.path()).unwrap());
+    let bundle = authorities.each_ref().map(|ca| std::fs::read_to_string(ca.certificate_path()).unwrap());
+
+    let (peer, hosts) = (node_1(), ["a.example", "10.0.0.1", "::1"].map(str::to_owned));
+    let second = Duration::from_secs(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
+    let now = SystemTime::UNIX_EPOCH + second;
+    let issued = issue(&authorities[0], &peer, &hosts, Validity::days(now, 2)).unwrap();
+
+    let leaf = describe(&issued.certificate_pem);
+    let names =
+        BTreeSet::from(["a.example", "10.0.0.1", "::1", "pi://prod/region/us/node/1"].map(str::to_owned));
+    assert_eq!((&leaf.names, Subject::Peer(&peer, &hosts).names(peer.cluster())), (&names, names.clone()));
+    let hour = Duration::from_secs(3_600);
+    assert_eq!(leaf.validity, Validity { not_before: now - hour, not_after: now + 48 * hour });
+
+    let issuers: Vec<_> = Description::all(&bundle.concat()).map(|ca| leaf.is_from(&ca)).collect();
+    assert_eq!(issuers, [true, false]);
+    let other_key = std::fs::read_to_string(other.path().join(CA_KEY_FILE)).unwrap();
+    assert!(leaf.is_for_key(&issued.key_pem) && !leaf.is_for_key(&other_key));
+}
+
+#[test]
+fn a_ca_with_a_new_certificate_keeps_its_id() {
+    let [directory, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let authority = ca(directory.path()).unwrap();
+    let id = |ca: &Ca| describe(&std::fs::read_to_string(ca.certificate_path()).unwrap()).ca_id();
+    assert_ne!(id(&authority), id(&ca(other.path()).unwrap()));
+
+    let key = std::fs::read_to_string(directory.path().join(CA_KEY_FILE)).unwrap();
+    let renewed = ca_certificate(authority.cluster(), &key, days(7)).unwrap();
+    assert_eq!(describe(&renewed).ca_id(), id(&authority));
+
+    let pair = issue(&authority, &node_1(), &[], days(1)).unwrap().write(directory.path(), "one").unwrap();
+    let material = Material::load(Paths::peer(authority.certificate_path(), &pair.certificate, &pair.key));
+    let ids = vec![id(&authority)];
+    assert_eq!(material.unwrap().cas(), crate::tls::Cas { trusted: ids.clone(), signing: ids });
+}
+
+#[test]
+fn a_certificate_may_expire_together_with_its_ca() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+    let authority = create_ca(directory.path(), node_1().cluster(), now).unwrap();
+    let of_ca = describe(&std::fs::read_to_string(authority.certificate_path()).unwrap()).validity;
+    assert!(issue(&authority, &node_1(), &[], of_ca).is_ok());
+
+    let later = Validity { not_after: of_ca.not_after + Duration::from_secs(1), ..of_ca };
+    assert!(matches!(issue(&authority, &node_1(), &[], later), Err(Error::Outlives(_))));
+}
+
+#[test]
+fn scrapers_and_monitors_get_no_identity_of_a_peer() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = ca(directory.path()).unwrap();
+    let names =
+        |issued: Result<Issued, Error>| Vec::from_iter(describe(&issued.unwrap().certificate_pem).names);
+
+    assert_eq!(names(issue_scraper(&authority, "prometheus", days(1))), ["pi://prod/scraper/prometheus"]);
+    assert_eq!(
+        names(issue_monitor(&authority, "m1", &["a.example".into()], days(1))),
+        ["a.example", MONITOR_NAME]
+    );
+    assert!(matches!(issue_scraper(&authority, "a/b", days(1)), Err(Error::Holder(_))));
+}

@@ -1,5 +1,7 @@
 //! Tests of authentication and certificate reloads, with real handshakes over loopback.
 
+mod monitoring;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -465,4 +467,56 @@ fn configurations_print_no_keys() {
     let printed = format!("{server:?}{client:?}");
     assert!(printed.contains("Material") && printed.len() < 20_000, "{} bytes", printed.len());
     assert!(!printed.to_lowercase().contains("private"), "{printed}");
+}
+
+#[tokio::test]
+async fn a_user_who_dials_a_node_by_a_wrong_name_learns_that_it_is_no_gateway() {
+    let authority = Authority::new();
+    let server = server_config(&authority.peer("one", NODE_1), ClientAuth::None).unwrap();
+    let dial = |trusted: &Authority| {
+        let material = Material::from_authorities(&std::fs::read(trusted.ca.certificate_path()).unwrap());
+        let client = client_config(&material.unwrap(), ServerAuth::Name).unwrap();
+        handshake_as(server.clone(), client, ServerName::try_from("gateway.example").unwrap())
+    };
+    dial(&authority).await.client_refuses(&format!("expected a gateway, but the peer is {NODE_1}"));
+    dial(&Authority::new()).await.client_refuses("UnknownIssuer");
+}
+
+#[test]
+fn the_cause_of_a_failed_reload_is_kept_until_one_succeeds() {
+    let authority = Authority::new();
+    let paths = authority.paths("one", NODE_1);
+    let one = Material::load(paths.clone()).unwrap();
+
+    std::fs::write(&paths.pair.as_ref().unwrap().certificate, "nonsense").unwrap();
+    let error = one.poll().unwrap_err();
+    assert_eq!(one.failure(), Some(error.to_string()));
+
+    replace(&paths, &authority.issue(NODE_1, days(1)));
+    assert_eq!((one.poll().unwrap(), one.failure()), (Reload::Reloaded, None));
+}
+
+#[test]
+fn a_bundle_skips_cas_that_are_not_valid_now_unless_it_has_no_other() {
+    let (authority, now, hour) = (Authority::new(), SystemTime::now(), Duration::from_secs(3_600));
+    let key = std::fs::read_to_string(authority.dir.path().join(pki::CA_KEY_FILE)).unwrap();
+    let valid = |not_before, not_after| {
+        pki::ca_certificate(authority.ca.cluster(), &key, Validity { not_before, not_after }).unwrap()
+    };
+    let load = |pem: &str| Material::from_authorities(pem.as_bytes());
+    let (expired, early) = (valid(now - 2 * hour, now - hour), valid(now + hour, now + 2 * hour));
+
+    assert!(matches!(load(&expired), Err(Error::Expired(_, 3_600..7_200))));
+    assert!(matches!(load(&early), Err(Error::NotYetValid(_, 2..=3_600))));
+
+    let bundle = load(&[expired, valid(now - hour, now + 3 * hour), early].concat()).unwrap();
+    let expiry = bundle.ca_expiry().unwrap();
+    assert_eq!(bundle.cas().trusted.len(), 1);
+    assert_eq!([-1, 0].map(|ms| expiry.is_near(expiry.warn_ms + ms)), [false, true]);
+}
+
+#[test]
+fn a_sender_must_be_the_node_of_its_connection() {
+    let (peer, region): (PeerIdentity, _) = (NODE_1.parse().unwrap(), "us".parse().unwrap());
+    assert_eq!([1, 2].map(|id| peer.expect_node(peer.cluster(), &region, id).is_ok()), [true, false]);
 }
