@@ -146,3 +146,9 @@ fn a_clock_that_stands_still_or_steps_back_does_no_harm() {
     assert_eq!(health.state(start - ms(MINUTE)), State::Healthy);
     assert!(health.next_poll(start - ms(MINUTE)) <= ms(2 * MINUTE));
 }
+
+#[test]
+fn the_names_of_states_never_change() {
+    let states = [State::Healthy, State::Failing, State::ReadOnly, State::Stopped];
+    assert_eq!(states.map(State::as_str), ["healthy", "failing", "read-only", "stopped"]);
+}

@@ -81,3 +81,22 @@ async fn the_configured_provider_is_opened() {
     assert!(kms.status().await.is_err());
     assert!(matches!(Config::kms_v2("http://localhost").open(), Err(OpenError::Kms(_))));
 }
+
+#[test]
+fn each_time_is_valid_exactly_up_to_its_bound() {
+    type Set = fn(&mut Config, u64);
+    let bounds: [(&str, Set, u64, u64); 4] = [
+        ("timeout_ms", |config, ms| config.timeout_ms = ms, 30_000, 30_001),
+        ("poll_failing_ms", |config, ms| config.poll_failing_ms = ms, 1, 0),
+        ("write_window_ms", |config, ms| config.write_window_ms = ms, 63_001, 63_000),
+        ("read_window_ms", |config, ms| config.read_window_ms = ms, 180_000, 179_999),
+    ];
+    for (key, set, valid, invalid) in bounds {
+        let refused = [valid, invalid].map(|ms| {
+            let mut config = Config::key_file("/etc/pi/seal.key");
+            set(&mut config, ms);
+            config.check().err().map(|invalid| invalid.key)
+        });
+        assert_eq!(refused, [None, Some(key)]);
+    }
+}

@@ -261,3 +261,27 @@ async fn wrapped_seeds_have_the_format_of_the_golden_file() {
     assert_eq!(again.ciphertext.len(), wrapped.ciphertext.len());
     assert_eq!(again.ciphertext[0], wrapped.ciphertext[0]);
 }
+
+#[test]
+fn a_file_lists_its_keys_in_order_and_is_written_as_it_was_read() {
+    use pi_seal::kms::key_file::{key_ids, parse, to_text};
+
+    let directory = directory();
+    let path = file_of(&directory, &[2, 1]);
+    let keys = parse(&path, &fs::read(&path).unwrap()).unwrap();
+    let ids: Vec<_> = keys.iter().map(|key| key.id.clone()).collect();
+    assert_eq!((ids.len(), &KeyFile::open(&path).unwrap().loaded_keys()), (2, &ids));
+    assert_eq!(key_ids(&path, to_text(&keys).as_bytes()).unwrap(), ids);
+}
+
+#[test]
+fn a_file_may_have_16_kib_and_is_never_read_in_part() {
+    let directory = directory();
+    let path = file_of(&directory, &[1]);
+    let text = fs::read_to_string(&path).unwrap();
+
+    write(&path, &format!("{text:\n<16384}"), 0o600);
+    assert!(KeyFile::open(&path).is_ok());
+    write(&path, &format!("{text:\n<16385}"), 0o600);
+    assert!(KeyFile::open(&path).is_err());
+}

@@ -264,3 +264,31 @@ proptest! {
         prop_assert_eq!(opened.err(), Some(OpenError::DoesNotOpen));
     }
 }
+
+#[test]
+fn a_deactivated_keyring_seals_nothing_and_keeps_its_seeds() {
+    let (mut keyring, owned) = (keyring(1), OwnedContext::new());
+    let id = keyring.active().unwrap();
+    let sealed = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
+
+    keyring.deactivate();
+    assert_eq!(keyring.seal(&owned.context(), PLAINTEXT), Err(SealError::NoActiveSeed));
+    assert_eq!(*keyring.open(&owned.context(), &sealed).unwrap(), PLAINTEXT);
+    assert_eq!(keyring.get(id).unwrap().expose(), &[1; 32]);
+    assert_eq!(keyring.seed_ids().collect::<Vec<_>>(), [id]);
+}
+
+#[test]
+fn removing_a_seed_stops_sealing_only_if_it_was_active() {
+    let mut keyring = keyring(1);
+    let active = keyring.active().unwrap();
+    let other = keyring.insert(Seed::from_bytes(&[2; 32]).unwrap());
+
+    keyring.remove(other);
+    assert_eq!(
+        (keyring.contains(active), keyring.contains(other), keyring.active()),
+        (true, false, Some(active))
+    );
+    keyring.remove(active);
+    assert_eq!(keyring.active(), None);
+}

@@ -252,3 +252,36 @@ fn an_excerpt_is_one_line_of_bounded_length() {
     assert_eq!(excerpt("a\nb\u{1b}[31m"), "a b [31m");
     assert_eq!(excerpt(&"é".repeat(1_000)).chars().count(), EXCERPT_CHARS_MAX);
 }
+
+#[tokio::test]
+async fn a_response_with_every_field_at_its_limit_is_accepted() {
+    let Harness { directory: _directory, fake, plugin } = harness();
+    fake.behave(|b| {
+        b.keys = vec!["k".repeat(1_024)];
+        b.ciphertext = Some(vec![0; 1_024]);
+        b.annotations = [("a.b".to_owned(), vec![0; 32 * 1_024 - 3])].into();
+    });
+    let seed = Seed::from_bytes(&[1; 32]).unwrap();
+    assert_eq!(plugin.wrap(&seed).await.unwrap().ciphertext.len(), 1_024);
+    assert!(plugin.loaded_keys().is_empty(), "a plugin does not list its keys");
+}
+
+#[tokio::test]
+async fn a_refusal_without_a_message_is_reported_by_its_code() {
+    let Harness { directory: _directory, fake, plugin } = harness();
+    fake.behave(|b| b.refuse = Some((Code::Unavailable, String::new())));
+    assert!(matches!(plugin.status().await, Err(Error::Unavailable { why, .. }) if why == "Unavailable"));
+}
+
+#[test]
+fn each_call_has_its_own_id() {
+    assert_ne!(call_id(), call_id());
+}
+
+#[tokio::test]
+async fn a_missing_socket_is_reported_by_the_systems_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let endpoint = format!("unix://{}", socket(&directory).display());
+    let error = Plugin::new(&endpoint, Duration::from_secs(30)).unwrap().status().await.unwrap_err();
+    assert!(matches!(&error, Error::Unavailable { why, .. } if why.starts_with("No such file")), "{error}");
+}
