@@ -756,4 +756,16 @@ mod tests {
             assert!((95..=125).contains(&syncs(rate)), "{} syncs for {rate} per millisecond", syncs(rate));
         }
     }
+
+    #[test]
+    fn four_callers_are_load_only_within_two_intervals() {
+        for (lasted_us, waiters, is_paced) in
+            [(1_000, 4, true), (1_999, 4, true), (2_000, 4, false), (1_000, 3, false)]
+        {
+            let mut schedule = SyncSchedule::new(Instant::now());
+            let now = schedule.next() + Duration::from_micros(lasted_us);
+            schedule.sync(now, waiters);
+            assert_eq!(schedule.next() > now, is_paced, "{waiters} callers in {lasted_us} µs");
+        }
+    }
 }

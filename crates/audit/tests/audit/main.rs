@@ -3,7 +3,10 @@
 mod defaults;
 mod forwarding;
 mod harness;
+mod lines;
 mod removed_files;
+mod segments;
 mod shares;
+mod stepped;
 mod tampering;
 mod trail;
