@@ -5,6 +5,8 @@ mod loaded;
 mod rules;
 mod slow;
 mod speeds;
+mod texts;
+mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
 

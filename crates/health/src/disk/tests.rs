@@ -112,3 +112,18 @@ fn a_disk_near_its_floor_does_not_flap() {
     assert!(at(FLOOR, full.as_ref()).is_some(), "a full disk does not recover at the floor");
     assert_eq!(at(levels().recovered(), full.as_ref()), None);
 }
+
+#[test]
+fn each_change_of_the_reserve_has_an_exact_threshold() {
+    // In MiB: the current reserve, the free space, and the reserve below and from that space on.
+    for (what, held, free, expected) in [
+        ("both parts leave a recovered disk", 0, 832, [128, 256]),
+        ("the part for a start leaves twice the critical level", 64, 128, [64, 128]),
+        ("a growing reserve leaves twice the critical level", 200, 120, [200, 256]),
+        ("the part for deletions is released on a critical disk", 256, 32, [128, 256]),
+        ("a released part is not taken back below the floor", 128, 300, [128, 128]),
+    ] {
+        let reserve = |free| levels().reserve(FLOOR, free, held * MIB) / MIB;
+        assert_eq!([free * MIB - 1, free * MIB].map(reserve), expected, "{what}");
+    }
+}
