@@ -443,4 +443,38 @@ mod tests {
             assert!(matches!(result, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
         }
     }
+
+    fn kubelet(machine: &str, region: &str) -> CredentialRecord {
+        let grant = Grant::Kubelet { node_name: machine.parse().unwrap(), region: region.parse().unwrap() };
+        CredentialRecord { grant, ..record(Roles::NONE) }
+    }
+
+    #[test]
+    fn a_kubelet_is_admitted_only_in_its_region_and_for_its_machine() {
+        let identities = identities(InsecurePolicy::Refuse);
+        for action in [Action::AccessSecret, Action::SetPodStatus, Action::Heartbeat] {
+            let is_admitted =
+                |region| identities.permit(&Caller::from(&kubelet("m1", region)), action).is_ok();
+            assert_eq!(["us-central1", "eu"].map(is_admitted), [true, false], "{action:?}");
+        }
+
+        let (caller, moved) = (identified(&kubelet("m1", "us-central1")), kubelet("m2", "us-central1"));
+        let result = identities.permit_by(&caller, Some(&moved), Action::Heartbeat);
+        assert!(matches!(result, Err(Failure::Token(jwt::Error::UnknownKey))));
+    }
+
+    #[test]
+    fn a_running_request_ends_when_its_credential_expires_or_is_deleted() {
+        let raw = pi_types::credential::RawRestrictions { expire_time_ms: Some(7), ..Default::default() };
+        let grant = Grant::for_tenant("acme".parse().unwrap(), Roles::ALL, raw).unwrap();
+        let caller = identified(&CredentialRecord { grant, ..record(Roles::ALL) });
+        let recheck =
+            |now_ms| identities(InsecurePolicy::Refuse).permit_still(&caller, Action::WatchSecrets, now_ms);
+
+        assert!(matches!(recheck(7), Err(Failure::Token(jwt::Error::CredentialExpired { .. }))));
+        assert!(
+            matches!(recheck(6), Err(Failure::Token(jwt::Error::UnknownKey))),
+            "the node has no credentials"
+        );
+    }
 }
