@@ -127,8 +127,8 @@ fn is_allowed_in_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"".contains(&byte)
 }
 
-/// `filepath.Match` on one label of a host: `*`, `?` and classes such as `[a-z]`; a malformed
-/// pattern matches nothing.
+/// `filepath.Match` on one label of a host: `*` and classes such as `[a-z]`. A malformed pattern
+/// matches nothing. The other special characters, `?`, `^` and `\`, cannot occur in a host.
 fn glob(pattern: &str, text: &str) -> bool {
     let pattern: Vec<char> = pattern.chars().collect();
     let text: Vec<char> = text.chars().collect();
@@ -145,7 +145,7 @@ fn glob(pattern: &str, text: &str) -> bool {
         if p == pattern.len() && t == text.len() {
             return true;
         }
-        let step = if p < pattern.len() && t < text.len() { match_one(&pattern[p..], text[t]) } else { None };
+        let step = text.get(t).and_then(|c| match_one(&pattern[p..], *c));
         match (step, retry) {
             (Some(used), _) => (p, t) = (p + used, t + 1),
             (None, Some((after_star, start))) if start < text.len() => {
@@ -160,39 +160,25 @@ fn glob(pattern: &str, text: &str) -> bool {
 /// If the pattern's first element matches `c`, returns that element's length.
 fn match_one(pattern: &[char], c: char) -> Option<usize> {
     match pattern {
-        ['?', ..] => Some(1),
-        ['\\', escaped, ..] => (*escaped == c).then_some(2),
         ['[', class @ ..] => match_class(class, c).map(|used| used + 1),
         [literal, ..] => (*literal == c).then_some(1),
         [] => None,
     }
 }
 
+/// If the class after a `[` has `c`, returns its length with the `]`.
 fn match_class(class: &[char], c: char) -> Option<usize> {
-    let is_negated = class.first() == Some(&'^');
-    let mut at = usize::from(is_negated);
-    let first = at;
+    let mut rest = class;
     let mut is_member = false;
-    loop {
-        if at > first && class.get(at) == Some(&']') {
-            return (is_member != is_negated).then_some(at + 1);
-        }
-        let (low, used) = class_char(&class[at..])?;
-        at += used;
-        let mut high = low;
-        if class.get(at) == Some(&'-') {
-            let (end, used) = class_char(&class[at + 1..])?;
-            high = end;
-            at += used + 1;
-        }
-        is_member |= (low..=high).contains(&c);
-    }
-}
 
-fn class_char(class: &[char]) -> Option<(char, usize)> {
-    match class {
-        ['\\', escaped, ..] => Some((*escaped, 2)),
-        ['-' | ']' | '\\', ..] | [] => None,
-        [c, ..] => Some((*c, 1)),
+    loop {
+        let (low, high, after) = match rest {
+            [']', after @ ..] => return is_member.then_some(class.len() - after.len()),
+            [] | ['-', ..] | [_, '-'] | [_, '-', '-' | ']', ..] => return None,
+            [low, '-', high, after @ ..] => (*low, *high, after),
+            [only, after @ ..] => (*only, *only, after),
+        };
+        is_member |= (low..=high).contains(&c);
+        rest = after;
     }
 }
