@@ -7,8 +7,9 @@ use serde_json::Value;
 
 /// Longer values are cut in an error, which must fit into a response's headers.
 const SHOWN_CHARS_MAX: usize = 120;
-/// From this value upwards, different integers parse to the same floating-point number.
-const EXACT_FLOAT_END: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+/// From this value upwards, a whole number with a decimal point may parse to another one:
+/// `serde_json` reads `9007199254740991.0` as 9007199254740990.
+const EXACT_FLOAT_END: f64 = 1e15;
 
 /// The text of a string, a boolean or a number. `None` for other values, and for a number so large
 /// that parsing may have rounded it, because it could then match another user's id.
@@ -85,8 +86,9 @@ mod tests {
             ("12.0", "12", true),
             ("-1.5", "-1.5", true),
             ("18446744073709551615", "18446744073709551615", true),
-            // Parsing rounds this number to the required one.
+            // Parsing rounds these two numbers to the required ones.
             ("100000000000000000001", "100000000000000000000", false),
+            ("9007199254740991.0", "9007199254740990", false),
             (r#"["dev", "ops"]"#, "ops", true),
             (r#"["dev", "ops"]"#, "op", false),
             (r#"["dev", "ops"]"#, "dev,ops", false),

@@ -174,7 +174,7 @@ fn a_value_that_cannot_match_is_described_by_its_kind() {
         (json!([null]), "[null]"),
         (json!([[1]]), "[a nested list (which matches no value)]"),
         (json!({}), "an object (which matches no value)"),
-        (json!(9_007_199_254_740_992.0), "a number that is too large to compare"),
+        (json!(1e15), "a number that is too large to compare"),
         (json!(999_999_999_999_999.0), "999999999999999"),
         (json!("x".repeat(121)), &format!("\"{}\" (shortened)", "x".repeat(120))),
     ] {
