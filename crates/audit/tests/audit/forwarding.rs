@@ -209,3 +209,18 @@ fn only_receivers_on_this_machine_can_be_named() {
         assert_eq!(text.parse::<Destination>(), expected, "{text}");
     }
 }
+
+#[tokio::test]
+async fn a_batch_ends_with_the_record_that_reaches_256_kib() {
+    let dir = tempfile::tempdir().unwrap();
+    let with_one_segment = |options| Options { segment_bytes: 1 << 20, ..options };
+    run(with_one_segment(options(dir.path())), 1_000).await;
+
+    let listener = UnixListener::bind(socket(dir.path())).unwrap();
+    let _audit = start(with_one_segment(to_socket(dir.path())));
+    let mut batch = String::new();
+    listener.accept().await.unwrap().0.read_to_string(&mut batch).await.unwrap();
+
+    let last_bytes = batch.lines().last().unwrap().len() + 1;
+    assert!((batch.len() - last_bytes + 1..=batch.len()).contains(&(256 * 1024)), "{} bytes", batch.len());
+}

@@ -148,3 +148,8 @@ fn the_defaults_are_the_documented_ones() {
     assert_eq!((segment_bytes, segment_age.as_secs(), keep_bytes), (64 << 20, 86_400, Some(4 << 30)));
     assert_eq!(pi_audit::options::SEGMENT_BYTES, 256 << 10..=256 << 20);
 }
+
+#[test]
+fn a_segment_is_named_by_its_first_record() {
+    assert_eq!(segment_path(Path::new("audit"), 17), Path::new("audit/audit-00000000000000000017.jsonl"));
+}

@@ -1,11 +1,12 @@
 //! Tests that the state machine accepts exactly each limit of size and count, and not one more.
 
+use pi_state::memory::MemoryState;
 use pi_state::{CommandKind, Header, NewKubelet, NewPod, Read as _, Reject, check, query};
 use pi_types::Labels;
 use pi_types::limits::*;
 
-use crate::region::{Region, create, create_with, delete, pod};
-use crate::support::{parse, payload, uid};
+use crate::region::{Region, create, create_with, delete, pod, put_credential, user};
+use crate::support::{EPOCH_MS, parse, payload, seed_id, uid};
 
 fn register(pods_max: usize, place_bytes: usize) -> CommandKind {
     let place = "x".repeat(place_bytes);
@@ -96,4 +97,28 @@ fn a_tenant_keeps_four_earlier_payloads_for_each_secret_of_its_quota() {
     // Replicas compare the namespace's record: its count, and the bounds of its revisions.
     let record = region.state.get(b"\x25acme\0default\0").unwrap().unwrap();
     assert_eq!(minicbor::decode::<(u32, u64, u64)>(&record).unwrap(), (4, deletions[0] + 1, deletions[4]));
+}
+
+#[test]
+fn a_region_takes_its_last_credential_and_no_further_one() {
+    // The region's record has the number of credentials, and the active seed.
+    let almost_full = minicbor::to_vec((CREDENTIALS_MAX - 1, seed_id(0))).unwrap();
+    let mut region = Region::new();
+    region.state.absorb([(b"\x0e".to_vec(), Some(almost_full))].into());
+
+    let refusals = [1, 2].map(|number| region.refusal("acme", put_credential(number, user("acme", "read"))));
+    assert_eq!(refusals, [None, Some(Reject::CredentialsFull { limit: CREDENTIALS_MAX })]);
+}
+
+#[test]
+fn raising_the_format_resets_the_log_time_only_if_it_is_more_than_a_minute_ahead() {
+    for (ahead_ms, kept_ms) in [(60_000, 60_000), (60_001, 0)] {
+        let mut region = Region::new();
+        (region.state, region.now_ms) = (MemoryState::new(), EPOCH_MS + ahead_ms);
+        region.run("acme", create(1));
+
+        region.now_ms = EPOCH_MS;
+        region.run("acme", CommandKind::RaiseFormat { format: pi_state::CLOCKS_MAY_GO_BACK });
+        assert_eq!(Header::read(&region.state).unwrap().log_time_ms, EPOCH_MS + kept_ms);
+    }
 }

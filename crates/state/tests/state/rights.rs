@@ -1,10 +1,16 @@
 //! Tests what a tenant's credential may do at its command's place in the log: its expiry, its
 //! namespaces, and the credentials that it manages.
 
-use pi_state::{Caller, Command, CommandKind, NewCredential, Outcome, Reject, query};
+use std::cell::Cell;
+
+use pi_state::memory::MemoryState;
+use pi_state::{
+    Cache, Caller, Command, CommandKind, Fatal, NewCredential, NewPod, Outcome, Read, Reject, Txn, Visit,
+    query,
+};
 use pi_types::credential::{AccessKeyId, Grant, PublicKey, RawRestrictions};
 
-use crate::region::{Region, create, put_credential, user};
+use crate::region::{Region, create, pod, put_credential, user};
 use crate::support::{EPOCH_MS, access_key, parse};
 
 const EXPIRY_MS: i64 = EPOCH_MS + 1_000;
@@ -49,11 +55,57 @@ fn a_credential_is_refused_from_its_expiry_on() {
 
 #[test]
 fn a_credential_writes_only_in_its_namespaces() {
-    for (namespace, expected) in [("default", None), ("dev", Some(Reject::NotPermitted))] {
-        let raw = RawRestrictions { namespaces: vec![namespace.to_owned()], ..Default::default() };
-        let mut region = region_with(Grant::for_tenant(parse("acme"), parse("write"), raw).unwrap());
-        assert_eq!(refusal(&mut region, create(1)), expected);
+    let raw = RawRestrictions { namespaces: vec!["dev".to_owned()], ..Default::default() };
+    let mut region = region_with(Grant::for_tenant(parse("acme"), parse("write"), raw).unwrap());
+
+    for (namespace, expected) in [("dev", None), ("default", Some(Reject::NotPermitted))] {
+        let new = NewPod { namespace: parse(namespace), ..*pod(1) };
+        assert_eq!(refusal(&mut region, CommandKind::CreatePod(Box::new(new))), expected);
     }
+    assert_eq!(refusal(&mut region, create(1)), Some(Reject::NotPermitted));
+}
+
+#[test]
+fn of_the_regions_commands_only_a_change_of_a_credential_may_name_a_tenant() {
+    let refusal = refusal(&mut region_with(Grant::Operator), CommandKind::SetHistory { enabled: false });
+    assert!(matches!(&refusal, Some(Reject::Invalid { field, .. }) if field == "tenant"), "{refusal:?}");
+}
+
+/// Counts the reads of credentials.
+struct Counting<'a>(&'a MemoryState, Cell<u32>);
+
+impl Read for Counting<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        self.1.update(|reads| reads + u32::from(key.starts_with(b"\x08")));
+        self.0.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
+        self.0.scan(from, to, visit)
+    }
+}
+
+#[test]
+fn callers_that_take_turns_are_read_once_for_all_transactions() {
+    let mut region = region_with(user("acme", "write"));
+    region.run("acme", put_credential(2, user("acme", "write")));
+
+    let (mut cache, mut reads) = (Cache::default(), Vec::new());
+    for (index, caller) in (100..).zip([1, 2, 1, 2]) {
+        let command = Command {
+            caller: Caller::Credential(access_key(caller)),
+            ..region.command("acme", create(index))
+        };
+        let state = Counting(&region.state, Cell::new(0));
+        let mut txn = Txn::begin_with(&state, cache).unwrap();
+        txn.apply(index, &command).unwrap();
+        let applied = txn.finish().unwrap();
+
+        reads.push(state.1.get());
+        region.state.apply_ops(&applied.ops);
+        cache = applied.cache;
+    }
+    assert_eq!(reads, [1, 1, 0, 0]);
 }
 
 #[test]

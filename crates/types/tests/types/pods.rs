@@ -398,3 +398,14 @@ fn a_generated_name_is_refused_only_without_a_name() {
     assert!(refused(&with("/metadata", json!({"generateName": "foo-"}))).contains("is not supported"));
     assert_eq!(refused(&with("/metadata", json!({}))), "metadata.name: Required value");
 }
+
+#[test]
+fn a_spec_of_another_type_is_not_also_reported_as_missing() {
+    let mut manifest = example();
+    for (spec, expected) in
+        [(json!(7), "spec: Invalid value: must be an object"), (json!(null), "spec: Required value")]
+    {
+        manifest["spec"] = spec;
+        assert_eq!(refused(&manifest), format!("{expected}\nspec.containers: Required value"));
+    }
+}
