@@ -7,6 +7,7 @@ mod compat;
 mod cross;
 mod dev;
 mod fuzz;
+mod mutants;
 mod package;
 mod planted;
 mod setup;
@@ -55,6 +56,7 @@ Tasks:
                       simulated worlds, one a seed, every answer checked (docs/testing.md)
   planted [--dir DIR] [NAME…]
                       patch bugs into a copy of the source; the simulation must catch each
+  mutants [ARGS…]     the share of cargo-mutants' changes that the tests catch (docs/testing.md)
   setup               install what all tasks need (Debian, as root), or say what to install
 
 Each task first installs what it needs. Set CARGO_TARGET_DIR to keep the build outside the checkout.";
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         "chart" => setup::run(Cluster).and_then(|()| chart::run(&rest)),
         "sim" => setup::run(Build).and_then(|()| sim::run(&rest)),
         "planted" => setup::run(Build).and_then(|()| planted::run(&rest)),
+        "mutants" => setup::run(Build).and_then(|()| mutants::run(&rest)),
         "setup" => setup::run(Test).and_then(|()| setup::tools::kubernetes()),
         "" | "help" | "-h" | "--help" => {
             println!("{USAGE}");
