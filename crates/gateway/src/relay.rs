@@ -1,8 +1,8 @@
 //! Multiplexes small requests over one stream to a node (`pi.raft.v1.Routing/Relay`).
 //!
 //! An HTTP/2 stream costs both sides more than a small request does, so queued requests are batched
-//! into one message, and so are responses. No request is delayed to fill a batch. What this saves is
-//! in `docs/adr/0025-the-gateway-relays-small-requests.md`.
+//! into one message, and so are responses. No request is delayed to fill a batch. The saving is
+//! stated in `docs/adr/0025-the-gateway-relays-small-requests.md`.
 //!
 //! The node decides which paths it relays. Other requests, and all requests while the relay is not
 //! open, get their own stream in `node.rs`.
