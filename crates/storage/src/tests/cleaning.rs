@@ -1,13 +1,11 @@
 //! Purged log records must free their disk space, although a snapshot pins them.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use pi_raft::store::Store;
-use rocksdb::DB;
 
-use super::crash::{CHILD_DIR, run_until};
-use super::fixture::{Dir, try_open};
+use super::fixture::{CHILD_DIR, Dir, open_database, run_until, try_open};
 use crate::conformance::{commit, puts, read, record_of};
 use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
@@ -163,14 +161,6 @@ fn a_cleaned_log_survives_universal_compaction() {
     drop(db);
 
     assert_log(&dir.open(), 325..500);
-}
-
-/// Opens the directory's database without a store, with `options` for all column families.
-pub(super) fn open_database(dir: &Path, mut options: rocksdb::Options) -> DB {
-    let path = dir.join("db");
-    options.set_compression_type(rocksdb::DBCompressionType::None);
-    let families = DB::list_cf(&options, &path).unwrap().into_iter().map(|name| (name, options.clone()));
-    DB::open_cf_with_opts(&options, &path, families).unwrap()
 }
 
 /// Flushes what the write-ahead log has for the log, and compacts that file into level 5.

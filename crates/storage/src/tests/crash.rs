@@ -7,19 +7,15 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 
 use pi_raft::store::Store;
 use pi_raft::types::Vote;
 
-use super::fixture::{marker, try_open};
+use super::fixture::{CHILD_DIR, marker, run_until, try_open};
 use crate::conformance::{append, commit, live, membership, pairs, puts, read, send, text};
-use crate::failpoint::CRASH_AT;
 use crate::memory::MemoryStore;
 use crate::position::log_id;
 use crate::rocks::RocksStore;
-
-pub(super) const CHILD_DIR: &str = "PI_STORAGE_CRASH_DIR";
 
 /// Reports to the parent that a call returned, so its effect must survive.
 fn acknowledge(what: &str) {
@@ -74,16 +70,6 @@ impl Outcome {
     fn has(&self, what: &str) -> bool {
         self.acknowledged.iter().any(|found| found == what)
     }
-}
-
-/// Runs the ignored test `name` on `dir` in a process of its own, which aborts at `step`.
-pub(super) fn run_until(name: &str, dir: &Path, step: &str) -> Output {
-    Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--ignored", "--nocapture", "--test-threads=1"])
-        .env(CHILD_DIR, dir)
-        .env(CRASH_AT, step)
-        .output()
-        .unwrap()
 }
 
 /// Runs the child on `dir` until it aborts at `step`.

@@ -7,8 +7,7 @@ use std::process::Command;
 use pi_raft::store::Store;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::cleaning::open_database;
-use super::fixture::{marker, try_open};
+use super::fixture::{marker, open_database, try_open};
 use crate::conformance::{append, commit, puts, read, record_of};
 use crate::error::Error;
 use crate::files::free_bytes;
