@@ -1,47 +1,29 @@
 //! Tests of acceptors, connectors and streams over real loopback sockets.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
-use parking_lot::Mutex;
-use pi_auth::pki::{self, Ca, Issued, Validity};
+use pi_auth::pki::{Issued, Validity};
+use pi_runtime::files;
 use pi_runtime::shutdown::Shutdown;
-use tempfile::TempDir;
+use pi_test_support::certificates::Authority;
+use pi_test_support::http::{Answer, Server};
+use pi_test_support::proxy::{Link, Proxy, Route};
+use pi_test_support::until;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A CA and its certificates in a temporary directory.
-struct Authority {
-    dir: TempDir,
-    ca: Ca,
+fn peer(authority: &Authority, uri: &str) -> Security {
+    Security::load(authority.paths(Some(authority.pair(uri, HOSTS)))).unwrap()
 }
 
-impl Authority {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &"c".parse().unwrap(), SystemTime::now()).unwrap();
-        Self { dir, ca }
-    }
-
-    fn issue(&self, uri: &str) -> Issued {
-        let names = ["localhost".to_owned(), "127.0.0.1".to_owned()];
-        pki::issue(&self.ca, &uri.parse().unwrap(), &names, Validity::days(SystemTime::now(), 30)).unwrap()
-    }
-
-    fn peer(&self, stem: &str, uri: &str) -> Security {
-        let pair = self.issue(uri).write(self.dir.path(), stem).unwrap();
-        Security::load(Paths { ca: Some(self.ca.certificate_path().to_owned()), pair: Some(pair) }).unwrap()
-    }
-
-    fn user(&self) -> Security {
-        Security::load(Paths { ca: Some(self.ca.certificate_path().to_owned()), pair: None }).unwrap()
-    }
+fn user(authority: &Authority) -> Security {
+    Security::load(authority.paths(None)).unwrap()
 }
 
 /// Starts an echo server and returns its address.
@@ -95,8 +77,8 @@ const NODE: &str = "pi://c/region/r/node/1";
 
 #[tokio::test]
 async fn both_sides_see_the_peers_identity_and_address() {
-    let authority = Authority::new();
-    let node = authority.peer("node", NODE);
+    let authority = Authority::of("c");
+    let node = peer(&authority, NODE);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let acceptor = node.acceptor(ClientAuth::Required(nodes())).unwrap();
@@ -114,27 +96,25 @@ async fn both_sides_see_the_peers_identity_and_address() {
 
 #[tokio::test]
 async fn a_user_verifies_a_server_by_the_dialled_name() {
-    let authority = Authority::new();
-    let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
-    let connector = authority.user().connector(ServerAuth::Name).unwrap();
+    let authority = Authority::of("c");
+    let address = echo(&peer(&authority, "pi://c/gateway/g"), ClientAuth::None).await;
+    let connector = user(&authority).connector(ServerAuth::Name).unwrap();
     exchange(&connector, &address).await.unwrap();
     let port = address.rsplit_once(':').unwrap().1;
     exchange(&connector, &format!("localhost:{port}")).await.unwrap();
-    let identity = "pi://c/gateway/g".parse().unwrap();
-    let nameless = pki::issue(&authority.ca, &identity, &[], Validity::days(SystemTime::now(), 1)).unwrap();
-    let pair = Some(nameless.write(authority.dir.path(), "nameless").unwrap());
+    let pair = Some(authority.pair("pi://c/gateway/g", &[]));
     let other = echo(&Security::load(Paths { ca: None, pair }).unwrap(), ClientAuth::None).await;
     let message = exchange(&connector, &other).await.unwrap_err().to_string();
     assert!(message.contains("not valid for name"), "{message}");
-    let stranger = Authority::new().user().connector(ServerAuth::Name).unwrap();
+    let stranger = user(&Authority::of("c")).connector(ServerAuth::Name).unwrap();
     let message = exchange(&stranger, &address).await.map(drop).unwrap_err().to_string();
     assert!(message.contains("is signed by an unknown CA"), "{message}");
 }
 
 #[tokio::test]
 async fn mixing_tls_and_plaintext_fails_with_a_hint() {
-    let authority = Authority::new();
-    let node = authority.peer("node", NODE);
+    let authority = Authority::of("c");
+    let node = peer(&authority, NODE);
     let tls_address = echo(&node, ClientAuth::Required(nodes())).await;
     let plain_address = echo(&Security::Plaintext, ClientAuth::None).await;
     let plain = Security::Plaintext.connector(ServerAuth::Name).unwrap();
@@ -170,11 +150,11 @@ async fn mixing_tls_and_plaintext_fails_with_a_hint() {
 
 #[tokio::test]
 async fn a_missing_client_certificate_shows_in_the_error_of_the_first_read() {
-    let authority = Authority::new();
+    let authority = Authority::of("c");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let acceptor = authority.peer("node", NODE).acceptor(ClientAuth::Required(nodes())).unwrap().tls.unwrap();
-    let connector = authority.user().connector(ServerAuth::Name).unwrap();
+    let acceptor = peer(&authority, NODE).acceptor(ClientAuth::Required(nodes())).unwrap().tls.unwrap();
+    let connector = user(&authority).connector(ServerAuth::Name).unwrap();
 
     // The socket stays open, so that no reset overtakes the alert.
     let serve = async { acceptor.accept(listener.accept().await.unwrap().0).into_fallible().await };
@@ -185,8 +165,8 @@ async fn a_missing_client_certificate_shows_in_the_error_of_the_first_read() {
 
 #[tokio::test]
 async fn idle_clients_do_not_block_other_handshakes() {
-    let authority = Authority::new();
-    let node = authority.peer("node", NODE);
+    let authority = Authority::of("c");
+    let node = peer(&authority, NODE);
     let address = echo(&node, ClientAuth::Required(nodes())).await;
     let connector = node.connector(ServerAuth::Peer(nodes())).unwrap();
     let mut silent = Vec::new();
@@ -209,68 +189,49 @@ fn records(bytes: &[u8]) -> usize {
 
 #[tokio::test]
 async fn writes_before_a_flush_become_one_tls_record() {
-    let authority = Authority::new();
-    let node = authority.peer("node", NODE);
+    let authority = Authority::of("c");
+    let node = peer(&authority, NODE);
     let target = echo(&node, ClientAuth::Required(nodes())).await;
-    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = relay.local_addr().unwrap().to_string();
-    let sent = Arc::new(Mutex::new(Vec::new()));
-    let seen = sent.clone();
-    tokio::spawn(async move {
-        let (inside, _) = relay.accept().await.unwrap();
-        let (mut from_in, mut to_in) = inside.into_split();
-        let (mut from_out, mut to_out) = TcpStream::connect(target).await.unwrap().into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut from_out, &mut to_in).await });
-        let mut buffer = vec![0; 65_536];
-        while let Ok(count @ 1..) = from_in.read(&mut buffer).await {
-            seen.lock().extend_from_slice(&buffer[..count]);
-            to_out.write_all(&buffer[..count]).await.unwrap();
-        }
-    });
+    let sent = Link::recording();
+    let route = Route { there: sent.clone(), back: Link::default() };
+    let route = move |_| std::future::ready(route.clone());
+    let proxy = Proxy::start(([127, 0, 0, 1], 0).into(), target.parse().unwrap(), route).unwrap();
+    let address = proxy.address.to_string();
+
     let connector = node.connector(ServerAuth::Peer(nodes())).unwrap();
     let mut stream = exchange(&connector, &address).await.unwrap();
-    let before = records(&sent.lock());
+    let before = records(&sent.recorded());
     assert!(!stream.is_write_vectored(), "h2 would write each larger frame by itself");
     // As HTTP/2 writes a request: small frames, a payload, more small frames.
     let parts: [&[u8]; 3] = [&[1; 90], &[2; 4_000], &[3; 60]];
     for part in parts {
         stream.write_all(part).await.unwrap();
     }
-    assert_eq!(records(&sent.lock()), before);
+    assert_eq!(records(&sent.recorded()), before);
     stream.flush().await.unwrap();
     stream.read_exact(&mut vec![0; parts.iter().map(|part| part.len()).sum()]).await.unwrap();
-    assert_eq!(records(&sent.lock()), before + 1);
+    assert_eq!(records(&sent.recorded()), before + 1);
 }
 
 /// Replaces certificate and key by renaming, as certificate managers do.
-fn replace(dir: &Path, stem: &str, issued: &Issued) {
-    use std::os::unix::fs::PermissionsExt;
-    for (ending, text) in [("crt", issued.certificate_pem.as_str()), ("key", issued.key_pem.as_str())] {
-        let (path, next) = (dir.join(format!("{stem}.{ending}")), dir.join("next"));
-        std::fs::write(&next, text).unwrap();
-        std::fs::set_permissions(&next, PermissionsExt::from_mode(0o600)).unwrap();
-        std::fs::rename(&next, &path).unwrap();
-    }
+fn replace(pair: &Pair, issued: &Issued) {
+    files::replace(&pair.certificate, issued.certificate_pem.as_bytes(), &|_| Ok(())).unwrap();
+    files::replace(&pair.key, issued.key_pem.as_bytes(), &|_| Ok(())).unwrap();
 }
 
 #[tokio::test]
 async fn a_certificate_reload_keeps_open_connections_working() {
-    let authority = Authority::new();
-    let server = authority.peer("server", NODE);
+    let authority = Authority::of("c");
+    let pair = authority.pair(NODE, HOSTS);
+    let server = Security::load(authority.paths(Some(pair.clone()))).unwrap();
     let address = echo(&server, ClientAuth::Required(nodes())).await;
     let (Security::Tls(material), stop) = (server.clone(), Shutdown::new()) else { unreachable!() };
     let task = tokio::spawn(reload::follow(server, stop.clone()));
-    let connector = authority.peer("client", NODE).connector(ServerAuth::Peer(nodes())).unwrap();
+    let connector = peer(&authority, NODE).connector(ServerAuth::Peer(nodes())).unwrap();
     let mut old = exchange(&connector, &address).await.unwrap();
     let end = material.not_after_ms().unwrap();
-    let validity = Validity::days(SystemTime::now(), 300);
-    let issued = pki::issue(&authority.ca, &NODE.parse().unwrap(), &[], validity).unwrap();
-    replace(authority.dir.path(), "server", &issued);
-    let until = tokio::time::Instant::now() + TIMEOUT;
-    while material.not_after_ms() == Some(end) {
-        assert!(tokio::time::Instant::now() < until, "the new certificate is not in use");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    replace(&pair, &authority.issue(NODE, &[], Validity::days(SystemTime::now(), 300)));
+    until("the new certificate is in use", async || material.not_after_ms() != Some(end)).await;
     exchange(&connector, &address).await.unwrap();
     old.write_all(b"y").await.unwrap();
     old.flush().await.unwrap();
@@ -281,10 +242,10 @@ async fn a_certificate_reload_keeps_open_connections_working() {
 
 #[tokio::test]
 async fn a_reloading_connector_picks_up_a_new_ca() {
-    let authority = Authority::new();
-    let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
-    let ca = authority.dir.path().join("trusted.crt");
-    let other = Authority::new();
+    let authority = Authority::of("c");
+    let address = echo(&peer(&authority, "pi://c/gateway/g"), ClientAuth::None).await;
+    let ca = authority.dir().join("trusted.crt");
+    let other = Authority::of("c");
     std::fs::copy(other.ca.certificate_path(), &ca).unwrap();
     let security = Security::load(Paths { ca: Some(ca.clone()), pair: None }).unwrap();
     let connector = security.connector(ServerAuth::Name).unwrap().reloading();
@@ -297,36 +258,23 @@ async fn a_reloading_connector_picks_up_a_new_ca() {
 
 /// Starts a proxy that demands `bob:hunter/2`, and connects every tunnel to `target`.
 async fn proxy(target: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut request = Vec::new();
-            while !request.ends_with(b"\r\n\r\n") {
-                request.push(client.read_u8().await.unwrap());
-            }
-            let request = String::from_utf8(request).unwrap();
-            assert!(request.starts_with("CONNECT localhost:1 HTTP/1.1\r\n"), "{request}");
-
-            if request.contains("Proxy-Authorization: Basic Ym9iOmh1bnRlci8y\r\n") {
-                client.write_all(b"HTTP/1.0 200 OK\r\nVia: test\r\n\r\n").await.unwrap();
-                let mut server = tokio::net::TcpStream::connect(&target).await.unwrap();
-                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
-            } else {
-                client.write_all(b"HTTP/1.1 407 hunter3 is wrong\r\n\r\n").await.unwrap();
-            }
+    let proxy = Server::start(move |_, request| {
+        assert!(request.text.starts_with("CONNECT localhost:1 HTTP/1.1\r\n"), "{request:?}");
+        match request.header("proxy-authorization") {
+            "Basic Ym9iOmh1bnRlci8y" => Answer::tunnel(&target),
+            _ => Answer { reason: "hunter3 is wrong", ..Answer::status(407) },
         }
     });
-    address
+    proxy.await.address
 }
 
 #[tokio::test]
 async fn tls_runs_through_a_proxy_and_no_error_shows_its_password() {
-    let ca = Authority::new();
-    let proxy = proxy(echo(&ca.peer("g", "pi://c/gateway/g"), ClientAuth::None).await).await;
+    let ca = Authority::of("c");
+    let proxy = proxy(echo(&peer(&ca, "pi://c/gateway/g"), ClientAuth::None).await).await;
     let through = |password: &str| {
         let proxy = format!("bob:{password}@{proxy}").parse().ok();
-        ca.user().connector(ServerAuth::Name).unwrap().through(proxy)
+        user(&ca).connector(ServerAuth::Name).unwrap().through(proxy)
     };
     assert!(exchange(&through("hunter%2F2"), "localhost:1").await.unwrap().is_tls());
 

@@ -87,8 +87,8 @@ impl Connections {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
+    use pi_test_support::http::{Answer, Server};
+    use pi_test_support::proxy::closed_address;
 
     use super::*;
     use crate::tests::{session, settings};
@@ -140,36 +140,23 @@ mod tests {
         }
     }
 
-    /// Answers one request with this status. The thread returns the request in lower case.
-    fn server(status: u16) -> (String, std::thread::JoinHandle<String>) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let served = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut request = [0; 4096];
-            let length = stream.read(&mut request).unwrap();
-            write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
-            String::from_utf8_lossy(&request[..length]).to_lowercase()
-        });
-        (address, served)
-    }
-
     fn behind(variable: &str, proxy: &str) -> Connections {
         let proxies = Rules::with_all_proxy(|name| (name == variable).then(|| proxy.to_owned()));
         Connections::with_proxies(settings(), proxies).unwrap()
     }
 
-    /// `bob:hunter/2` as a request in lower case has it.
-    const LOGIN: &str = "proxy-authorization: basic ym9iomh1bnrlci8y";
+    /// The header `proxy-authorization` for `bob:hunter/2`.
+    const LOGIN: &str = "Basic Ym9iOmh1bnRlci8y";
 
     #[tokio::test]
     async fn an_error_names_the_proxy_without_its_password() {
-        let (proxy, request) = server(407);
-        // The proxy serves one request, and is then gone.
-        let mut request = Some(request);
-        for (scheme, cause) in
-            [("http", "did not open a connection"), ("http", "refused"), ("socks5", "SOCKS")]
-        {
+        let (server, closed) =
+            (Server::start(|_, _| Answer::status(407)).await, closed_address().to_string());
+        for (scheme, proxy, cause) in [
+            ("http", &server.address, "did not open a connection"),
+            ("http", &closed, "refused"),
+            ("socks5", &closed, "SOCKS"),
+        ] {
             let connections = behind("HTTPS_PROXY", &format!("{scheme}://bob:hunter%2F2@{proxy}"));
             let session = session(&connections, "registry.test");
             let failure = session.request(reqwest::Method::GET, &session.base, "*/*", 0).await.unwrap_err();
@@ -177,9 +164,9 @@ mod tests {
             let crate::Refused::Failed(why) = failure.refused else { panic!("{failure:?}") };
             assert!(why.contains(&format!("through the proxy {scheme}://{proxy} (HTTPS_PROXY)")), "{why}");
             assert!(why.contains(cause) && !why.contains("hunter"), "{why}");
-            if let Some(request) = request.take().map(|it| it.join().unwrap()) {
-                assert!(request.starts_with("connect registry.test:443 ") && request.contains(LOGIN));
-            }
         }
+
+        assert_eq!(server.seen(), ["CONNECT registry.test:443"]);
+        assert_eq!(server.requests()[0].header("proxy-authorization"), LOGIN);
     }
 }

@@ -4,15 +4,13 @@
 //! - Checking, without IO: [`check`] runs [`oracle`] (replay by revision) and [`linear`]
 //!   (linearizability search), which compare a [`history`] with the [`model`].
 //! - Running: [`run`] combines [`load`], [`observer`], [`record`] and [`nemesis`], which injects
-//!   faults through [`network`], [`disk`] and [`kernel`].
+//!   faults through [`network`], and the disks and kernels of `pi_test_support`.
 //! - [`undo`] is the load of rollbacks, with a checker of its own.
 //! - Results: [`report`] and [`timeline`]. A run with too little activity does not pass.
 
 pub mod check;
 pub mod client;
-pub mod disk;
 pub mod history;
-pub mod kernel;
 pub mod linear;
 pub mod load;
 pub mod model;

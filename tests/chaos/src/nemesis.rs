@@ -31,12 +31,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use pi_dev::{Process, Role};
 use pi_e2e::{Pi, TestCluster};
+use pi_test_support::disk::Disk;
+use pi_test_support::kernel::{Kernels, SyscallFaults};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
-use crate::disk::Disk;
-use crate::kernel::{Kernels, SyscallFaults};
 use crate::network::{Network, PeerPort};
 
 /// A fault.
@@ -348,14 +348,21 @@ impl Target {
 
     fn set_faults(&self, region: &str, node: u64, faults: SyscallFaults) -> Result<()> {
         let kernels = self.kernels.as_ref().context("the nodes do not preload kernel.c")?;
-        kernels.set_faults(self.cluster.process(Role::Region, region, node), faults)
+        kernels.set_faults(&self.cluster.process(Role::Region, region, node).dir, faults)
     }
 
-    /// The node's identity in the network rules.
+    /// The node's identity in the network's links.
     fn end(&self, region: &str, node: u64) -> Result<PeerPort> {
         let address = &self.cluster.process(Role::Region, region, node).raft_address;
         let (_, port) = address.rsplit_once(':').context("an address has a port")?;
         Ok(port.parse()?)
+    }
+
+    /// All links between a region's nodes.
+    fn peer_links(&self, region: &str) -> Result<Vec<(PeerPort, PeerPort)>> {
+        let ends = self.nodes(region).into_iter().map(|node| self.end(region, node));
+        let ends = ends.collect::<Result<Vec<_>>>()?;
+        Ok(ends.iter().flat_map(|from| ends.iter().map(move |to| (*from, *to))).collect())
     }
 
     /// Sleeps for a random time between `least` and `hold_max`.

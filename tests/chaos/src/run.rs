@@ -11,21 +11,23 @@ use futures::FutureExt as _;
 use pi_dev::Cluster;
 use pi_e2e::{Pi, TestCluster, await_equal_replicas, small_snapshots};
 use pi_test_report::SKIPPED;
+use pi_test_support::disk::Disk;
 use pi_types::RegionName;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 
 use crate::check::{Rule, Violation, check};
-use crate::disk::Disk;
 use crate::history::Fault;
-use crate::kernel::Kernels;
 use crate::load::{Load, Shape};
 use crate::nemesis::{Kind, Target};
 use crate::network::Network;
 use crate::observer::Observer;
 use crate::record::{Recorder, Records};
 use crate::report::{Minimums, Report};
+
+/// The size of each region's disk.
+const DISK_MIB: u64 = 8 << 10;
 
 /// A region that is unavailable this long fails the run, which continues with the next fault.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
@@ -131,12 +133,14 @@ pub async fn run(mut plan: Plan, progress: &mut (dyn FnMut(&str) + Send)) -> Res
         small_snapshots(spec);
         network = Some(Network::install(spec));
         if plan.faults.iter().any(|kind| kind.needs_kernels()) {
-            kernels = Some(Kernels::install(spec));
+            kernels = Some(pi_e2e::install_kernels(spec));
         }
         if plan.faults.iter().any(|kind| kind.needs_disk()) {
-            let disk =
-                |region: &RegionName| Ok((region.to_string(), Disk::mount(&spec.dir.join(region.as_str()))?));
-            disks = spec.regions.iter().map(disk).collect();
+            let mount = |region: &RegionName| {
+                Disk::require_power_cuts()?;
+                Ok((region.to_string(), Disk::mount(&spec.dir.join(region.as_str()), DISK_MIB)?))
+            };
+            disks = spec.regions.iter().map(mount).collect();
         }
     })
     .await?;

@@ -4,8 +4,9 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use pi_dev::bin_dir;
+pub use pi_test_support::run;
 
 /// The result of a finished command.
 #[derive(Debug)]
@@ -53,13 +54,6 @@ pub fn path_with_programs() -> OsString {
 /// Runs a command to completion on this thread.
 pub fn execute(command: &mut Command) -> CommandOutput {
     command.output().unwrap_or_else(|error| panic!("{command:?}: {error}")).into()
-}
-
-/// Runs a command on this thread, and returns its standard output. Fails unless it exits with 0.
-pub fn run(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("cannot start {:?}", command.get_program()))?;
-    ensure!(output.status.success(), "{command:?}: {output:?}");
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Like [`run`], but panics.

@@ -7,10 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use pi_dev::{Registry, eventually};
+use pi_test_support::disk::may_not_mount;
 
 use crate::Supervised;
 use crate::command::run;
-use crate::disk::may_not_mount;
 
 /// The namespace that the Container Runtime Interface keeps its images in.
 const NAMESPACE: &str = "k8s.io";

@@ -4,7 +4,7 @@
 //!   [`kubelet`], [`tokens`] and [`released`].
 //! - Clients: [`Load`], [`Pi`], [`shell`], [`request`], and [`raw`] for malformed requests.
 //! - Observing servers: [`status`], [`monitoring`], [`process`].
-//! - Environment: [`SmallDisk`], [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
+//! - Environment: [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
 //! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
 //!
 //! A function that returns no `Result` panics if it fails or times out.
@@ -18,9 +18,9 @@ mod cluster;
 pub mod command;
 mod containerd;
 mod control_plane;
-mod disk;
 pub mod files;
 pub mod generated;
+mod interpose;
 mod issuer;
 pub mod kubelet;
 mod load;
@@ -53,8 +53,8 @@ pub use containerd::Containerd;
 pub use control_plane::{
     ApiRequest, ControlPlane, CredentialProvider, KubeCluster, KubeNode, Sandbox, in_sandbox,
 };
-pub use disk::SmallDisk;
 pub use generated::Generated;
+pub use interpose::{Listener, install_kernels, put_behind_proxies};
 pub use issuer::Issuer;
 pub use load::{History, Load, raise_quota};
 pub use pi::{Pi, pi_region};
@@ -62,7 +62,7 @@ pub use pi_dev::{PATIENCE, Registry, eventually};
 pub use prometheus::{Prometheus, Series};
 pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small, patient_status};
 pub use supervised::Supervised;
-pub use wiretap::{Link, Traffic, Wiretap};
+pub use wiretap::{Traffic, Wiretap};
 
 /// A connector for a cluster's gateways and nodes. It presents `pi-dev`'s certificate, which nodes
 /// accept as a gateway's.

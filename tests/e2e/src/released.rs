@@ -8,12 +8,12 @@
 mod directories;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
 use pi_dev::{Process, Role, Spec, bin_dir};
+use pi_test_support::{preload, run};
 use serde_json::{Value, json};
 
 pub use self::directories::Directories;
@@ -31,8 +31,6 @@ const NODE_SETTINGS: [(&str, &str); 4] = [
 
 /// Set in a test that runs with the clock of its fixture.
 const HAS_FIXTURE_CLOCK: &str = "PI_TEST_HAS_FIXTURE_CLOCK";
-/// Names the C compiler for programs that run in an emulator. See `xtask/src/cross.rs`.
-const CROSS_COMPILER: &str = "PI_TEST_CROSS_CC";
 /// How long after a fixture was written its test begins, in seconds.
 const AGE_S: i64 = 600;
 
@@ -75,7 +73,7 @@ impl Fixture {
     pub fn compile_clock(&self, dir: &Path) -> PathBuf {
         let written: i64 = fs::read_to_string(self.dir.join("time")).unwrap().trim().parse().unwrap();
         let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
-        shifted_clock(dir, written + AGE_S - now)
+        preload::shifted_clock(dir, written + AGE_S - now).unwrap()
     }
 
     /// The backup of `us-central1`.
@@ -100,12 +98,13 @@ impl Fixture {
     /// Unpacks the cluster's directory unchanged.
     pub fn unpack(&self, to: &Path) {
         // Files get the current time (-m), because an old audit segment would be rotated.
-        run(Command::new("tar").arg("-xzmf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to));
+        run(Command::new("tar").arg("-xzmf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to)).unwrap();
     }
 
     /// Unpacks what the release's `pi-region generate` and `pi-region install` wrote.
     pub fn unpack_generated(&self, to: &Path) {
-        run(Command::new("tar").arg("-xzf").arg(self.dir.join("generated.tar.gz")).arg("-C").arg(to));
+        run(Command::new("tar").arg("-xzf").arg(self.dir.join("generated.tar.gz")).arg("-C").arg(to))
+            .unwrap();
     }
 
     /// Starts the nodes and the gateway. Kubelets would change the pods, so none is started.
@@ -120,13 +119,7 @@ impl Fixture {
 
 /// Runs a `pi-region` command with a node's port mapping, expects success, and returns its output.
 pub fn run_offline(node: &Process, args: &[&str]) -> String {
-    run(Command::new(node.program.as_ref().unwrap()).args(args))
-}
-
-fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    run(Command::new(node.program.as_ref().unwrap()).args(args)).unwrap()
 }
 
 /// Adapts an unpacked cluster to its directory and ports. No file of a data directory changes.
@@ -145,15 +138,15 @@ fn relocate(dir: &Path, base_port: u16) {
         None => String::new(),
     };
 
-    let ports = [format!("-DFROM={old_base_port}"), format!("-DTO={base_port}")];
-    let library = compile(dir, "ports", include_str!("../tests/e2e/released/ports.c"), &ports);
+    let library = preload::moved_ports(dir, old_base_port, base_port).unwrap();
     for process in &mut processes {
         // The recorded process id may belong to any process of this machine.
         process.pid = None;
         process.dir = dir.join(process.name());
         process.address = new_address(&process.address);
         process.raft_address = new_address(&process.raft_address);
-        process.program = Some(write_wrapper(dir, process.role, &library));
+        let program = bin_dir().unwrap().join(process.role.program());
+        process.program = Some(preload::wrapper(&library, &program, "").unwrap());
         replace_in(&process.config(), &old_dir, &new_dir);
     }
 
@@ -175,43 +168,4 @@ fn replace_in(file: &Path, old: &str, new: &str) {
     let text = fs::read_to_string(file).unwrap();
     assert!(text.contains(old), "{} does not contain {old}", file.display());
     fs::write(file, text.replace(old, new)).unwrap();
-}
-
-/// Compiles `code` into a library in `dir`, and returns its path.
-fn compile(dir: &Path, name: &str, code: &str, definitions: &[String]) -> PathBuf {
-    let source = dir.join(format!("{name}.c"));
-    let library = source.with_extension("so");
-    fs::write(&source, code).unwrap();
-
-    let build = |compiler: &str, output: &Path| {
-        let mut compiler = Command::new(compiler);
-        run(compiler.args(["-shared", "-fPIC"]).args(definitions).arg("-o").arg(output).arg(&source));
-    };
-    build("cc", &library);
-    if let Ok(compiler) = std::env::var(CROSS_COMPILER) {
-        build(&compiler, &source.with_extension("cross.so"));
-    }
-    library
-}
-
-/// Writes a script that runs a role's program with `library` preloaded, and returns its path.
-fn write_wrapper(dir: &Path, role: Role, library: &Path) -> PathBuf {
-    let wrapper = dir.join(role.program());
-    let program = bin_dir().unwrap().join(role.program());
-    let script = format!(
-        "#!/bin/sh\nLD_PRELOAD='{}':$LD_PRELOAD exec '{}' \"$@\"\n",
-        library.display(),
-        program.display()
-    );
-
-    // A child process writes the script. If this process held it open while another test forks,
-    // executing it would fail with ETXTBSY.
-    run(Command::new("sh").args(["-c", r#"printf %s "$1" >"$2""#, "sh", &script]).arg(&wrapper));
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o700)).unwrap();
-    wrapper
-}
-
-/// Writes a library for `LD_PRELOAD` into `dir`, which moves the clock. Returns its path.
-pub fn shifted_clock(dir: &Path, seconds: i64) -> PathBuf {
-    compile(dir, "clock", include_str!("../tests/e2e/released/clock.c"), &[format!("-DSHIFT={seconds}")])
 }

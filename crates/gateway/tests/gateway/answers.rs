@@ -11,26 +11,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
-use pi_gateway::Server;
 use pi_proto::frame;
 use pi_proto::raft::v1 as raft;
 use pi_proto::reason;
-use pi_proto::regions::v1::ListRegionsRequest;
-use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{
     CreateRequest, CreateResponse, GetRequest, ListRequest, ListResponse, Secret, WatchRequest, WatchResponse,
 };
 use pi_proto::status::{decode, status};
-use pi_runtime::shutdown::Shutdown;
+use pi_test_support::ignore_pauses;
 use pi_types::limits::LIST_PAGE_BYTES_MAX;
 use prost::Message as _;
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::pauses::ignore_pauses;
-use crate::support;
+use crate::support::{self, Gateway};
 
 const GET_MEMBERS: &str = "/pi.raft.v1.Routing/GetMembers";
 
@@ -205,19 +201,9 @@ async fn gateway_and_address(
 ) -> (SocketAddr, SecretsClient<Channel>) {
     let regions = [("eu", nodes.iter().map(|node| node.address).collect())];
     let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 60000", &regions, settings);
-    let server = Server::bind(config).await.unwrap();
-    let address = server.local_address();
-    tokio::spawn(server.run(Shutdown::new()));
-    let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
-    let mut regions = RegionsClient::new(channel.clone());
-    for _ in 0..3_000 {
-        let known = regions.list_regions(ListRegionsRequest {}).await.unwrap().into_inner();
-        if known.regions.iter().all(|region| region.available) {
-            return (address, SecretsClient::new(channel));
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("no leader found");
+    let gateway = Gateway::serve(config).await;
+    gateway.until_available("eu").await;
+    (gateway.address, SecretsClient::new(gateway.channel().await))
 }
 
 fn create() -> CreateRequest {

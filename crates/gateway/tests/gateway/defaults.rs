@@ -4,41 +4,55 @@ use pi_gateway::config::Limits;
 use pi_proto::reason;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, WatchRequest};
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::until;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::fake::{Act, Fake};
-use crate::floods::with_token;
-use crate::following::until;
-use crate::routing::{Gateway, assert_refused, create};
+use crate::support::{Gateway, assert_refused, create, with_token};
 
 /// No request ends during a test.
-pub(crate) const NO_TIMEOUTS: [(&str, &str); 3] = [
+const NO_TIMEOUTS: [(&str, &str); 3] = [
     ("limits.deadline_default_ms", "600000"),
     ("limits.deadline_max_ms", "600000"),
     ("nodes.silent_after_ms", "60000"),
 ];
 
-/// Checks that exactly `limit` requests can be open at a node that answers with `act`. `send` gets
-/// a new token for each, and returns only if the request fails.
+/// Sends requests until `count` are open at `node`, which answers with `act`. `send` gets a new
+/// token for each, and returns only if the request fails.
+async fn open_requests<F>(
+    gateway: &Gateway,
+    node: &Fake,
+    count: usize,
+    act: Act,
+    send: impl Fn(SecretsClient<Channel>, String) -> F,
+) -> JoinSet<Status>
+where
+    F: Future<Output = Status> + Send + 'static,
+{
+    node.script(std::iter::repeat_n(act, count));
+
+    // Each connection stays within its share.
+    let mut open = JoinSet::new();
+    while open.len() < count {
+        let raw = gateway.raw().await;
+        for _ in 0..((count - open.len()) / 4).clamp(1, 128) {
+            open.spawn(send(raw.clone(), open.len().to_string()));
+        }
+        until("the requests reach the node", async || node.seen().len() == open.len()).await;
+    }
+    open
+}
+
+/// Checks that exactly `limit` requests can be open at a node, as [`open_requests`] sends them.
 async fn assert_limit<F>(limit: usize, act: Act, send: impl Fn(SecretsClient<Channel>, String) -> F)
 where
     F: Future<Output = Status> + Send + 'static,
 {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &NO_TIMEOUTS).await;
-    node.script(std::iter::repeat_n(act, limit));
-
-    // Each connection stays within its share.
-    let mut open = JoinSet::new();
-    while open.len() < limit {
-        let raw = gateway.raw().await;
-        for _ in 0..((limit - open.len()) / 4).clamp(1, 128) {
-            open.spawn(send(raw.clone(), open.len().to_string()));
-        }
-        until("the requests reach the node", async || node.seen().len() == open.len()).await;
-    }
+    let mut open = open_requests(&gateway, &node, limit, act, &send).await;
 
     let refusal = send(gateway.raw().await, "last".to_owned()).await;
     assert_refused(&refusal, Code::Unavailable, reason::OVERLOADED);
@@ -71,4 +85,30 @@ async fn a_region_takes_its_default_number_of_streams() {
         },
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_gateway_takes_its_default_number_of_requests() {
+    let Limits { requests_max, requests_per_region_max: per_region, .. } = Limits::default();
+    let mut nodes = Vec::new();
+    for region in ["idle", "eu", "us", "asia", "africa"] {
+        nodes.push(Fake::start(1, region).await);
+    }
+    let regions: Vec<_> = nodes.iter().map(|node| (node.region.as_str(), vec![node.address])).collect();
+    let gateway = Gateway::start(&regions, &NO_TIMEOUTS).await;
+
+    let mut open = Vec::new();
+    for node in &nodes[1..] {
+        gateway.until_available(&node.region).await;
+        let send = |mut raw: SecretsClient<Channel>, token: String| {
+            let request = with_token(create(&node.region, "a"), &token);
+            async move { raw.create(request).await.unwrap_err() }
+        };
+        open.push(open_requests(&gateway, node, per_region, Act::Hang, send).await);
+    }
+    assert_eq!(open.iter().map(JoinSet::len).sum::<usize>(), requests_max);
+
+    let refusal = gateway.raw().await.create(with_token(create("idle", "a"), "last")).await.unwrap_err();
+    assert_refused(&refusal, Code::Unavailable, reason::OVERLOADED);
+    assert!(open.iter_mut().all(|region| region.try_join_next().is_none()));
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use pi_proto::reason;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, GetRequest};
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::{HANG_GUARD, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-use crate::fake::{Act, Fake};
-use crate::following::until;
-use crate::routing::{Gateway, HANG_GUARD, LONG_DEADLINE, assert_refused, create};
+use crate::support::{Gateway, LONG_DEADLINE, assert_refused, create, with_token};
 
 /// A gateway that allows 12 requests for its region and 2 for a token, and holds 6 of a flood.
 struct Flood {
@@ -43,17 +43,9 @@ impl Flood {
             let answer = timeout(HANG_GUARD, pending.join_next()).await.unwrap().unwrap().unwrap();
             assert_refused(&answer.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
         }
-        while node.seen().len() < at_node {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until("the requests reach the node", async || node.seen().len() >= at_node).await;
         Self { node, gateway, raw, pending }
     }
-}
-
-pub(crate) fn with_token<T>(message: T, token: &str) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("authorization", token.parse().unwrap());
-    request
 }
 
 #[tokio::test]

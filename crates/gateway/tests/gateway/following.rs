@@ -4,32 +4,17 @@ use std::time::Duration;
 
 use pi_proto::problem::Kind;
 use pi_proto::reason;
-use pi_proto::secrets::v1::{GetRequest, WatchRequest};
+use pi_proto::secrets::v1::WatchRequest;
 use pi_proto::status::decode;
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::{HANG_GUARD, ignore_pauses, until};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::fake::{Act, Fake};
-use crate::pauses::ignore_pauses;
-use crate::routing::{Gateway, HANG_GUARD, LONG_DEADLINE, assert_refused, create, three};
-
-pub(crate) const QUICK_SILENCE: (&str, &str) = ("nodes.silent_after_ms", "100");
-
-pub(crate) fn get() -> GetRequest {
-    GetRequest { region: "eu".to_owned(), ..GetRequest::default() }
-}
-
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(HANG_GUARD, waiting).await.expect(what);
-}
+use crate::support::{Gateway, LONG_DEADLINE, QUICK_SILENCE, assert_refused, create, get, three};
 
 #[tokio::test]
 async fn a_region_whose_answers_take_700_ms_is_served() {

@@ -2,14 +2,9 @@
 
 mod answers;
 mod defaults;
-#[path = "../../../client/tests/support/fake.rs"]
-mod fake;
 mod floods;
 mod following;
-#[path = "../../../client/tests/support/pauses.rs"]
-mod pauses;
 mod reloading;
 mod routing;
 mod support;
 mod tls;
-mod total;

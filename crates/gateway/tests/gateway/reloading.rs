@@ -1,8 +1,9 @@
 //! Tests that a reload finds a region wherever a restart would, and does not lose a working one.
 
-use crate::fake::Fake;
-use crate::following::{QUICK_SILENCE, get, until};
-use crate::routing::Gateway;
+use pi_test_support::node::Fake;
+use pi_test_support::until;
+
+use crate::support::{Gateway, QUICK_SILENCE, get};
 
 /// The only member of a group.
 async fn leader(id: u64, group: u8) -> Fake {

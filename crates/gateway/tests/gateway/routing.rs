@@ -1,15 +1,8 @@
 //! Tests the gateway with real clients, and fake nodes that fail on demand.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::fake::{Act, Fake, dead_address};
-use crate::pauses::ignore_pauses;
-use crate::support;
-use pi_auth::Token;
-use pi_client::{CallOptions, Client, Error};
-use pi_gateway::Server;
-use pi_gateway::config::Config;
+use pi_client::{CallOptions, Error};
 use pi_proto::raw::Raw;
 use pi_proto::reason;
 use pi_proto::regions::v1::ListRegionsRequest;
@@ -17,7 +10,9 @@ use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, GetRequest, WatchRequest};
 use pi_proto::status::decode;
-use pi_runtime::shutdown::Shutdown;
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::proxy::closed_address;
+use pi_test_support::{HANG_GUARD, ignore_pauses};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
@@ -26,103 +21,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-pub(crate) const HANG_GUARD: Duration = Duration::from_secs(30);
-// These exceed `HANG_GUARD`, so a request that ends within the guard did not wait for them.
-pub(crate) const LONG_DEADLINE: (&str, &str) = ("limits.deadline_default_ms", "60000");
+use crate::support::{Gateway, LONG_DEADLINE, assert_refused, create, reason_of, three};
+
+/// Exceeds `HANG_GUARD`, so a request that ends within the guard did not wait for it.
 const LONG_RETRIES: (&str, &str) = ("nodes.unavailable_after_ms", "60000");
-
-pub(crate) struct Gateway {
-    address: SocketAddr,
-    shutdown: Shutdown,
-    running: tokio::task::JoinHandle<anyhow::Result<()>>,
-    set_regions: Box<dyn Fn(&Config) + Send>,
-}
-
-impl Gateway {
-    pub(crate) async fn start(regions: &[(&str, Vec<SocketAddr>)], settings: &[(&str, &str)]) -> Gateway {
-        let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 200", regions, settings);
-        let server = Server::bind(config).await.unwrap();
-        let (address, shutdown) = (server.local_address(), Shutdown::new());
-        let set_regions = Box::new(server.region_setter());
-        let running = tokio::spawn(server.run(shutdown.clone()));
-        Gateway { address, shutdown, running, set_regions }
-    }
-
-    /// Reloads a configuration in which the region `eu` has these seeds.
-    pub(crate) fn reload(&self, seeds: &[&Fake]) {
-        let regions = [("eu", seeds.iter().map(|node| node.address).collect())];
-        (self.set_regions)(&support::config("insecure_plaintext = true", &regions, &[]));
-    }
-
-    /// Starts a gateway for one region and waits until it has found the leader.
-    pub(crate) async fn for_nodes(nodes: &[&Fake]) -> Gateway {
-        Gateway::with(nodes, &[]).await
-    }
-
-    pub(crate) async fn with(nodes: &[&Fake], settings: &[(&str, &str)]) -> Gateway {
-        let seeds = nodes.iter().map(|node| node.address).collect();
-        let gateway = Gateway::start(&[("eu", seeds)], settings).await;
-        gateway.until_available("eu").await;
-        gateway
-    }
-
-    /// Connects from the given loopback address.
-    async fn channel_from(&self, address: &str) -> Channel {
-        let endpoint = Channel::from_shared(format!("http://{}", self.address)).unwrap();
-        endpoint.local_address(Some(address.parse().unwrap())).connect().await.unwrap()
-    }
-
-    pub(crate) async fn channel(&self) -> Channel {
-        Channel::from_shared(format!("http://{}", self.address)).unwrap().connect().await.unwrap()
-    }
-
-    /// A client that does not retry.
-    pub(crate) async fn raw(&self) -> SecretsClient<Channel> {
-        SecretsClient::new(self.channel().await).max_encoding_message_size(usize::MAX)
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        Client::builder()
-            .endpoints(vec![self.address.to_string()])
-            .token(Token::new("insecure:acme".to_owned()).unwrap())
-            .region("eu".parse().unwrap())
-            .insecure_plaintext()
-            .connect_lazy()
-            .unwrap()
-    }
-
-    pub(crate) async fn until_available(&self, region: &str) {
-        for _ in 0..3_000 {
-            let regions = self.client().list_regions(CallOptions::default()).await.unwrap();
-            if regions.iter().any(|known| known.name == region && known.available) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("no leader of {region} found");
-    }
-}
-
-pub(crate) fn create(region: &str, name: &str) -> CreateRequest {
-    CreateRequest { region: region.to_owned(), name: name.to_owned(), ..CreateRequest::default() }
-}
-
-fn reason_of(status: &Status) -> Option<String> {
-    decode(status).reason
-}
-
-#[track_caller]
-pub(crate) fn assert_refused(status: &Status, code: Code, reason: &str) {
-    assert_eq!((status.code(), reason_of(status).as_deref()), (code, Some(reason)), "{status}");
-}
-
-/// Three nodes of one region, the first leads.
-pub(crate) async fn three(region: &str) -> [Fake; 3] {
-    let nodes = [Fake::start(1, region).await, Fake::start(2, region).await, Fake::start(3, region).await];
-    let all: Vec<&Fake> = nodes.iter().collect();
-    nodes.iter().for_each(|node| node.lead(&all, 1));
-    nodes
-}
 
 #[tokio::test]
 async fn a_request_goes_to_the_leader_of_the_region_that_it_names() {
@@ -261,7 +163,7 @@ async fn a_nodes_refusal_passes_unchanged_and_is_not_repeated() {
 #[tokio::test]
 async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
     let us = Fake::start(1, "us").await;
-    let dead = vec![dead_address().await, dead_address().await, dead_address().await];
+    let dead = vec![closed_address(), closed_address(), closed_address()];
     // The test sends a burst of 250 requests without a credential from one address.
     let unlimited = ("limits.public_per_address_per_s", "0");
     let regions = [("eu", dead), ("us", vec![us.address])];
@@ -295,8 +197,7 @@ async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
 #[tokio::test]
 async fn a_region_is_served_without_any_wait_while_others_are_dead_or_hang() {
     let (us, hung) = (Fake::start(1, "us").await, Fake::start(1, "hung").await);
-    let regions =
-        [("us", vec![us.address]), ("hung", vec![hung.address]), ("dead", vec![dead_address().await])];
+    let regions = [("us", vec![us.address]), ("hung", vec![hung.address]), ("dead", vec![closed_address()])];
     let gateway = Gateway::start(&regions, &[("limits.public_per_address_per_s", "0")]).await;
     gateway.until_available("hung").await;
     let mut raw = gateway.raw().await;
@@ -428,7 +329,7 @@ async fn oversized_requests_are_refused_before_they_reach_a_node() {
 #[tokio::test]
 async fn an_unknown_or_missing_region_is_refused_with_the_known_ones() {
     let gateway =
-        Gateway::start(&[("eu", vec![dead_address().await]), ("us", vec![dead_address().await])], &[]).await;
+        Gateway::start(&[("eu", vec![closed_address()]), ("us", vec![closed_address()])], &[]).await;
     let mut raw = gateway.raw().await;
     let error = raw.create(create("mars", "a")).await.unwrap_err();
     assert_refused(&error, Code::InvalidArgument, reason::UNKNOWN_REGION);
@@ -534,8 +435,7 @@ async fn too_many_streams_are_shed() {
 #[tokio::test]
 async fn list_regions_reports_availability_without_a_credential() {
     let node = Fake::start(1, "eu").await;
-    let gateway =
-        Gateway::start(&[("us", vec![dead_address().await]), ("eu", vec![node.address])], &[]).await;
+    let gateway = Gateway::start(&[("us", vec![closed_address()]), ("eu", vec![node.address])], &[]).await;
     gateway.until_available("eu").await;
     let mut regions = RegionsClient::new(gateway.channel().await);
     let answer = regions.list_regions(ListRegionsRequest {}).await.unwrap().into_inner();
@@ -574,7 +474,7 @@ async fn shutdown_reports_not_serving_ends_streams_and_drains_requests() {
 
 #[tokio::test]
 async fn reflection_describes_the_details_of_errors() {
-    let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &[]).await;
     // ServerReflectionRequest{file_containing_symbol: "google.rpc.ErrorInfo"}.
     let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
     let answer = call_raw(gateway.channel().await, path, b"\x22\x14google.rpc.ErrorInfo".to_vec()).await;
@@ -585,7 +485,7 @@ async fn reflection_describes_the_details_of_errors() {
 async fn reflection_can_be_turned_off() {
     for (setting, expected) in [("on", true), ("off", false)] {
         let settings = [("reflection", setting)];
-        let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &settings).await;
+        let gateway = Gateway::start(&[("eu", vec![closed_address()])], &settings).await;
         // ServerReflectionRequest{list_services: ""}.
         let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
         let answer = call_raw(gateway.channel().await, path, b"\x3a\x00".to_vec()).await;
@@ -598,7 +498,7 @@ async fn reflection_can_be_turned_off() {
 
 #[tokio::test]
 async fn the_clients_error_for_a_dead_region_says_that_nothing_changed() {
-    let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &[]).await;
     // A client that retries until its deadline may miss the last answer: an unknown outcome.
     let client = gateway.client().without_waiting_for_regions();
     let options = CallOptions { deadline: Some(HANG_GUARD), ..CallOptions::default() };
@@ -702,7 +602,7 @@ async fn only_unauthenticated_work_is_rate_limited_per_address() {
 #[tokio::test]
 async fn connections_are_limited_per_address() {
     let settings = [("limits.connections_per_address_max", "2")];
-    let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &settings).await;
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &settings).await;
     let call = async |address: &str| {
         let endpoint = Channel::from_shared(format!("http://{}", gateway.address)).unwrap();
         let endpoint = endpoint.local_address(Some(address.parse().unwrap()));
@@ -730,7 +630,7 @@ async fn connections_are_limited_per_address() {
 
 #[tokio::test]
 async fn streams_of_health_are_bounded_for_each_address() {
-    let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &[]).await;
     let mut health = HealthClient::new(gateway.channel_from("127.0.0.2").await);
     let mut open = Vec::new();
     let error = loop {

@@ -189,44 +189,19 @@ async fn outbound(ca: Option<Vec<u8>>, connect_timeout: Duration, proxies: Rules
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use rustls::ServerConfig;
-    use rustls::pki_types::PrivateKeyDer;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::{TcpListener, TcpSocket, TcpStream};
-    use tokio_rustls::TlsAcceptor;
+    use pi_test_support::certificates::Identity;
+    use pi_test_support::http::{Answer, Server};
+    use pi_test_support::proxy::closed_address;
 
     use super::*;
 
-    /// Starts a server that sends this response. Its certificate is self-signed and has the CA
-    /// flag, like one from `openssl req -x509`. Returns the address and the certificate.
-    async fn server(name: &str, response: &'static str) -> (String, Vec<u8>) {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let certificate = params.self_signed(&key).unwrap();
-
-        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        let config = ServerConfig::builder().with_no_client_auth();
-        let config = config.with_single_cert(vec![certificate.der().clone()], key).unwrap();
-        let acceptor = TlsAcceptor::from(Arc::new(config));
-
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let Ok(mut stream) = acceptor.accept(stream).await else { continue };
-                _ = stream.read(&mut [0; 4096]).await;
-                _ = stream.write_all(response.as_bytes()).await;
-                _ = stream.shutdown().await;
-            }
-        });
-        (address, certificate.pem().into_bytes())
+    /// Starts a server that sends this answer. Its certificate is self-signed and has the CA flag.
+    /// Returns the address and the certificate.
+    async fn server(name: &str, answer: Answer) -> (String, Vec<u8>) {
+        let identity = Identity::new(name, true);
+        let server = Server::start_with(Some(&identity), move |_, _| answer.clone()).await;
+        (server.address, identity.pem().into_bytes())
     }
-
-    const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
 
     async fn fetch(server: &str, ca: &[u8], variables: &[(&str, &str)]) -> Result<Vec<u8>, Error> {
         let url = format!("https://{server}/canary?canary").parse().unwrap();
@@ -238,8 +213,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_self_signed_certificate_is_trusted_only_if_it_is_listed_and_has_the_servers_name() {
-        let (address, own) = server("127.0.0.1", OK).await;
-        let (misnamed, other) = server("other.test", OK).await;
+        let (address, own) = server("127.0.0.1", Answer::body("{}")).await;
+        let (misnamed, other) = server("other.test", Answer::body("{}")).await;
         assert_eq!(fetch(&address, &own, &[]).await.unwrap(), b"{}");
 
         let unlisted = fetch(&address, &other, &[]).await.unwrap_err();
@@ -253,19 +228,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_names_the_server_and_the_proxy_but_no_path_or_password() {
-        let busy = "HTTP/1.1 429 X\r\nretry-after: 3\r\ncontent-length: 0\r\n\r\n";
+        let busy = Answer::status(429).with("retry-after", "3");
         let (address, ca) = server("issuer.test", busy).await;
 
-        // The proxy opens one tunnel to the server, whatever name the request has.
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = listener.local_addr().unwrap();
-        tokio::spawn(async move {
-            let (mut client, _) = listener.accept().await.unwrap();
-            _ = client.read(&mut [0; 4096]).await;
-            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
-            let mut server = TcpStream::connect(address).await.unwrap();
-            _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-        });
+        let proxy = Server::start(move |_, _| Answer::tunnel(&address)).await.address;
         let error = fetch("issuer.test", &ca, &[("HTTPS_PROXY", &format!("bob:canary@{proxy}"))]).await;
         let error = error.unwrap_err();
         assert_eq!(error.fault, Fault::Status { code: 429, retry_after: Some(Duration::from_secs(3)) });
@@ -276,10 +242,7 @@ mod tests {
             )
         );
 
-        // A socket that does not listen refuses connections.
-        let closed = TcpSocket::new_v4().unwrap();
-        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let closed = closed.local_addr().unwrap();
+        let closed = closed_address();
         for (scheme, cause) in [("http", "the proxy refused"), ("socks5", "SOCKS")] {
             let proxy = format!("{scheme}://bob:canary@{closed}");
             let error = fetch("issuer.test", &ca, &[("https_proxy", &proxy)]).await.unwrap_err().to_string();

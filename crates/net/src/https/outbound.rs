@@ -207,23 +207,13 @@ pub(super) fn choose<'a>(proxies: &'a Rules, url: &Url) -> Option<&'a Chosen> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
+    use pi_test_support::http::{Answer, Server};
+    use pi_test_support::proxy::closed_address;
 
     use super::*;
 
-    /// Answers one request with this status. The thread returns the request in lower case.
-    fn server(status: u16) -> (String, std::thread::JoinHandle<String>) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let served = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut request = [0; 4096];
-            let length = stream.read(&mut request).unwrap();
-            write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
-            String::from_utf8_lossy(&request[..length]).to_lowercase()
-        });
-        (address, served)
+    async fn server(status: u16) -> Server {
+        Server::start(move |_, _| Answer::status(status)).await
     }
 
     fn policy(proxies: Rules) -> Policy<'static> {
@@ -236,21 +226,21 @@ mod tests {
         Outbound::new(&policy(proxies)).unwrap()
     }
 
-    /// `bob:hunter/2` as a request in lower case has it.
-    const LOGIN: &str = "proxy-authorization: basic ym9iomh1bnrlci8y";
+    /// The header `proxy-authorization` for `bob:hunter/2`.
+    const LOGIN: &str = "Basic Ym9iOmh1bnRlci8y";
 
     #[tokio::test]
     async fn loopback_bypasses_the_proxy() {
-        let ((proxy, proxied), (registry, direct)) = (server(200), server(200));
-        let client = behind("http_proxy", &format!("bob:hunter%2F2@{proxy}")).clients.client;
-        client.get(format!("http://{registry}/direct")).send().await.unwrap();
-        let direct = direct.join().unwrap();
-        assert!(direct.starts_with("get /direct ") && !direct.contains(LOGIN), "{direct}");
+        let (proxy, registry) = (server(200).await, server(200).await);
+        let client = behind("http_proxy", &format!("bob:hunter%2F2@{}", proxy.address)).clients.client;
+        client.get(format!("http://{}/direct", registry.address)).send().await.unwrap();
+        assert_eq!(registry.seen(), ["GET /direct"]);
+        assert_eq!(registry.requests()[0].header("proxy-authorization"), "");
 
         // Only the proxy would look this name up.
         client.get("http://registry.test/proxied").send().await.unwrap();
-        let proxied = proxied.join().unwrap();
-        assert!(proxied.starts_with("get http://registry.test/proxied ") && proxied.contains(LOGIN));
+        assert_eq!(proxy.seen(), ["GET http://registry.test/proxied"]);
+        assert_eq!(proxy.requests()[0].header("proxy-authorization"), LOGIN);
     }
 
     fn get(url: &str) -> Request {
@@ -259,32 +249,30 @@ mod tests {
 
     #[tokio::test]
     async fn all_proxy_reaches_a_registry() {
-        let (proxy, proxied) = server(200);
-        let response = behind("ALL_PROXY", &proxy).execute(get("http://registry.test/v2/")).await.unwrap();
+        let proxy = server(200).await;
+        let response =
+            behind("ALL_PROXY", &proxy.address).execute(get("http://registry.test/v2/")).await.unwrap();
 
         assert_eq!(response.status(), 200);
-        assert!(proxied.join().unwrap().starts_with("get http://registry.test/v2/ "));
+        assert_eq!(proxy.seen(), ["GET http://registry.test/v2/"]);
     }
 
     #[tokio::test]
     async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
-        // A socket that does not listen refuses outbound. One that only listens never answers.
-        let refusing = tokio::net::TcpSocket::new_v4().unwrap();
-        refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let [refusing_at, silent_at] =
-            [refusing.local_addr(), silent.local_addr()].map(|it| it.unwrap().to_string());
+        // A socket that only listens never answers.
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let silent_at = silent.local_addr().unwrap().to_string();
 
-        for proxy in [refusing_at, silent_at, server(502).0] {
-            let (registry, direct) = server(200);
+        for proxy in [closed_address().to_string(), silent_at, server(502).await.address] {
+            let registry = server(200).await;
             let mut outbound = behind("ALL_PROXY", &proxy);
             let resolving = policy(Rules::default())
                 .client(Rules::default())
-                .resolve("registry.test", registry.parse().unwrap());
+                .resolve("registry.test", registry.address.parse().unwrap());
             outbound.direct.as_mut().unwrap().client = resolving.build().unwrap();
 
             assert_eq!(outbound.execute(get("http://registry.test/v2/")).await.unwrap().status(), 200);
-            assert!(direct.join().unwrap().starts_with("get /v2/ "));
+            assert_eq!(registry.seen(), ["GET /v2/"]);
 
             // A proxy that is named for the scheme is never bypassed.
             assert!(behind("HTTP_PROXY", &proxy).direct.is_none());

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use pi_auth::pki::{self, Ca, Issued, Validity};
+use pi_auth::pki::{self, Issued, Validity};
 use pi_auth::tls::{self, ClientAuth, Expected, Material, Paths};
 use pi_runtime::files;
+use pi_test_support::certificates::Authority;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -38,41 +39,37 @@ fn day() -> Validity {
 
 /// An authority, and the files of a node's monitoring listener.
 struct Site {
-    dir: tempfile::TempDir,
-    ca: Ca,
+    authority: Authority,
     config: Config,
 }
 
 impl Site {
     fn new(cluster: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
+        let authority = Authority::of(cluster);
         let [certificate, key, trusted, token_file] =
-            ["node.crt", "node.key", "ca.crt", "token"].map(|name| Some(dir.path().join(name)));
+            ["node.crt", "node.key", "ca.crt", "token"].map(|name| Some(authority.dir().join(name)));
         let config = Config { certificate, key, ca: trusted, token_file, insecure_plaintext: false };
-        let site = Self { dir, ca, config };
-        site.peer("region/us/node/1").write(site.dir.path(), "node").unwrap();
+        let site = Self { authority, config };
+        site.peer("region/us/node/1").write(site.authority.dir(), "node").unwrap();
         site.put("token", TOKEN);
         site
     }
 
     fn peer(&self, path: &str) -> Issued {
-        let identity = format!("pi://{}/{path}", self.ca.cluster()).parse().unwrap();
-        pki::issue(&self.ca, &identity, &[pki::MONITOR_NAME.to_owned()], day()).unwrap()
+        let uri = format!("pi://{}/{path}", self.authority.ca.cluster());
+        self.authority.issue(&uri, &[pki::MONITOR_NAME], day())
     }
 
     fn scraper(&self) -> Issued {
-        pki::issue_scraper(&self.ca, "prometheus", day()).unwrap()
+        pki::issue_scraper(&self.authority.ca, "prometheus", day()).unwrap()
     }
 
     fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.dir.path().join(name)).unwrap()
+        std::fs::read_to_string(self.authority.dir().join(name)).unwrap()
     }
 
     fn put(&self, name: &str, text: &str) {
-        let next = self.dir.path().join("next");
-        files::create_private(&next, text.as_bytes()).unwrap();
-        std::fs::rename(next, self.dir.path().join(name)).unwrap();
+        files::replace(&self.authority.dir().join(name), text.as_bytes(), &|_| Ok(())).unwrap();
     }
 
     async fn bind(&self) -> io::Result<Option<Listener>> {
@@ -177,9 +174,9 @@ async fn only_a_valid_scraper_certificate_of_the_cluster_is_accepted() {
     for (what, certificate) in [
         ("another authority", Site::new("prod").scraper()),
         ("another cluster", neighbour.scraper()),
-        ("expired", pki::issue_scraper(&site.ca, "old", past).unwrap()),
+        ("expired", pki::issue_scraper(&site.authority.ca, "old", past).unwrap()),
         ("a gateway", site.peer("gateway/scraper")),
-        ("a listener", pki::issue_monitor(&site.ca, "m1", &[], day()).unwrap()),
+        ("a listener", pki::issue_monitor(&site.authority.ca, "m1", &[], day()).unwrap()),
     ] {
         assert_eq!(get(&site.client(Some(&certificate)), at, "/metrics", "").await, None, "{what}");
     }
@@ -192,11 +189,12 @@ async fn only_a_valid_scraper_certificate_of_the_cluster_is_accepted() {
 #[tokio::test]
 async fn peer_listeners_refuse_monitoring_certificates() {
     let site = Site::new("prod");
-    let [ca, certificate, key] = ["ca.crt", "node.crt", "node.key"].map(|name| site.dir.path().join(name));
+    let [ca, certificate, key] =
+        ["ca.crt", "node.crt", "node.key"].map(|name| site.authority.dir().join(name));
     let material = Material::load(Paths::peer(&ca, &certificate, &key)).unwrap();
     let (cluster, region) = ("prod".parse().unwrap(), "us".parse().unwrap());
     let (gateways, nodes) = (Expected::gateway(&cluster), Expected::node_of(&cluster, &region));
-    let monitor = || pki::issue_monitor(&site.ca, "m1", &[], day()).unwrap();
+    let monitor = || pki::issue_monitor(&site.authority.ca, "m1", &[], day()).unwrap();
     for (peers, certificate, expected) in [
         (&gateways, site.peer("gateway/gw"), true),
         (&gateways, site.scraper(), false),

@@ -19,8 +19,6 @@ mod machines;
 mod malformed;
 mod members;
 mod node;
-#[path = "../../../client/tests/support/pauses.rs"]
-mod pauses;
 mod pods;
 mod readers;
 mod refusals;

@@ -7,10 +7,10 @@ use futures::stream::{StreamExt as _, select_all};
 use pi_node::config::Limits;
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{WatchRequest, WatchResponse};
+use pi_test_support::ignore_pauses;
 use tonic::{Code, Streaming};
 
 use crate::harness::*;
-use crate::pauses::ignore_pauses;
 
 /// The kind and secret name of the next event.
 async fn event(stream: &mut Streaming<WatchResponse>) -> (Kind, String) {

@@ -1,7 +1,6 @@
 //! A Raft group in one process, with in-memory stores and a network that tests can partition.
 
 pub mod net;
-pub mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +9,14 @@ use std::time::{Duration, SystemTime};
 
 use pi_raft::{Member, NodeId, Options, Replica, Threads, Timing};
 use pi_state::{Caller, Command, CommandKind, NewCredential, Response, SealedPayload, WrappedSeed};
+use pi_storage::memory::MemoryStore;
 use pi_types::credential::{AccessKeyId, Grant, PublicKey};
 use pi_types::{RequestId, SeedId, TenantId, Uid};
 use tokio::time::Instant;
 
 use net::Router;
-use store::TestStore;
+
+pub type TestStore = pi_test_support::store::TestStore<MemoryStore>;
 
 /// Long enough for any step on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,6 +16,7 @@ use pi_raft::store::{LogRecord, Store as _};
 use pi_raft::types::{Entry, EntryPayload, LogId};
 use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads, Timing};
 use pi_state::{Outcome, Read, Reject, query};
+use pi_test_support::store::HANGS;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
@@ -92,7 +93,7 @@ async fn concurrent_writes_share_log_writes_and_state_commits() {
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     for store in cluster.stores.values() {
-        store.sync_ms.store(5, Ordering::SeqCst);
+        store.set_sync_time(Duration::from_millis(5));
     }
     let store = &cluster.stores[&leader];
     let before = (store.appends.load(Ordering::SeqCst), store.commits.load(Ordering::SeqCst));
@@ -152,11 +153,11 @@ async fn a_committed_entry_does_not_count_as_waiting_until_the_next_heartbeat() 
     let cluster = Cluster::formed(without_timeouts()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
 
-    cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
+    cluster.stores.values().for_each(|store| store.set_sync_time(HANGS));
     assert!(node.propose(create("acme", "one"), soon()).now_or_never().is_none());
     cluster.eventually("the entry waits", |_| !node.elections().commit_wait().is_zero()).await;
 
-    cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
+    cluster.stores.values().for_each(|store| store.set_sync_time(Duration::ZERO));
     cluster.eventually("no entry waits", |_| node.elections().commit_wait().is_zero()).await;
 }
 
@@ -444,7 +445,7 @@ async fn excess_and_expired_proposals_are_refused_as_overload() {
         ProposeError::Overloaded
     );
 
-    cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
+    cluster.stores.values().for_each(|store| store.set_sync_time(HANGS));
     // Each proposer polls once and gives up.
     let propose =
         |number| unconstrained(node.propose(create("acme", &format!("s{number}")), soon())).now_or_never();
@@ -453,7 +454,7 @@ async fn excess_and_expired_proposals_are_refused_as_overload() {
     assert_eq!(overloaded, 3);
     // Abandoned proposals still hold their permits.
     assert_eq!(node.propose(create("acme", "more"), soon()).await.unwrap_err(), ProposeError::Overloaded);
-    cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
+    cluster.stores.values().for_each(|store| store.set_sync_time(Duration::ZERO));
     let last = steady().proposals_max as u64;
     node.raft().wait(Some(10 * TIMEOUT)).applied_index_at_least(Some(last), "the proposals").await.unwrap();
     cluster.write(&create("acme", "later")).await;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::store::TestStore;
-use crate::common::{create, inline, members, soon};
+use crate::common::{TestStore, create, inline, members, soon};
 use futures::stream::{self, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};

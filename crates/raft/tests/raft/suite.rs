@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::common::store::TestStore;
+use crate::common::TestStore;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -15,6 +16,7 @@ use pi_raft::types::{EncodedCommand, Entry, EntryPayload, LogId, TypeConfig, Vot
 use pi_raft::{FatalSignal, Threads};
 use pi_storage::PurgeLimit;
 use pi_storage::memory::MemoryStore;
+use pi_test_support::store::HANGS;
 use pi_types::limits::APPEND_BYTES_MAX;
 
 struct Builder(Threads);
@@ -59,14 +61,14 @@ async fn append(log: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<()> 
 #[tokio::test]
 async fn appended_entries_are_readable_from_memory_before_the_sync() {
     let store = Arc::new(TestStore::default());
-    store.stalled.store(true, Ordering::SeqCst);
+    store.set_sync_time(HANGS);
     let (mut log, _) = open(&store);
     let mut reader = log.get_log_reader().await;
     let (sender, receiver) = TypeConfig::oneshot();
     log.append((0..10).map(|index| entry(1, index, 10)), IOFlushed::signal(sender)).await.unwrap();
     assert_eq!(store.entries.load(Ordering::SeqCst), 0, "nothing is durable yet");
     assert_eq!(reader.try_get_log_entries(3..20).await.unwrap().len(), 7);
-    store.stalled.store(false, Ordering::SeqCst);
+    store.set_sync_time(Duration::ZERO);
     receiver.await.unwrap().unwrap();
     assert_eq!(
         reader.try_get_log_entries(3..20).await.unwrap(),
@@ -78,7 +80,7 @@ async fn appended_entries_are_readable_from_memory_before_the_sync() {
 #[tokio::test]
 async fn entries_queued_during_a_sync_share_one_append() {
     let store = Arc::new(TestStore::default());
-    store.stalled.store(true, Ordering::SeqCst);
+    store.set_sync_time(HANGS);
     let (mut log, _) = open(&store);
     let mut waiting = Vec::new();
     for index in 0..100 {
@@ -86,7 +88,7 @@ async fn entries_queued_during_a_sync_share_one_append() {
         log.append([entry(1, index, 10)], IOFlushed::signal(sender)).await.unwrap();
         waiting.push(receiver);
     }
-    store.stalled.store(false, Ordering::SeqCst);
+    store.set_sync_time(Duration::ZERO);
     for receiver in waiting {
         receiver.await.unwrap().unwrap();
     }

@@ -247,6 +247,8 @@ pub(super) fn describe(error: &kube::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use pi_test_support::certificates::Identity;
+    use pi_test_support::http::{Answer, Server};
     use serde_json::json;
 
     use super::*;
@@ -269,38 +271,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_self_signed_certificate_in_the_kubeconfig_is_trusted_for_its_own_server_only() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let self_signed = || Identity::new("127.0.0.1", true);
+        let own = self_signed();
+        let address = Server::start_with(Some(&own), |_, request| Answer::body(&*request.text)).await.address;
 
-        // Like `openssl req -x509`, this sets the CA flag.
-        let self_signed = || {
-            let key = rcgen::KeyPair::generate().unwrap();
-            let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-            (params.self_signed(&key).unwrap(), key.serialize_der())
-        };
-        let (own, key) = self_signed();
-        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let tls = rustls::ServerConfig::builder().with_no_client_auth();
-        let tls = tls.with_single_cert(vec![own.der().clone()], key.try_into().unwrap()).unwrap();
-        let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(tls));
-
-        // The server answers each request with the request's own text.
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let Ok(mut stream) = acceptor.accept(stream).await else { continue };
-                let mut request = Vec::new();
-                while !request.ends_with(b"the body") {
-                    request.push(stream.read_u8().await.unwrap());
-                }
-                let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", request.len());
-                stream.write_all(&[head.as_bytes(), &request].concat()).await.unwrap();
-                _ = stream.shutdown().await;
-            }
-        });
-
-        let send = async |trusted: &rcgen::Certificate| {
+        let send = async |trusted: &Identity| {
             let file = tempfile::NamedTempFile::new().unwrap();
             let text = format!(
                 "{{current-context: a, contexts: [{{name: a, context: {{cluster: a, user: a}}}}], \
@@ -316,10 +291,11 @@ mod tests {
         };
 
         let request = send(&own).await.unwrap();
-        for expected in ["POST /base/api ", "authorization: Bearer t\r\n", "user-agent: pi-sync/"] {
+        for expected in ["POST /base/api ", "authorization: Bearer t\r\n", "user-agent: pi-sync/", "the body"]
+        {
             assert!(request.contains(expected), "{request}");
         }
-        let refused = describe(&send(&self_signed().0).await.unwrap_err());
+        let refused = describe(&send(&self_signed()).await.unwrap_err());
         assert!(refused.contains("certificate"), "{refused}");
     }
 
@@ -330,7 +306,7 @@ mod tests {
         let (path, program) = (directory.path().join("kubeconfig"), directory.path().join("login"));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("https://{}", listener.local_addr().unwrap());
-        let ca = rcgen::generate_simple_self_signed(["ca.invalid".to_owned()]).unwrap().cert.pem();
+        let ca = Identity::new("ca.invalid", false).pem();
         let cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(ca)});
 
         for (hint, advice) in [("Get the SDK", "Get the SDK"), ("", "Install it")] {

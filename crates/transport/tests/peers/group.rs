@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::pauses::ignore_pauses;
-use crate::support::{self, Group, State, eventually};
+use crate::support::{self, Group};
 use pi_raft::{Options, Timing};
+use pi_test_support::proxy::State;
+use pi_test_support::{ignore_pauses, until};
 
 /// No election timeout expires, however slow the machine is.
 fn steady() -> Options {
@@ -56,7 +57,7 @@ async fn a_follower_catches_up_by_snapshot_during_writes() {
         group.write(number, Some(behind)).await;
     }
     let leader = group.leader(Some(behind)).await;
-    eventually("a log purged beyond the follower", || status(leader).purged_index > before).await;
+    until("a log purged beyond the follower", async || status(leader).purged_index > before).await;
 
     group.isolate(behind, State::Open);
     for number in 400..600 {
@@ -124,7 +125,7 @@ async fn leadership_can_be_handed_over() {
     let old = group.leader(None).await;
     let new = if old == 3 { 2 } else { 3 };
     group.nodes[&old].replica.transfer_leader(new).await.unwrap();
-    eventually("the new leader", || group.nodes[&new].replica.status().unwrap().role.as_str() == "leader")
+    until("the new leader", async || group.nodes[&new].replica.status().unwrap().role.as_str() == "leader")
         .await;
     group.write(1, Some(old)).await;
     group.stop().await;

@@ -1,72 +1,26 @@
 //! Tests the operations service: its answers, its permission checks and its paths on the wire.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use pi_net::Security;
-use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_proto::secrets::v1::ListReadersResponse;
 use pi_proto::{reason, status};
 use pi_raft::{Options, Threads};
-use pi_transport::{IncomingData, Network, OperationsHandler, ReportedHead, SecretKey, StatusDetail};
+use pi_transport::{Network, OperationsHandler, ReportedHead, SecretKey, StatusDetail};
 use prost::Message;
 use tonic::Status;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use crate::support::calls::{channel, member, network, peer, raft, raw};
 use crate::support::{Group, Node, identity};
-use crate::wire::{channel, member, network, peer, raft, raw};
 
 /// Released nodes call and serve these under `/pi.raft.v1.Raft/`.
 const RELEASED: [&str; 5] = ["Identify", "GetStatus", "Drain", "Undrain", "ReportAuditHead"];
 const LIMIT: Duration = Duration::from_secs(20);
 const HEAD: ReportedHead = ReportedHead { node_id: 1, sequence: 7, hash: [9; 32] };
-
-#[derive(Default)]
-pub struct FakeHandler {
-    drained: AtomicBool,
-    disk_full: AtomicBool,
-    pub room_checked: AtomicBool,
-}
-
-impl OperationsHandler for FakeHandler {
-    fn status(&self, detail: StatusDetail) -> Result<StatusResponse, String> {
-        let (version, drained) = (format!("{detail:?}"), self.drained.load(Relaxed));
-        Ok(StatusResponse { node_id: 42, version, drained, ..StatusResponse::default() })
-    }
-
-    fn is_link_down(&self, _: u64) -> bool {
-        false
-    }
-
-    fn client_address(&self) -> String {
-        "127.0.0.1:1".to_owned()
-    }
-
-    fn clock_ms(&self) -> i64 {
-        1_234
-    }
-
-    fn drain(&self) {
-        self.drained.store(true, Relaxed);
-    }
-
-    fn undrain(&self) {
-        self.drained.store(false, Relaxed);
-    }
-
-    fn readers(&self, secret: &SecretKey) -> ListReadersResponse {
-        ListReadersResponse { uid: secret.name.to_string(), ..ListReadersResponse::default() }
-    }
-
-    fn has_room(&self, _: IncomingData) -> Result<(), String> {
-        self.room_checked.store(true, Relaxed);
-        if self.disk_full.load(Relaxed) { Err("0 bytes are free".to_owned()) } else { Ok(()) }
-    }
-}
 
 #[tokio::test]
 async fn a_node_serves_the_released_paths_and_checks_the_sender() {

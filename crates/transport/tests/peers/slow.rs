@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use pi_raft::{NodeId, Options, ProposeError, ReadError, Role};
+use pi_test_support::proxy::State;
+use pi_test_support::store::HANGS;
+use pi_test_support::{ignore_pauses, until};
 use tokio::time::{Instant, sleep};
 
-use crate::pauses::ignore_pauses;
-use crate::support::{Group, State, eventually, set_quota};
+use crate::support::{Group, set_quota};
 
 const SLOW_SYNC: Duration = Duration::from_millis(500);
-const HANGS: Duration = Duration::MAX;
 /// One way. With jitter, a round trip takes 300 to 400 ms.
-const FAR: State = State::Delayed(Duration::from_millis(150));
+const FAR: State =
+    State::Slow { delay: Duration::from_millis(150), jitter: Duration::from_millis(50), loss: 0.0 };
 
 /// A group that has served, and its members' roles.
 struct Serving {
@@ -163,7 +165,7 @@ async fn a_leader_whose_disk_hangs_hands_over_and_serves_nothing_more() {
     serving.group.write(2, Some(old)).await;
     assert_eq!((serving.group.leader(Some(old)).await, serving.elections()), (new, 1));
 
-    eventually("the old leader steps down", || replica.status().unwrap().role == Role::Follower).await;
+    until("the old leader steps down", async || replica.status().unwrap().role == Role::Follower).await;
     assert!(matches!(serving.read(old).await, Err(ReadError::NotLeader { .. })));
     assert!(matches!(replica.propose(set_quota(3), soon()).await, Err(ProposeError::NotLeader { .. })));
     serving.stop().await;
@@ -186,7 +188,7 @@ async fn a_follower_that_is_saving_a_newer_vote_confirms_no_read() {
     let raft = serving.group.nodes[&voter].replica.raft().clone();
     tokio::spawn(async move { raft.vote(request).await });
 
-    eventually("the vote", || serving.group.nodes[&voter].replica.elections().newest_vote() == vote).await;
+    until("the vote", async || serving.group.nodes[&voter].replica.elections().newest_vote() == vote).await;
     assert!(matches!(serving.read(serving.leader).await, Err(ReadError::NotLeader { .. })));
     serving.stop().await;
 }
@@ -218,7 +220,7 @@ async fn a_busy_leader_is_kept_and_a_stuck_one_is_replaced() {
     let serving = Serving::of(Group::start_with(Options::default(), runtime.handle()).await).await;
     if serving.leader != 1 {
         serving.group.nodes[&serving.leader].replica.transfer_leader(1).await.unwrap();
-        eventually("node 1 leads", || serving.group.nodes[&1].replica.leader() == Some(1)).await;
+        until("node 1 leads", async || serving.group.nodes[&1].replica.leader() == Some(1)).await;
     }
     let before = serving.elections();
 

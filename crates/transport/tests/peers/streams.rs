@@ -16,12 +16,13 @@ use pi_proto::{reason, status};
 use pi_raft::SnapshotSource;
 use pi_raft::store::StateView;
 use pi_raft::types::{EncodedCommand, Entry, EntryPayload, LogId, SnapshotMeta, TypeConfig, Vote};
+use pi_test_support::proxy::{Proxy, State};
+use pi_test_support::{ignore_pauses, until};
 use pi_transport::frames::Encoder;
 use tonic::Code;
 
-use crate::pauses::ignore_pauses;
-use crate::support::{Link, Node, State, eventually};
-use crate::wire::{assert_unchanged, member, network, option, peer, raft, short_option};
+use crate::support::Node;
+use crate::support::calls::{assert_unchanged, member, network, option, peer, raft, short_option};
 
 /// With `bytes` = 0 the entries are blank. Only those can be committed, as others do not decode.
 fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
@@ -69,8 +70,8 @@ async fn a_request_larger_than_a_message_arrives_in_pieces() {
 async fn requests_are_sent_without_waiting_for_answers() {
     ignore_pauses();
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
-    let mut client = network(1).new_client(2, &member(&link.address)).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
+    let mut client = network(1).new_client(2, &member(&proxy.address.to_string())).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&taken);
     let requests = futures::stream::iter(0..100).map(move |index| {
@@ -113,7 +114,7 @@ async fn a_commit_index_is_sent_with_entries_or_after_a_delay() {
     sender.send(commit(1)).await.unwrap();
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1));
     let committed = || node.replica.raft().metrics().borrow_watched().local_committed;
-    eventually("the commit", || committed() == log_id(1)).await;
+    until("the commit", async || committed() == log_id(1)).await;
     // A held request is sent immediately when the input ends.
     sender.send(commit(1)).await.unwrap();
     drop(sender);
@@ -141,8 +142,8 @@ async fn a_conflict_tells_the_leader_where_the_followers_log_ends() {
 async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
     ignore_pauses();
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
-    let mut client = network(1).new_client(2, &member(&link.address)).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
+    let mut client = network(1).new_client(2, &member(&proxy.address.to_string())).await;
     for state in [State::Stalled, State::Broken] {
         let (sender, requests) = tokio::sync::mpsc::channel(4);
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
@@ -174,9 +175,9 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_appends_get_their_own_answers_after_a_timeout() {
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
     // A heartbeat client would take the conflict below for a follower's loss of data.
-    let mut client = network(1).new_client(2, &member(&link.address)).await;
+    let mut client = network(1).new_client(2, &member(&proxy.address.to_string())).await;
     let mut next = 0;
     for state in [State::Stalled, State::Broken] {
         for _ in 0..3 {
@@ -269,7 +270,7 @@ async fn a_second_snapshot_is_refused_until_the_first_is_aborted() {
     let stuck = futures::stream::iter(whole[..2].to_vec()).chain(futures::stream::pending());
     let mut client = raft(&node.address);
     let first = tokio::spawn(async move { client.install_snapshot(stuck).await });
-    eventually("the first snapshot's chunk", || node.handler.room_checked.load(Ordering::Relaxed)).await;
+    until("the first snapshot's chunk", async || node.handler.room_checked.load(Ordering::Relaxed)).await;
     let truncated = || futures::stream::iter(snapshot_frames().into_iter().take(2));
     let status = raft(&node.address).install_snapshot(truncated()).await.unwrap_err();
     assert_eq!(status::decode(&status).reason.as_deref(), Some(reason::OVERLOADED), "{status}");
@@ -316,8 +317,8 @@ impl StateView for Endless {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backpressure_and_cancellation_stop_the_snapshot_reader() {
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
-    let mut client = network(1).new_snapshot_client(2, &member(&link.address)).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
+    let mut client = network(1).new_snapshot_client(2, &member(&proxy.address.to_string())).await;
     let meta = SnapshotMeta { last_log_id: Some(LogId::new(1.into(), 10)), ..SnapshotMeta::default() };
     let read = Arc::new(AtomicUsize::new(0));
     let view = Arc::new(Endless { meta: meta.clone(), read: Arc::clone(&read) });
@@ -332,7 +333,7 @@ async fn backpressure_and_cancellation_stop_the_snapshot_reader() {
     let sending = tokio::spawn(async move {
         client.full_snapshot(Vote::new_committed(1, 1), snapshot, cancelled, option).await
     });
-    eventually("the first chunks", || read.load(Ordering::Relaxed) > 1_000).await;
+    until("the first chunks", async || read.load(Ordering::Relaxed) > 1_000).await;
     link.set(State::Stalled);
     let mut before = 0;
     while before != read.load(Ordering::Relaxed) {
@@ -344,7 +345,7 @@ async fn backpressure_and_cancellation_stop_the_snapshot_reader() {
     cancel.send(()).unwrap();
     let error = tokio::time::timeout(Duration::from_secs(20), sending).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error, StreamingError::Closed(_)), "{error}");
-    eventually("the release of the view", || alive.upgrade().is_none()).await;
+    until("the release of the view", async || alive.upgrade().is_none()).await;
     link.set(State::Broken);
     assert_unchanged(&node).await;
     node.stop().await;

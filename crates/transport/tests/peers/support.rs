@@ -2,124 +2,34 @@
 //!
 //! Each ordered pair of nodes has its own [`Link`], so a test can cut one direction or both.
 
+pub mod calls;
+mod handler;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use openraft::RaftNetworkFactory;
-use pi_auth::pki::{self, Ca, Validity};
-use pi_net::{Listener, Paths, Security};
+use pi_net::{Listener, Security};
 use pi_raft::store::Store as _;
 use pi_raft::types::{Member, NodeId, TypeConfig};
 use pi_raft::{FatalSignal, JoinedGroup, Options, Replica, StoreId, Threads};
 use pi_runtime::shutdown::Shutdown;
 use pi_state::{Caller, Command, CommandKind};
+use pi_storage::memory::MemoryStore;
+use pi_test_support::certificates::Authority;
+use pi_test_support::proxy::{Link, Proxy, State};
+use pi_test_support::store::TestStore;
+use pi_test_support::until;
 use pi_transport::{Identity, LocalNode, Network, Operations, ReportedHead, listen, serve};
 use pi_types::{PrincipalName, RequestId, TenantId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::disk::SlowStore;
-use crate::operations::FakeHandler;
-
-/// How a link treats its connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// Forwards bytes.
-    Open,
-    /// Closes existing and new connections, like a dead process.
-    Broken,
-    /// Keeps connections open but forwards nothing, like a partition.
-    Stalled,
-    /// Forwards bytes after this time, plus up to a third of it as jitter.
-    Delayed(Duration),
-}
-
-/// A TCP proxy from one node to another.
-pub struct Link {
-    pub address: String,
-    state: watch::Sender<State>,
-}
-
-impl Link {
-    pub async fn to(target: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let state = watch::Sender::new(State::Open);
-        let states = state.subscribe();
-        tokio::spawn(async move {
-            while let Ok((inside, _)) = listener.accept().await {
-                if *states.borrow() == State::Broken {
-                    continue;
-                }
-                let (states, target) = (states.clone(), target.clone());
-                tokio::spawn(async move {
-                    if let Ok(outside) = TcpStream::connect(target).await {
-                        let _ = inside.set_nodelay(true);
-                        let _ = outside.set_nodelay(true);
-                        let (from_in, to_in) = inside.into_split();
-                        let (from_out, to_out) = outside.into_split();
-                        tokio::select! {
-                            () = pump(from_in, to_out, states.clone()) => {}
-                            () = pump(from_out, to_in, states) => {}
-                        }
-                    }
-                });
-            }
-        });
-        Self { address, state }
-    }
-
-    pub fn set(&self, state: State) {
-        self.state.send_replace(state);
-    }
-}
-
-/// Moves bytes one way until either end closes or the link breaks.
-async fn pump(
-    mut from: tokio::net::tcp::OwnedReadHalf,
-    mut to: tokio::net::tcp::OwnedWriteHalf,
-    mut states: watch::Receiver<State>,
-) {
-    let (sender, mut in_flight) = mpsc::channel::<(Instant, Vec<u8>)>(64);
-    let receive = async move {
-        let mut buffer = vec![0; 64 * 1024];
-        for chunk in 0_u32.. {
-            let (state, count) = loop {
-                let state = *states.borrow_and_update();
-                if state == State::Broken {
-                    return;
-                }
-                tokio::select! {
-                    changed = states.changed() => if changed.is_err() { return },
-                    read = from.read(&mut buffer), if state != State::Stalled => break (state, read.unwrap_or(0)),
-                }
-            };
-            let delay = match state {
-                State::Delayed(delay) => delay + delay * (chunk * 7 % 11) / 30,
-                _ => Duration::ZERO,
-            };
-            if count == 0 || sender.send((Instant::now() + delay, buffer[..count].to_vec())).await.is_err() {
-                return;
-            }
-        }
-    };
-    let deliver = async move {
-        while let Some((due, bytes)) = in_flight.recv().await {
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
-            if to.write_all(&bytes).await.is_err() {
-                return;
-            }
-        }
-    };
-    tokio::join!(receive, deliver);
-}
+use self::calls::member;
+use self::handler::FakeHandler;
 
 /// The node's network, with every peer's address replaced by the link that leads there.
 pub struct ProxiedNetwork {
@@ -127,60 +37,19 @@ pub struct ProxiedNetwork {
     addresses: BTreeMap<NodeId, String>,
 }
 
-impl ProxiedNetwork {
-    fn member(&self, target: NodeId) -> Member {
-        Member { raft_address: self.addresses[&target].clone(), ..Member::default() }
-    }
-}
-
 impl RaftNetworkFactory<TypeConfig> for ProxiedNetwork {
     type Network = <Network as RaftNetworkFactory<TypeConfig>>::Network;
 
     async fn new_client(&mut self, target: NodeId, _: &Member) -> Self::Network {
-        let member = self.member(target);
-        self.network.new_client(target, &member).await
+        self.network.new_client(target, &member(&self.addresses[&target])).await
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, _: &Member) -> Self::Network {
-        let member = self.member(target);
-        self.network.new_heartbeat_client(target, &member).await
+        self.network.new_heartbeat_client(target, &member(&self.addresses[&target])).await
     }
 
     async fn new_snapshot_client(&mut self, target: NodeId, _: &Member) -> Self::Network {
-        let member = self.member(target);
-        self.network.new_snapshot_client(target, &member).await
-    }
-}
-
-/// A certificate authority that is kept in memory.
-pub struct Authority {
-    ca: Ca,
-    pem: String,
-}
-
-impl Authority {
-    pub fn of(cluster: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
-        let pem = std::fs::read_to_string(ca.certificate_path()).unwrap();
-        Self { ca, pem }
-    }
-
-    /// TLS settings with a certificate for `uri`.
-    pub fn security(&self, uri: &str) -> Security {
-        self.security_until(uri, SystemTime::now() + Duration::from_secs(86_400))
-    }
-
-    /// TLS settings with a certificate for `uri` that expires at `not_after`.
-    pub fn security_until(&self, uri: &str, not_after: SystemTime) -> Security {
-        let dir = tempfile::tempdir().unwrap();
-        let not_before = SystemTime::now() - Duration::from_secs(60);
-        let validity = Validity { not_before, not_after };
-        let issued = pki::issue(&self.ca, &uri.parse().unwrap(), &[], validity).unwrap();
-        let pair = issued.write(dir.path(), "peer").unwrap();
-        let ca = dir.path().join("ca.crt");
-        std::fs::write(&ca, &self.pem).unwrap();
-        Security::load(Paths { ca: Some(ca), pair: Some(pair) }).unwrap()
+        self.network.new_snapshot_client(target, &member(&self.addresses[&target])).await
     }
 }
 
@@ -204,7 +73,7 @@ pub fn identity(node_id: NodeId) -> Identity {
 
 pub struct Node {
     pub replica: Replica,
-    pub disk: Arc<SlowStore>,
+    pub disk: Arc<TestStore<MemoryStore>>,
     pub address: String,
     pub fatal: FatalSignal,
     pub handler: Arc<FakeHandler>,
@@ -217,22 +86,12 @@ impl Node {
     /// Starts a new node that reaches its peers through `addresses`.
     pub async fn start(
         node_id: NodeId,
-        listener: Listener,
-        addresses: BTreeMap<NodeId, String>,
-        options: Options,
-    ) -> Self {
-        Self::start_as(node_id, security(node_id), listener, addresses, options).await
-    }
-
-    /// Starts a new node with the given certificates, or in plaintext.
-    pub async fn start_as(
-        node_id: NodeId,
         security: Security,
         listener: Listener,
         addresses: BTreeMap<NodeId, String>,
         options: Options,
     ) -> Self {
-        let store = Arc::new(SlowStore::default());
+        let store = Arc::new(TestStore::<MemoryStore>::default());
         let id = Identity { group: store.group(), ..identity(node_id) };
         let address = listener.local_addr().unwrap().to_string();
         let direct = Network::new(id.clone(), security.clone(), Threads::Real);
@@ -265,7 +124,7 @@ impl Node {
     /// One node that belongs to no group, with the given certificates or in plaintext.
     pub async fn start_with(node_id: NodeId, security: Security) -> Self {
         let listener = listen("127.0.0.1:0").await.unwrap();
-        Self::start_as(node_id, security, listener, BTreeMap::new(), Options::default()).await
+        Self::start(node_id, security, listener, BTreeMap::new(), Options::default()).await
     }
 
     pub async fn stop(mut self) {
@@ -285,7 +144,7 @@ impl Node {
 /// Three nodes that form a group.
 pub struct Group {
     pub nodes: BTreeMap<NodeId, Node>,
-    links: BTreeMap<(NodeId, NodeId), Link>,
+    links: BTreeMap<(NodeId, NodeId), (Proxy, Link)>,
 }
 
 impl Group {
@@ -307,7 +166,7 @@ impl Group {
         let mut links = BTreeMap::new();
         for from in ids {
             for to in ids.into_iter().filter(|to| *to != from) {
-                links.insert((from, to), Link::to(addresses[&to].clone()).await);
+                links.insert((from, to), Proxy::to(addresses[&to].parse().unwrap()));
             }
         }
         let mut nodes = BTreeMap::new();
@@ -315,9 +174,10 @@ impl Group {
             let via = links
                 .iter()
                 .filter(|((from, _), _)| *from == id)
-                .map(|((_, to), link)| (*to, link.address.clone()));
+                .map(|((_, to), (proxy, _))| (*to, proxy.address.to_string()));
             let runtime = if id == 1 { first.clone() } else { Handle::current() };
-            let started = runtime.spawn(Node::start(id, listener, via.collect(), options.clone()));
+            let started =
+                runtime.spawn(Node::start(id, security(id), listener, via.collect(), options.clone()));
             nodes.insert(id, started.await.unwrap());
         }
         let members = addresses
@@ -329,7 +189,7 @@ impl Group {
 
     /// Sets every link from and to `node`.
     pub fn isolate(&self, node: NodeId, state: State) {
-        for ((from, to), link) in &self.links {
+        for ((from, to), (_, link)) in &self.links {
             if *from == node || *to == node {
                 link.set(state);
             }
@@ -337,13 +197,13 @@ impl Group {
     }
 
     pub fn link(&self, from: NodeId, to: NodeId) -> &Link {
-        &self.links[&(from, to)]
+        &self.links[&(from, to)].1
     }
 
     /// Waits until a node other than `except` considers itself the leader.
     pub async fn leader(&self, except: Option<NodeId>) -> NodeId {
         let mut found = None;
-        eventually("a leader", || {
+        until("a leader", async || {
             found = self.nodes.iter().find_map(|(id, node)| {
                 let status = node.replica.status().unwrap();
                 (status.role.as_str() == "leader" && Some(*id) != except).then_some(*id)
@@ -373,7 +233,7 @@ impl Group {
     /// Waits until both nodes have the same applied index and digest.
     pub async fn same_state(&self, node: NodeId, other: NodeId) {
         let status = |id: NodeId| self.nodes[&id].replica.status().unwrap();
-        eventually("the same state", || {
+        until("the same state", async || {
             let (node, other) = (status(node), status(other));
             node.applied_index == other.applied_index && node.state_digest == other.state_digest
         })
@@ -407,21 +267,4 @@ pub fn set_quota(number: u64) -> Command {
             pods_max: None,
         },
     }
-}
-
-/// Waits up to 20 s for a condition.
-pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// An address that refuses connections. No other test gets it while the socket exists.
-pub fn closed_port() -> (tokio::net::TcpSocket, String) {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    (socket, address)
 }

@@ -5,14 +5,16 @@ use std::time::{Duration, SystemTime};
 use openraft::RaftNetworkFactory;
 use openraft::network::RaftNetworkV2;
 use openraft::raft::VoteRequest;
+use pi_auth::pki::Validity;
 use pi_net::Security;
 use pi_proto::raft::v1::raft_client::RaftClient;
 use pi_proto::{reason, status};
 use pi_raft::types::Vote;
+use pi_test_support::certificates::Authority;
 use tonic::{Code, Status};
 
-use crate::support::{AUTHORITY, Authority, Node, security};
-use crate::wire::{assert_unchanged, channel_as, member, network, option, peer, vote_request};
+use crate::support::calls::{assert_unchanged, channel_as, member, network, option, peer, vote_request};
+use crate::support::{AUTHORITY, Node, security};
 
 /// Sends a valid request from node 1 to node 2, with the certificate in `security`.
 async fn send_pre_vote(security: &Security, node: &Node) -> Result<(), Status> {
@@ -57,7 +59,9 @@ async fn an_expired_certificate_is_refused() {
     let node = Node::alone(2).await;
     // An expired certificate cannot be loaded, so this one expires while it is in use.
     let ends = SystemTime::now() + Duration::from_secs(2);
-    let expiring = AUTHORITY.security_until("pi://test/region/here/node/1", ends);
+    let validity = Validity { not_after: ends, ..Validity::days(SystemTime::now(), 1) };
+    let pair = AUTHORITY.write(&AUTHORITY.issue("pi://test/region/here/node/1", &[], validity));
+    let expiring = Security::load(AUTHORITY.paths(Some(pair))).unwrap();
     let mut accepted = 0;
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     while let Ok(()) = send_pre_vote(&expiring, &node).await {

@@ -1,86 +1,23 @@
 //! Tests misaddressed and malformed requests, and calls to unreachable peers.
 
-use std::sync::LazyLock;
-use std::time::Duration;
-
-use crate::support::{Link, Node, State, identity, security};
 use bytes::Bytes;
 use openraft::RaftNetworkFactory;
-use openraft::network::{RPCOption, RaftNetworkV2};
+use openraft::network::RaftNetworkV2;
 use openraft::raft::VoteRequest;
-use pi_net::{Expected, Security, ServerAuth};
+use pi_net::Security;
 use pi_proto::raft::v1 as pb;
-use pi_proto::raft::v1::raft_client::RaftClient;
-use pi_proto::raw::Raw;
 use pi_proto::{reason, status};
 use pi_raft::Threads;
-use pi_raft::types::{Entry, EntryPayload, LogId, Member, NodeId, Vote};
+use pi_raft::types::{Entry, EntryPayload, LogId, Vote};
+use pi_test_support::proxy::{Proxy, State, closed_address};
 use pi_transport::Network;
 use prost::Message;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-/// A deadline that a busy machine meets.
-pub fn option() -> RPCOption {
-    RPCOption::new(Duration::from_secs(20))
-}
-
-/// A deadline for calls that are expected to time out.
-pub fn short_option() -> RPCOption {
-    RPCOption::new(Duration::from_millis(400))
-}
-
-pub fn network(node_id: NodeId) -> Network {
-    Network::new(identity(node_id), security(node_id), Threads::Real)
-}
-
-/// A channel with the certificate in `security`, which accepts any node of the region.
-pub fn channel_as(security: &Security, address: &str) -> Channel {
-    let id = identity(1);
-    let expected = Expected::node_of(&id.cluster, &id.region);
-    let connector = security.connector(ServerAuth::Peer(expected)).unwrap();
-    Endpoint::from_shared(format!("https://{address}")).unwrap().connect_with_connector_lazy(connector)
-}
-
-/// A channel with node 1's certificate.
-pub fn channel(address: &str) -> Channel {
-    static NODE_1: LazyLock<Security> = LazyLock::new(|| security(1));
-    channel_as(&NODE_1, address)
-}
-
-pub fn raft(address: &str) -> RaftClient<Channel> {
-    RaftClient::new(channel(address))
-}
-
-pub fn member(address: &str) -> Member {
-    Member { raft_address: address.to_owned(), ..Member::default() }
-}
-
-pub fn peer(from: NodeId, to: NodeId) -> pb::Peer {
-    pb::Peer { cluster: "test".into(), region: "here".into(), from, to, ..pb::Peer::default() }
-}
-
-fn vote(from: NodeId) -> pb::Vote {
-    pb::Vote { term: 1, node_id: from, committed: false }
-}
-
-pub fn vote_request(peer: pb::Peer) -> pb::VoteRequest {
-    pb::VoteRequest {
-        vote: Some(vote(peer.from)),
-        peer: Some(peer),
-        last_log_id: None,
-        leader_transfer: false,
-    }
-}
-
-/// Asserts that the node is running, has stored nothing and still answers a valid request.
-pub async fn assert_unchanged(node: &Node) {
-    assert_eq!(node.fatal.tripped(), None);
-    assert_eq!(node.replica.status().unwrap().last_log_index, 0);
-    assert_eq!(node.replica.status().unwrap().applied_index, 0);
-    let answer = raft(&node.address).pre_vote(vote_request(peer(1, 2))).await.unwrap().into_inner();
-    assert!(answer.vote.is_some());
-}
+use crate::support::calls::{
+    assert_unchanged, channel, member, network, option, peer, raft, raw, short_option, vote_request,
+};
+use crate::support::{Node, identity};
 
 #[tokio::test]
 async fn a_node_joins_one_group_and_refuses_others() {
@@ -148,7 +85,7 @@ async fn a_node_that_calls_itself_in_plaintext_gets_no_vote() {
 
 #[tokio::test]
 async fn an_unreachable_peer_grants_nothing() {
-    let (_socket, closed_port) = crate::support::closed_port();
+    let closed_port = closed_address().to_string();
     let mut client = network(1).new_client(2, &member(&closed_port)).await;
     let request = || VoteRequest::new(Vote::new(1, 1), None);
     assert!(matches!(
@@ -158,9 +95,9 @@ async fn an_unreachable_peer_grants_nothing() {
     client.vote(request(), option()).await.unwrap_err();
 
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
     link.set(State::Stalled);
-    let mut client = network(1).new_client(2, &member(&link.address)).await;
+    let mut client = network(1).new_client(2, &member(&proxy.address.to_string())).await;
     let error = client.pre_vote(request(), short_option()).await.unwrap_err();
     let openraft::errors::RPCError::Timeout(waited) = error else { panic!("{error}") };
     assert!(waited.timeout < short_option().hard_ttl(), "it must fail before openraft's own deadline");
@@ -170,11 +107,11 @@ async fn an_unreachable_peer_grants_nothing() {
 #[tokio::test]
 async fn a_pre_vote_does_not_count_while_a_vote_of_the_same_peer_is_pending() {
     let node = Node::alone(2).await;
-    let link = Link::to(node.address.clone()).await;
+    let (proxy, link) = Proxy::to(node.address.parse().unwrap());
     link.set(State::Stalled);
     let mut network = network(1);
     let mut direct = network.new_client(2, &member(&node.address)).await;
-    let mut stalled = network.new_snapshot_client(2, &member(&link.address)).await;
+    let mut stalled = network.new_snapshot_client(2, &member(&proxy.address.to_string())).await;
     let mut is_granted = async || {
         let request = VoteRequest::new(Vote::new(2, 1), None);
         direct.pre_vote(request, option()).await.unwrap().vote_granted
@@ -187,20 +124,6 @@ async fn a_pre_vote_does_not_count_while_a_vote_of_the_same_peer_is_pending() {
     }
     assert!(is_granted().await);
     node.stop().await;
-}
-
-/// Sends one message to a method and returns how the call ended.
-pub async fn raw(channel: &Channel, method: &str, message: Bytes) -> Result<(), Status> {
-    let mut grpc = tonic::client::Grpc::new(channel.clone());
-    grpc.ready().await.unwrap();
-    let path = http::uri::PathAndQuery::try_from(format!("/pi.raft.v1.Raft/{method}")).unwrap();
-    let request = Request::new(futures::stream::iter([message]));
-    let call = async {
-        let mut answers = grpc.streaming(request, path, Raw).await?.into_inner();
-        while answers.message().await?.is_some() {}
-        Ok(())
-    };
-    tokio::time::timeout(Duration::from_secs(15), call).await.expect("a malformed request must be answered")
 }
 
 const METHODS: [&str; 6] = ["Append", "AppendStream", "Vote", "PreVote", "TransferLeader", "InstallSnapshot"];

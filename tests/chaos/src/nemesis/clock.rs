@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use pi_dev::Role;
+use pi_test_support::kernel::SyscallFaults;
 use rand::Rng;
 
 use super::Target;
-use crate::kernel::SyscallFaults;
 
 /// With a clock further behind, the certificates would not be valid yet.
 const BEHIND_S_MAX: i64 = 3_500;

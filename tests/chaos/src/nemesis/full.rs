@@ -9,7 +9,7 @@ use super::Target;
 pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
     target.disk(region)?.fill()?;
     let held = target.hold(Duration::from_secs(2)).await;
-    target.disk(region)?.empty()?;
+    target.disk(region)?.make_room()?;
     let dead = target
         .nodes(region)
         .into_iter()

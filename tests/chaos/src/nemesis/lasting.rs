@@ -6,19 +6,17 @@ use anyhow::Result;
 use pi_client::{CallOptions, Client, reason, secrets};
 use pi_dev::Role;
 use pi_e2e::payload;
+use pi_test_support::kernel::{Files, HANGS, SyscallFaults};
+use pi_test_support::proxy::State;
 use rand::Rng;
 
 use super::Target;
-use crate::kernel::{Files, SyscallFaults};
-use crate::network::{Rules, Slow};
 
 /// Time limit for a write and an access to succeed. It is twice the documented time, because the
 /// machine may be busy; the simulation checks the documented times.
 const SERVED_WITHIN: Duration = Duration::from_secs(20);
 /// The deadline of each attempt.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// A sync that lasts until the fault is healed.
-const HANGS: Duration = Duration::from_secs(3_600);
 
 /// One node's syncs of the log, of the audit trail or of both hang or take 3 s.
 pub(super) async fn hang_disk(target: &mut Target, region: &str) -> Result<String> {
@@ -55,9 +53,7 @@ pub(super) async fn slow_disks(target: &mut Target, region: &str) -> Result<Stri
 
 /// The links between the nodes have up to 300 ms of round trip, with jitter.
 pub(super) async fn far_nodes(target: &mut Target, region: &str) -> Result<String> {
-    let ends: Result<Vec<_>> = target.nodes(region).into_iter().map(|it| target.end(region, it)).collect();
-    let ends = ends?;
-    let links = ends.iter().flat_map(|from| ends.iter().map(move |to| (*from, *to))).collect();
+    let links = target.peer_links(region)?;
     let round_trip = Duration::from_millis(target.rng.random_range(80..=300));
     with_slow_links(target, region, links, round_trip).await
 }
@@ -81,8 +77,7 @@ async fn with_slow_links(
     round_trip: Duration,
 ) -> Result<String> {
     let client = target.cluster.client("lasting", region).await?;
-    let slow = Slow { delay: round_trip * 2 / 5, jitter: round_trip / 10, loss: 0.0 };
-    target.network.rule(Rules { slow: links.into_iter().map(|it| (it, slow)).collect(), ..Rules::default() });
+    target.network.set(links, State::Slow { delay: round_trip * 2 / 5, jitter: round_trip / 10, loss: 0.0 });
 
     let held = target.hold(Duration::from_secs(3)).await;
     let served = require_service(target, &client).await;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use pi_dev::{Process, Role};
+use pi_test_support::kernel::SyscallFaults;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rustix::process::Signal;
 
 use super::Target;
-use crate::kernel::SyscallFaults;
 
 const PAGE_BYTES: u64 = 4_096;
 
@@ -38,7 +38,7 @@ pub(super) async fn pages(target: &mut Target, region: &str) -> Result<String> {
     for process in &processes {
         for log in logs(&process.dir.join("data/db"))? {
             let kernels = target.kernels.as_ref().context("the nodes do not preload kernel.c")?;
-            if let Some(synced) = kernels.synced_bytes(process, &log)? {
+            if let Some(synced) = kernels.synced_bytes(&process.dir, &log)? {
                 let of = lose(&log, synced, &mut target.rng)?;
                 (unsynced, lost) = (unsynced + of.0, lost + of.1);
             }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use pi_e2e::eventually;
+use pi_test_support::proxy::State;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::Target;
-use crate::network::{PeerPort, Rules};
+use crate::network::PeerPort;
 
 /// Long enough for an election.
 const LEAST: Duration = Duration::from_millis(1_500);
@@ -18,7 +19,7 @@ pub(super) async fn leader(target: &mut Target, region: &str) -> Result<String> 
     let leader = target.cluster.await_leader(region).await?;
     let (me, others) = sides(target, region, leader)?;
     let links = others.iter().flat_map(|other| [(me, *other), (*other, me)]);
-    target.network.rule(Rules { cut: links.collect(), ..Rules::default() });
+    target.network.set(links, State::Stalled);
     // A new leader also proves that the partition works.
     let cluster = &target.cluster;
     let another = || async {
@@ -64,7 +65,7 @@ fn sides(target: &Target, region: &str, node: u64) -> Result<(PeerPort, Vec<Peer
 }
 
 async fn cut(target: &mut Target, links: impl IntoIterator<Item = (PeerPort, PeerPort)>) -> Duration {
-    target.network.rule(Rules { cut: links.into_iter().collect(), ..Rules::default() });
+    target.network.set(links, State::Stalled);
     let held = target.hold(LEAST).await;
     target.network.heal();
     held

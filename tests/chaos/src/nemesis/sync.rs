@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Result;
 use pi_dev::Role;
 use pi_e2e::eventually;
+use pi_test_support::kernel::SyscallFaults;
 use rand::Rng;
 
 use super::Target;
-use crate::kernel::SyscallFaults;
 
 pub(super) async fn fail(target: &mut Target, region: &str) -> Result<String> {
     let node = target.leader_or_any(region).await?;

@@ -11,19 +11,25 @@ use pi_e2e::process::{await_exit, log_of};
 use pi_e2e::request::store;
 use pi_e2e::status::{alarm, is_from_load, status};
 use pi_e2e::{
-    Load, Pi, SmallDisk, TestCluster, US, await_caught_up, await_equal_replicas, eventually, one_node,
-    one_region, payload, request, tenant,
+    Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, eventually, one_node, one_region,
+    payload, request, tenant,
 };
+use pi_test_support::disk::Disk;
 use rustix::process::Signal;
 
 /// Disk size per node. It covers `pi-dev`'s 64 MiB floor, 40 MiB of records and logs, and a reserve
 /// of up to 32 MiB.
 const DISK_MIB: u64 = 288;
 
+/// Moves a stopped node's data to a new disk.
+fn disk_under(cluster: &TestCluster, node: u64, mib: u64) -> Disk {
+    Disk::under(&cluster.process(Role::Region, US, node).dir.join("data"), mib, cluster.dir()).unwrap()
+}
+
 /// Starts a region with `nodes` on small disks; `None` if this machine cannot mount them. The disks
 /// are first in the tuple so that, once destructured, they are dropped last.
-async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, TestCluster)> {
-    if let Some(why) = SmallDisk::skip_reason() {
+async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<Disk>, TestCluster)> {
+    if let Some(why) = Disk::skip_reason() {
         pi_test_report::skip(why);
         return None;
     }
@@ -31,7 +37,7 @@ async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, Te
     let mut disks = Vec::new();
     for node in nodes {
         cluster.stop(Role::Region, US, *node).await.unwrap();
-        disks.push(SmallDisk::under(cluster.process(Role::Region, US, *node), DISK_MIB).unwrap());
+        disks.push(disk_under(&cluster, *node, DISK_MIB));
         cluster.start(Role::Region, US, *node).unwrap();
         await_caught_up(&cluster, US, *node).await.unwrap();
     }
@@ -132,7 +138,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
-    if let Some(why) = SmallDisk::skip_reason() {
+    if let Some(why) = Disk::skip_reason() {
         pi_test_report::skip(why);
         return;
     }
@@ -144,7 +150,7 @@ async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
     };
     let mut started = TestCluster::start("small-reserve", production_defaults).await.unwrap();
     started.stop(Role::Region, US, 1).await.unwrap();
-    let disk = SmallDisk::under(started.process(Role::Region, US, 1), 1_024).unwrap();
+    let disk = disk_under(&started, 1, 1_024);
     // Declared after the disk, so that it is dropped first.
     let mut cluster = started;
     cluster.start(Role::Region, US, 1).unwrap();

@@ -22,8 +22,8 @@ use pi_e2e::process::await_exit;
 use pi_e2e::request::store;
 use pi_e2e::tokens::{signed_token, token_client};
 use pi_e2e::{
-    EU, Link, Load, Pi, TestCluster, Traffic, US, Wiretap, await_caught_up, await_equal_replicas, eventually,
-    one_node, one_region, payload, pi_region, request, small_snapshots, tenant,
+    EU, Listener, Load, Pi, TestCluster, Traffic, US, Wiretap, await_caught_up, await_equal_replicas,
+    eventually, one_node, one_region, payload, pi_region, request, small_snapshots, tenant,
 };
 use rustix::process::Signal;
 
@@ -412,10 +412,10 @@ fn audit_verify(cluster: &Cluster, outputs: &mut Outputs) {
     }
 }
 
-fn traffic(canaries: &Canaries, passed: &[Traffic], link: Link) -> Findings {
+fn traffic(canaries: &Canaries, passed: &[Traffic], listener: Listener) -> Findings {
     let mut findings = Findings::default();
-    for passed in passed.iter().filter(|passed| passed.link == link) {
-        findings.add(canaries.in_bytes(&passed.name, &passed.bytes));
+    for passed in passed.iter().filter(|passed| passed.listener == listener) {
+        findings.add(canaries.in_bytes(&passed.name, passed.bytes()));
     }
     findings
 }
@@ -475,12 +475,12 @@ async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
     }
     seen.assert_clean("command lines", 10, 500);
     let passed = tap.passed();
-    for passed in passed.iter().filter(|passed| passed.bytes.len() > 2) {
-        assert_eq!(passed.bytes[0], 0x16, "{} does not begin with a handshake of TLS", passed.name);
+    for passed in passed.iter().filter(|passed| passed.bytes().len() > 2) {
+        assert_eq!(passed.bytes()[0], 0x16, "{} does not begin with a handshake of TLS", passed.name);
     }
     // The traffic depends on the machine's speed. The minimum is a fifth of a slow machine's.
-    for (link, bytes_min) in [(Link::Peers, 200_000), (Link::Gateway, 200_000)] {
-        traffic(&canaries, &passed, link).assert_clean(&format!("{link:?}"), 4, bytes_min);
+    for (listener, bytes_min) in [(Listener::Peers, 200_000), (Listener::Gateways, 200_000)] {
+        traffic(&canaries, &passed, listener).assert_clean(&format!("{listener:?}"), 4, bytes_min);
     }
     // Positive control: the scan finds a planted password.
     let planted = dir.join(US).join("1/log");
@@ -513,11 +513,14 @@ async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
     await_equal_replicas(&cluster, US).await.unwrap();
     let passed = tap.passed();
     let password = Canaries::new(vec![Canary::new("a password", PASSWORD)]);
-    traffic(&password, &passed, Link::Peers).assert_clean("peers, in plaintext", 4, 200_000);
+    traffic(&password, &passed, Listener::Peers).assert_clean("peers, in plaintext", 4, 200_000);
     let names = Canaries::new(vec![Canary::new("a name", name)]);
-    assert!(!traffic(&names, &passed, Link::Peers).leaks.is_empty(), "the wiretap saw peer traffic");
+    assert!(!traffic(&names, &passed, Listener::Peers).leaks.is_empty(), "the wiretap saw peer traffic");
     // Gateways send unsealed payloads, which only TLS protects.
-    assert!(!traffic(&password, &passed, Link::Gateway).leaks.is_empty(), "the wiretap saw gateway traffic");
+    assert!(
+        !traffic(&password, &passed, Listener::Gateways).leaks.is_empty(),
+        "the wiretap saw gateway traffic"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

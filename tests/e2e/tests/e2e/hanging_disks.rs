@@ -2,47 +2,32 @@
 //! must also exit when it is asked to.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use pi_client::{CallOptions, secrets};
-use pi_dev::{Role, Spec, bin_dir};
+use pi_dev::{Role, Spec};
 use pi_e2e::monitoring::answers;
 use pi_e2e::process::await_exit;
 use pi_e2e::status::{alarm, healthy, status};
-use pi_e2e::{Pi, TestCluster, US, eventually, one_region, payload, request, tenant};
+use pi_e2e::{Pi, TestCluster, US, eventually, install_kernels, one_region, payload, request, tenant};
+use pi_test_support::kernel::{Files, HANGS, Kernels, SyscallFaults};
 use rustix::process::Signal;
 
-/// Writes a script into `dir` that runs `pi-region` with `hang.c` preloaded, and returns its path.
-fn write_wrapper(dir: &Path) -> PathBuf {
-    fs::write(dir.join("hang.c"), include_str!("hanging_disks/hang.c")).unwrap();
-    let library = dir.join("hang.so");
-    let program = bin_dir().unwrap().join("pi-region");
-    let script =
-        format!("#!/bin/sh\nLD_PRELOAD='{}' exec '{}' \"$@\"\n", library.display(), program.display());
-
-    // A child process writes the script. If this process held it open while another test forks,
-    // executing it would fail with ETXTBSY.
-    let build = r#"cc -shared -fPIC -o hang.so hang.c && printf %s "$0" >hanging && chmod 700 hanging"#;
-    let built = Command::new("sh").args(["-c", build, &script]).current_dir(dir).output().unwrap();
-    assert!(built.status.success(), "{built:?}");
-    dir.join("hanging")
-}
-
-async fn start(name: &str) -> TestCluster {
+async fn start(name: &str) -> (TestCluster, Kernels) {
+    let mut kernels = None;
     let shape = |spec: &mut Spec| {
         one_region(spec);
-        spec.region_program = Some(write_wrapper(&spec.dir));
+        kernels = Some(install_kernels(spec).unwrap());
     };
-    TestCluster::start(name, shape).await.unwrap()
+    let cluster = TestCluster::start(name, shape).await.unwrap();
+    (cluster, kernels.unwrap())
 }
 
-/// Makes a node's `log` or `audit` disk hang, until the returned file is removed.
-fn hang(cluster: &TestCluster, node: u64, disk: &str) -> PathBuf {
-    let file = cluster.process(Role::Region, US, node).dir.join(format!("hang-{disk}"));
-    fs::write(&file, "").unwrap();
-    file
+/// Makes a node's `log` or `audit` disk hang, until the kernels are healed.
+fn hang(cluster: &TestCluster, kernels: &Kernels, node: u64, disk: &str) {
+    let slow_files = if disk == "audit" { Files::Audit } else { Files::Store };
+    let faults = SyscallFaults { sync_takes: HANGS, slow_files, ..SyscallFaults::default() };
+    kernels.set_faults(&cluster.process(Role::Region, US, node).dir, faults).unwrap();
 }
 
 /// Creates a secret and reads its payload.
@@ -53,13 +38,13 @@ async fn write_and_pull(client: &pi_client::Client, name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_hangs_hands_over_and_is_reported() {
-    let cluster = start("hanging-leader").await;
+    let (cluster, kernels) = start("hanging-leader").await;
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("hang"), US).await.unwrap();
     for disk in ["audit", "log"] {
         healthy(&pi, &[1, 2, 3]).await;
         let node = cluster.await_leader(US).await.unwrap();
-        let hanging = hang(&cluster, node, disk);
+        hang(&cluster, &kernels, node, disk);
         let began = Instant::now();
         let replaced =
             || async { status(&pi).await.0["leader"].as_u64().filter(|id| ![0, node].contains(id)) };
@@ -76,21 +61,21 @@ async fn a_leader_whose_disk_hangs_hands_over_and_is_reported() {
         assert_eq!(code, 4);
         assert!(nodes.iter().filter(|it| it["role"] == "leader").count() <= 1, "{region}");
         assert_eq!(nodes[node as usize - 1]["audit"] == "slow", disk == "audit", "{region}");
-        fs::remove_file(hanging).unwrap();
+        kernels.heal().unwrap();
     }
     healthy(&pi, &[1, 2, 3]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_follower_whose_disk_hangs_is_no_redundancy() {
-    let cluster = start("hanging-follower").await;
+    let (cluster, kernels) = start("hanging-follower").await;
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("hang"), US).await.unwrap();
     healthy(&pi, &[1, 2, 3]).await;
     let node = cluster.await_leader(US).await.unwrap() % 3 + 1;
     let other = (node % 3 + 1).to_string();
 
-    let hanging = hang(&cluster, node, "log");
+    hang(&cluster, &kernels, node, "log");
     let process = cluster.process(Role::Region, US, node);
     answers(process, "/readyz?verbose", 200, "[!] disk syncs").await;
     answers(process, "/metrics", 200, "alarm=\"SLOW_DISK\"} 1\n").await;
@@ -115,7 +100,7 @@ async fn an_idle_follower_whose_disk_hangs_is_no_redundancy() {
     };
     eventually("the node refuses further entries", accepts_nothing).await.unwrap();
 
-    fs::remove_file(hanging).unwrap();
+    kernels.heal().unwrap();
     healthy(&pi, &[1, 2, 3]).await;
 }
 
@@ -130,14 +115,14 @@ async fn terminate(cluster: &TestCluster, node: u64, when: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_disk_hangs_exits_after_sigterm_and_loses_nothing() {
-    let mut cluster = start("hanging-exit").await;
+    let (mut cluster, kernels) = start("hanging-exit").await;
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("hang"), US).await.unwrap();
     for disk in ["audit", "log"] {
         healthy(&pi, &[1, 2, 3]).await;
         write_and_pull(&client, &format!("before-{disk}")).await;
         let node = cluster.await_leader(US).await.unwrap();
-        let hanging = hang(&cluster, node, disk);
+        hang(&cluster, &kernels, node, disk);
         write_and_pull(&client, &format!("during-{disk}")).await;
         terminate(&cluster, node, &format!("while its {disk} disk hangs")).await;
 
@@ -153,7 +138,7 @@ async fn a_node_whose_disk_hangs_exits_after_sigterm_and_loses_nothing() {
         eventually("the node handles SIGTERM", handles_signals).await.unwrap();
         terminate(&cluster, node, &format!("while it starts on a hanging {disk} disk")).await;
 
-        fs::remove_file(hanging).unwrap();
+        kernels.heal().unwrap();
         cluster.start(Role::Region, US, node).unwrap();
     }
 

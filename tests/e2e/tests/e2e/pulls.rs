@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt as _;
 use pi_e2e::Registry;
 use pi_e2e::kubelet::{Fixture, USER, events};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use pi_test_support::http::{Answer, Request};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
 
@@ -40,66 +40,39 @@ impl FlakyProxy<'_> {
     }
 
     async fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
-        let mut request = Vec::new();
-        while !request.ends_with(b"\r\n\r\n") {
-            if stream.read_buf(&mut request).await? == 0 {
-                return Ok(());
-            }
+        let request = Request::read(&mut stream).await?;
+        let mut answer = self.decide(&request.path, request.header("authorization")).await.ranged(&request);
+        if request.method != "HEAD" && answer.body.len() > CUT {
+            self.cuts.fetch_add(1, Ordering::Relaxed);
+            answer = answer.cut(CUT);
         }
-        let request = String::from_utf8(request).unwrap();
-        let header = |name: &str| {
-            let found = request.lines().filter_map(|line| line.split_once(": "));
-            found.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value).next()
-        };
-        let path = request.split(' ').nth(1).unwrap();
-        let (status, headers, mut body) = self.decide(path, header("authorization")).await;
-        let from = header("range").map_or(0, |range| {
-            range.trim_start_matches("bytes=").trim_end_matches('-').parse::<usize>().unwrap()
-        });
-        let mut head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\n{headers}");
-        if status == 200 && from > 0 {
-            let range = format!("bytes {from}-{}/{}", body.len() - 1, body.len());
-            head = format!("HTTP/1.1 206 X\r\nconnection: close\r\ncontent-range: {range}\r\n");
-            body.drain(..from);
-        }
-        stream.write_all(format!("{head}content-length: {}\r\n\r\n", body.len()).as_bytes()).await?;
-        if !request.starts_with("HEAD") {
-            if body.len() > CUT {
-                self.cuts.fetch_add(1, Ordering::Relaxed);
-                body.truncate(CUT);
-            }
-            stream.write_all(&body).await?;
-        }
-        stream.shutdown().await
+        answer.send(&request, stream).await
     }
 
-    /// The response's status, headers and body.
-    async fn decide(&self, path: &str, authorization: Option<&str>) -> (u16, String, Vec<u8>) {
+    async fn decide(&self, path: &str, authorization: &str) -> Answer {
         if path.starts_with("/token") {
             let login = STANDARD.encode(format!("{USER}:{}", self.password));
-            if authorization != Some(&format!("Basic {login}")) {
-                return (401, String::new(), Vec::new());
+            if authorization != format!("Basic {login}") {
+                return Answer::status(401);
             }
             self.tokens.fetch_add(1, Ordering::Relaxed);
             let token = format!(r#"{{"token":"{}","expires_in":2}}"#, self.started.elapsed().as_millis());
-            return (200, String::new(), token.into_bytes());
+            return Answer::body(token);
         }
-        let given = authorization.and_then(|it| it.strip_prefix("Bearer ")?.parse().ok());
+        let given = authorization.strip_prefix("Bearer ").and_then(|it| it.parse().ok());
         let is_valid = |given| self.started.elapsed() < Duration::from_millis(given) + TOKEN_LIFE;
         if !given.is_some_and(is_valid) {
-            let realm = format!("http://{}/token", self.address);
-            let demand = format!("www-authenticate: Bearer realm=\"{realm}\",service=\"front\"\r\n");
-            return (401, demand, Vec::new());
+            return Answer::token_from(&self.address);
         }
         if self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(3) {
             self.busy.fetch_add(1, Ordering::Relaxed);
-            return (503, String::new(), Vec::new());
+            return Answer::status(503);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
         let answer = self.registry.get(path, Some((USER, self.password))).await.unwrap();
         let digest = answer.headers.get("docker-content-digest").and_then(|it| it.to_str().ok());
-        let digest = digest.map_or_else(String::new, |it| format!("docker-content-digest: {it}\r\n"));
-        (answer.status.as_u16(), digest, answer.body.to_vec())
+        let headers = digest.map(|digest| ("docker-content-digest", digest.to_owned())).into_iter().collect();
+        Answer { status: answer.status.as_u16(), headers, ..Answer::body(answer.body.to_vec()) }
     }
 }
 

@@ -13,7 +13,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_e2e::command::{execute, program, succeed};
 use pi_e2e::files::root;
 use pi_e2e::released::Directories;
-use pi_e2e::{CommandOutput, ControlPlane, SmallDisk, Supervised, tenant};
+use pi_e2e::{CommandOutput, ControlPlane, Supervised, tenant};
+use pi_test_support::disk::Disk;
 use serde_json::{Value, json};
 
 /// A backup of region `us-central1` of the cluster `pi-dev`.
@@ -305,7 +306,7 @@ async fn the_regions_chart_refuses_bad_values() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_formats_only_a_new_nodes_volume_and_serves_with_its_mounted_keys() {
-    if let Some(reason) = SmallDisk::skip_reason() {
+    if let Some(reason) = Disk::skip_reason() {
         return pi_test_report::skip(reason);
     }
     let Some(release) = Release::new().await else { return };

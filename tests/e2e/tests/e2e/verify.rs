@@ -1,16 +1,13 @@
 //! `pi secret verify` against a real registry, and how `pi` and metrics report credential expiry.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
 use pi_e2e::command::with_input;
 use pi_e2e::monitoring::scrape;
 use pi_e2e::{Pi, Registry, US, canary, eventually, shared, tenant};
+use pi_test_support::http::{Answer, Server};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
 
 async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
     let entries = entries
@@ -101,82 +98,44 @@ async fn each_registry_of_a_secret_has_its_own_line() {
     assert!(missing.err.contains("secret \"none\" not found"), "{}", missing.err);
 }
 
-/// A plain HTTP server. `answer` maps a request's path and `Authorization` to the response.
-async fn serve(listener: TcpListener, answer: impl Fn(&str, &str) -> String) {
-    loop {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut request = Vec::new();
-        while !request.ends_with(b"\r\n\r\n") && stream.read_buf(&mut request).await.unwrap() > 0 {
-            if !request[0].is_ascii_uppercase() {
-                // Answer a TLS handshake as Go's HTTP server does.
-                stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n").await.unwrap();
-                break;
-            }
-        }
-        let Ok(request) = String::from_utf8(request) else { continue };
-        let shown = request.lines().find_map(|line| line.strip_prefix("authorization: ")).unwrap_or_default();
-        let answer = answer(request.split(' ').nth(1).unwrap_or_default(), shown);
-        stream.write_all(format!("HTTP/1.1 {answer}").as_bytes()).await.unwrap();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("verify")).await.unwrap();
-    let [registry, tokens] = [TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")];
-    let (registry, tokens) = (registry.await.unwrap(), tokens.await.unwrap());
-    let address = registry.local_addr().unwrap().to_string();
+    let password = format!("{}token", canary::PASSWORD);
+    let tokens = Server::start(|_, _| Answer::body(r#"{"token":"good"}"#)).await;
     // The same machine under another name.
-    let realm = format!("http://localhost:{}/token", tokens.local_addr().unwrap().port());
-    let (password, token_requests) = (format!("{}token", canary::PASSWORD), AtomicUsize::new(0));
+    let token_host = tokens.address.replace("127.0.0.1", "localhost");
+    let registry = Server::start(move |_, request| match request.header("authorization") {
+        "Bearer good" => Answer::status(200),
+        _ => Answer::token_from(&token_host),
+    });
+    let address = registry.await.address;
+
+    store(&pi, "regcred", &[(&address, &password)]).await;
+    let insecure = format!("--insecure-registries={address}");
+    let verify = ["secret", "verify", "regcred", "-r", US, &insecure];
+    let refused = pi.ends(&verify, 1).await.err;
+    assert!(refused.contains("is on a different host") && refused.contains("--token-servers"), "{refused}");
+    assert_eq!(tokens.requests().len(), 0);
+    let works = pi.ok(&[&verify[..], &["--token-servers=localhost"]].concat()).await;
+    assert_eq!(works.out, format!("{address}: the login works\n"));
+    assert_eq!(tokens.requests().len(), 1);
     let login = format!("Basic {}", STANDARD.encode(format!("bob:{password}")));
-    let servers = async {
-        let registry = serve(registry, |_, shown| match shown {
-            "Bearer good" => "200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_owned(),
-            _ => format!(
-                "401 X\r\nwww-authenticate: Bearer realm=\"{realm}\"\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
-            ),
-        });
-        let tokens = serve(tokens, |_, shown| {
-            token_requests.fetch_add(1, Ordering::Relaxed);
-            assert_eq!(shown, login);
-            "200 OK\r\ncontent-length: 16\r\nconnection: close\r\n\r\n{\"token\":\"good\"}".to_owned()
-        });
-        tokio::join!(registry, tokens);
-    };
-    let uses = async {
-        store(&pi, "regcred", &[(&address, &password)]).await;
-        let insecure = format!("--insecure-registries={address}");
-        let verify = ["secret", "verify", "regcred", "-r", US, &insecure];
-        let refused = pi.ends(&verify, 1).await.err;
-        assert!(
-            refused.contains("is on a different host") && refused.contains("--token-servers"),
-            "{refused}"
-        );
-        assert_eq!(token_requests.load(Ordering::Relaxed), 0);
-        let works = pi.ok(&[&verify[..], &["--token-servers=localhost"]].concat()).await;
-        assert_eq!(works.out, format!("{address}: the login works\n"));
-        assert_eq!(token_requests.load(Ordering::Relaxed), 1);
-        let plain = pi.ends(&verify[..5], 1).await.err;
-        assert!(plain.contains("uses plain HTTP") && plain.contains("--insecure-registries"), "{plain}");
-    };
-    tokio::select! {
-        () = uses => {}
-        () = servers => panic!("the servers ended"),
-    }
+    assert_eq!(tokens.requests()[0].header("authorization"), login);
+    let plain = pi.ends(&verify[..5], 1).await.err;
+    assert!(plain.contains("uses plain HTTP") && plain.contains("--insecure-registries"), "{plain}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("public")).await.unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
     let right = format!("Basic {}", STANDARD.encode("bob:right"));
 
     // Like Harbor, it answers a wrong password with an anonymous token if a repository is named.
-    let registry = serve(listener, |path, shown| {
+    let registry = Server::start(move |address, request| {
+        let (path, shown) = (&request.path, request.header("authorization"));
         let is_public = path.contains("/open/") || (path.contains("/library/") && shown == "Bearer anon");
         let (status, token) = match (path.starts_with("/token"), shown == right) {
             (true, true) => (200, "user"),
@@ -184,35 +143,28 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
             (false, _) if is_public || shown == "Bearer user" => (200, "none"),
             _ => (401, "none"),
         };
-        format!(
-            "{status} X\r\nwww-authenticate: Bearer realm=\"http://{address}/token\"\r\n\
-             content-length: 16\r\nconnection: close\r\n\r\n{{\"token\":\"{token}\"}}"
-        )
+        Answer { status, body: format!(r#"{{"token":"{token}"}}"#).into(), ..Answer::token_from(address) }
     });
-    let uses = async {
-        let secret = async |line: String, code| {
-            pi.line(&format!("secret {line} --insecure-registries={address} -r {US}"), code).await
-        };
-        store(&pi, "db", &[(&address, "wrong"), ("127.0.0.1:1", "other")]).await;
-        let update = format!("update db --docker-server={address} --docker-password");
-        for image in ["library", "open", "private"].map(|project| format!("{address}/{project}/app")) {
-            assert!(secret(format!("{update}=typo --verify-image={image}"), 1).await.contains(": 401 "));
-            let stored = secret(format!("verify db --image={image}"), 1).await;
-            assert!(stored.contains("127.0.0.1:1: the login was not tested"), "{stored}");
+    let address = registry.await.address;
 
-            let works = secret(format!("{update}=right --verify-image={image} --dry-run"), 0).await;
-            assert!(works.contains("the login can pull"), "{works}");
-            assert!(works.contains("the unchanged logins for 127.0.0.1:1 were not tested"), "{works}");
-        }
-
-        let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
-        with_input(pi.command(&["secret", "create", "token", "--from-file=-"]).unwrap(), &token).await;
-        assert!(secret("verify token".to_owned(), 1).await.contains("the login was not tested"));
+    let secret = async |line: String, code| {
+        pi.line(&format!("secret {line} --insecure-registries={address} -r {US}"), code).await
     };
-    tokio::select! {
-        () = uses => {}
-        () = registry => panic!("the server ended"),
+    store(&pi, "db", &[(&address, "wrong"), ("127.0.0.1:1", "other")]).await;
+    let update = format!("update db --docker-server={address} --docker-password");
+    for image in ["library", "open", "private"].map(|project| format!("{address}/{project}/app")) {
+        assert!(secret(format!("{update}=typo --verify-image={image}"), 1).await.contains(": 401 "));
+        let stored = secret(format!("verify db --image={image}"), 1).await;
+        assert!(stored.contains("127.0.0.1:1: the login was not tested"), "{stored}");
+
+        let works = secret(format!("{update}=right --verify-image={image} --dry-run"), 0).await;
+        assert!(works.contains("the login can pull"), "{works}");
+        assert!(works.contains("the unchanged logins for 127.0.0.1:1 were not tested"), "{works}");
     }
+
+    let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
+    with_input(pi.command(&["secret", "create", "token", "--from-file=-"]).unwrap(), &token).await;
+    assert!(secret("verify token".to_owned(), 1).await.contains("the login was not tested"));
 }
 
 /// A registry JWT with a fake signature that expires in `seconds`.

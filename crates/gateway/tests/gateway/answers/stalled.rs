@@ -4,13 +4,13 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
+use pi_test_support::until;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
-use crate::following::until;
-use crate::routing::LONG_DEADLINE;
+use crate::support::LONG_DEADLINE;
 
 const WATCH: &str = "/pi.secrets.v1.Secrets/Watch";
 const HANG_GUARD: Duration = Duration::from_secs(60);

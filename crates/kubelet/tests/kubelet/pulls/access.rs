@@ -4,7 +4,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::mock::{Answer, Identity, Image, Request, Server};
+use pi_test_support::certificates::Identity;
+use pi_test_support::http::{Answer, Request, Server};
+
+use super::mock::Image;
 use super::{LOGIN, Machine, secret};
 
 /// An image with this many distinct layers.

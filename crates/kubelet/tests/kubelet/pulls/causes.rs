@@ -1,8 +1,10 @@
 //! Tests that the message of a failed pull gives the cause and the remedy.
 
-use tokio::net::TcpSocket;
+use pi_test_support::certificates::Identity;
+use pi_test_support::http::{Answer, Server};
+use pi_test_support::proxy::closed_address;
 
-use super::mock::{Answer, Identity, Image, Server};
+use super::mock::Image;
 use super::{Machine, PASSWORD, secret};
 
 async fn over_tls(identity: &Identity) -> Server {
@@ -12,10 +14,7 @@ async fn over_tls(identity: &Identity) -> Server {
 
 #[tokio::test]
 async fn a_closed_port_is_reported_without_blaming_the_login() {
-    // Bound to reserve the port, but not listening.
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
+    let address = closed_address().to_string();
     let message = Machine::new().fails(&address).await;
     assert!(message.starts_with(&format!("cannot connect to {address}: connection refused")), "{message}");
     assert!(!message.contains("secret"), "no login is to blame: {message}");

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use pi_test_support::http::{Answer, Server};
 use pi_types::pod::PullPolicy;
 
-use super::mock::{Answer, Server};
 use super::{LOGIN, Machine, PASSWORD, pull, secret};
 
 /// Starts a registry with a status and a body for each path, and returns its address. It demands

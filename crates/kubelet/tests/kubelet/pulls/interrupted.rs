@@ -3,8 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use pi_test_support::http::{Answer, Request, Server};
+
 use super::Machine;
-use super::mock::{Answer, Image, Request, Server};
+use super::mock::Image;
 
 /// Much larger than the image's other files, which is how `is_layer` recognises it.
 static LAYER: [u8; 50_000] = [7; 50_000];
@@ -90,7 +92,7 @@ async fn a_resumed_layer_is_verified_as_a_whole() {
     let image = Image::new(&[&LAYER]);
     let server = Server::start(move |_, request| {
         let mut answer = image.answer(request);
-        if is_layer(request, &answer) && request.from() == 0 {
+        if is_layer(request, &answer) && request.range_start() == 0 {
             return answer.cut(20_000);
         }
         if is_layer(request, &answer) {

@@ -1,9 +1,10 @@
 //! Tests which image of an index is chosen, and how many requests a pull makes.
 
+use pi_test_support::http::{Answer, Server};
 use serde_json::{Value, json};
 
 use super::Machine;
-use super::mock::{Answer, Image, Server};
+use super::mock::Image;
 
 async fn serve(image: Image) -> Server {
     Server::start(move |_, request| image.answer(request)).await

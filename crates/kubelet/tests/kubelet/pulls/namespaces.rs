@@ -1,8 +1,9 @@
 //! Tests which namespaces of a tenant can use an image that is on the machine.
 
+use pi_test_support::http::{Answer, Server};
 use pi_types::pod::PullPolicy::{Always, IfNotPresent, Never};
 
-use super::mock::{Answer, Image, Server};
+use super::mock::Image;
 use super::{LOGIN, Machine, pull_in, secret, secret_with};
 
 async fn private_registry(image: Image) -> Server {

@@ -9,8 +9,8 @@ use pi_auth::pki::Description;
 use pi_e2e::command::{program, succeed};
 use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
-use pi_e2e::released::shifted_clock;
 use pi_e2e::{CommandOutput, Generated};
+use pi_test_support::preload::shifted_clock;
 
 use super::{assert_ends, generated, install, run_rotate};
 
@@ -197,7 +197,8 @@ async fn install_names_each_added_trust_and_an_earlier_file_can_take_it_away() {
 /// Runs `pi-region` with a clock that is nine hours ahead.
 fn run_ahead(cluster: &Generated, line: &str) {
     let mut command = program("pi-region");
-    command.env("LD_PRELOAD", shifted_clock(&cluster.path(".."), 9 * 3_600)).current_dir(cluster.path(""));
+    let clock = shifted_clock(&cluster.path(".."), 9 * 3_600).unwrap();
+    command.env("LD_PRELOAD", clock).current_dir(cluster.path(""));
     succeed(command.args(line.split(' ')));
 }
 

@@ -1,5 +1,5 @@
 /* An LD_PRELOAD library that maps the IPv4 ports from FROM on to those from TO on, in bind and
- * connect. fixture.rs defines both numbers and explains the purpose. */
+ * connect. preload.rs defines both numbers. */
 
 #include <netinet/in.h>
 #include <sys/socket.h>

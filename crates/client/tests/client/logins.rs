@@ -3,14 +3,21 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use pi_auth::Grant;
 use pi_client::config::{Config, Keyless, LoginCommand};
 use pi_client::settings::{Options, Settings, Side};
-use pi_client::{ConfigFile, Connection, EntryKind, Hidden, KeyFile};
+use pi_client::{CallOptions, Client, ConfigFile, Connection, EntryKind, Error, Hidden, KeyFile, explain};
+use pi_proto::reason;
+use pi_proto::secrets::v1::GetRequest;
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::proxy::closed_address;
 use pi_types::credential::RawRestrictions;
 use serde_json::json;
+use tonic::Code;
 
-use super::*;
+use crate::support::{DEADLINE, client_of, named, within};
 
 const ACCESS_KEY: &str = "PIAKAAAAAAAAAAAAAAAAAAAA";
 
@@ -286,7 +293,7 @@ async fn a_token_file_may_come_from_windows_and_its_token_is_in_the_header() {
 
 #[tokio::test]
 async fn an_outage_of_the_token_service_is_retryable_and_names_its_address() {
-    let (node, service) = (Fake::start(1, "eu").await, dead_address().await);
+    let (node, service) = (Fake::start(1, "eu").await, closed_address());
     let file = ConfigFile::parse(&config(&node, json!({"token": format!("oidc:{ACCESS_KEY}")}))).unwrap();
     let url = format!("https://{service}/canary?api-version=2.0");
     let client = client(

@@ -1,55 +1,19 @@
 //! Tests retries, request ids and errors against a fake node with scripted failures.
 
-#[path = "support/clocks.rs"]
-mod clocks;
-#[path = "support/fake.rs"]
-mod fake;
-#[path = "support/files.rs"]
-mod files;
-#[path = "support/gateways.rs"]
-mod gateways;
-#[path = "support/literals.rs"]
-mod literals;
-#[path = "support/logins.rs"]
-mod logins;
-#[path = "support/pauses.rs"]
-mod pauses;
-
-use std::sync::Arc;
 use std::time::Duration;
 
-use fake::{Act, Fake, dead_address};
-use pauses::ignore_pauses;
-use pi_auth::jwt::{Audience, Signer, Verifier};
-use pi_auth::{AccessKeyId, CredentialRecord, Grant, Token};
-use pi_client::{CallOptions, Client, Credential, Error, Link, explain};
+use pi_client::{CallOptions, Client, Error, Link, explain};
 use pi_proto::problem::{Kind, Problem};
 use pi_proto::reason;
 use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, GetRequest, WatchRequest};
 use pi_proto::status::Details;
+use pi_test_support::ignore_pauses;
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::proxy::closed_address;
 use tokio::io::AsyncWriteExt as _;
 use tonic::Code;
 
-const DEADLINE: Duration = Duration::from_secs(60);
-
-fn client_of(addresses: &[std::net::SocketAddr]) -> Client {
-    Client::builder()
-        .endpoints(addresses.iter().map(ToString::to_string).collect())
-        .token(Token::new("insecure:acme".to_owned()).unwrap())
-        .region("eu".parse().unwrap())
-        .deadline(DEADLINE)
-        .insecure_plaintext()
-        .connect_lazy()
-        .unwrap()
-}
-
-fn named(name: &str) -> CreateRequest {
-    CreateRequest { name: name.to_owned(), ..CreateRequest::default() }
-}
-
-fn within(deadline_ms: u64) -> CallOptions {
-    CallOptions { deadline: Some(Duration::from_millis(deadline_ms)), ..CallOptions::default() }
-}
+use crate::support::{DEADLINE, client_of, named, signing_client, within};
 
 #[tokio::test]
 async fn calls_carry_metadata_and_only_mutations_a_request_id() {
@@ -262,7 +226,7 @@ async fn only_a_client_with_another_region_gives_up_on_a_down_one() {
 
 #[tokio::test]
 async fn a_refused_connection_is_unavailable_not_unknown() {
-    let client = client_of(&[dead_address().await]);
+    let client = client_of(&[closed_address()]);
     let error = client.create(named("a"), within(2_000)).await.unwrap_err();
     let Error::Unavailable(ended) = &error else { panic!("{error}") };
     assert!(ended.attempts > 1 && ended.cause.contains("refused"), "{error}");
@@ -272,7 +236,7 @@ async fn a_refused_connection_is_unavailable_not_unknown() {
 #[tokio::test]
 async fn another_gateway_is_tried_when_one_is_down() {
     let node = Fake::start(1, "eu").await;
-    let client = client_of(&[dead_address().await, node.address]);
+    let client = client_of(&[closed_address(), node.address]);
     for turn in 0..4 {
         client.create(named(&turn.to_string()), CallOptions::default()).await.unwrap();
     }
@@ -348,43 +312,6 @@ async fn a_waiting_watch_reports_disconnects_and_reconnects() {
     link.wait_for(|link| *link == Link::Down("not the leader".to_owned())).await.unwrap();
     link.wait_for(|link| *link == Link::Up).await.unwrap();
     assert_eq!(waiting.await.unwrap(), 2);
-}
-
-/// A credential store with a single record.
-struct OneCredential(Arc<CredentialRecord>);
-
-impl pi_auth::jwt::Credentials for OneCredential {
-    fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
-        (self.0.access_key_id == *access_key_id).then(|| Arc::clone(&self.0))
-    }
-}
-
-/// A signing client of cluster `pi`, and a function that verifies a token for a region.
-fn signing_client(address: std::net::SocketAddr) -> (Client, impl Fn(&str, &str) -> bool) {
-    let (access_key_id, secret_key) = pi_auth::credential::generate().unwrap();
-    let record = Arc::new(CredentialRecord {
-        access_key_id,
-        public_key: secret_key.public_key(),
-        principal: "p".parse().unwrap(),
-        grant: Grant::Operator,
-        disabled: false,
-        created_ms: 0,
-    });
-    let signer = Arc::new(Signer::new(access_key_id, &secret_key));
-    let client = Client::builder()
-        .endpoints(vec![address.to_string()])
-        .credential(Credential::Signer { signer, cluster: "pi".parse().unwrap() })
-        .deadline(DEADLINE)
-        .insecure_plaintext()
-        .connect_lazy()
-        .unwrap();
-    let accepts = move |region: &str, header: &str| {
-        let here = Audience { cluster: "pi".parse().unwrap(), region: region.parse().unwrap() };
-        let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
-        let verifier = Verifier::new(here, OneCredential(Arc::clone(&record)), 0);
-        verifier.verify(Some(header), i64::try_from(now_ms).unwrap()).is_ok()
-    };
-    (client, accepts)
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 /* An LD_PRELOAD library that skews a node's wall clock, delays or fails its syncs, and records
- * synced file lengths. It shares the file $PI_KERNEL with kernel.rs, and does nothing if that
- * variable is unset. */
+ * synced file lengths. It shares the file $PI_KERNEL with kernel.rs. If that variable is unset,
+ * it only adds CLOCK_AHEAD_S to the clock. preload.rs defines that number. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -19,8 +19,8 @@
 
 enum { CLOCK_AHEAD_NS, SYNC_TAKES_US, SYNC_FAILS, SLOW_FILES, SETTINGS };
 enum { ALL_FILES, AUDIT_FILES, STORE_FILES };
-static const int64_t nothing[SETTINGS];
-static const volatile int64_t *settings = nothing;
+static const int64_t fixed[SETTINGS] = {[CLOCK_AHEAD_NS] = CLOCK_AHEAD_S * INT64_C(1000000000)};
+static const volatile int64_t *settings = fixed;
 
 /* A table after the settings holds each file's length at its last sync, indexed by inode. A slot
  * packs the inode's low 32 bits and the length into one word, so a kill cannot tear it. */
@@ -35,7 +35,7 @@ static volatile uint64_t *synced;
 __attribute__((constructor)) static void begin(void) {
     const char *path = getenv("PI_KERNEL");
     if (!path) return;
-    size_t size = sizeof nothing + FILES * sizeof *synced;
+    size_t size = sizeof fixed + FILES * sizeof *synced;
     int file = open(path, O_RDWR | O_CLOEXEC);
     if (file < 0 || ftruncate(file, size)) abort();
     void *mapped = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);

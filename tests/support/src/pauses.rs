@@ -1,4 +1,4 @@
-//! A clock for tests that combine real sockets with short timeouts. Several crates include it.
+//! A clock for tests that combine real sockets with short timeouts.
 
 use std::time::{Duration, Instant};
 

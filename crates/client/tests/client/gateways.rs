@@ -1,9 +1,17 @@
 //! Tests which of several gateways a client uses, and which part its errors blame.
 
-use pi_client::settings::{Options, Side};
-use pi_client::{ConfigFile, Proxy};
+use std::time::Duration;
 
-use super::*;
+use pi_auth::Token;
+use pi_client::settings::{Options, Side};
+use pi_client::{CallOptions, Client, ConfigFile, Credential, Error, Proxy, explain};
+use pi_proto::problem::{Kind, Problem};
+use pi_proto::secrets::v1::{GetRequest, WatchRequest};
+use pi_test_support::ignore_pauses;
+use pi_test_support::node::{Act, Fake};
+use pi_test_support::proxy::closed_address;
+
+use crate::support::{DEADLINE, client_of, named, within};
 
 fn down() -> Act {
     Act::Fail(Problem::in_region("eu", Kind::RegionUnreachable("x".into())).into_details().build())
@@ -110,7 +118,7 @@ async fn an_error_blames_the_region_if_any_gateway_answers() {
                 gateway.script(delays.iter().chain(&[DEADLINE]).map(fail));
             }
 
-            let client = client_of(&[dead_address().await, b.address, c.address]);
+            let client = client_of(&[closed_address(), b.address, c.address]);
             let error = client.get(GetRequest::default(), CallOptions::default()).await.unwrap_err();
             let text = explain::text(&error, None);
             assert!(text.starts_with(expected), "{delays:?}: {text}");
@@ -140,7 +148,7 @@ async fn a_proxy_comes_from_its_own_variable_or_from_the_cluster_entry() {
 
     // Plaintext must not leave this machine, so it ignores the proxy.
     let node = Fake::start(1, "eu").await;
-    let proxy: Proxy = dead_address().await.to_string().parse().unwrap();
+    let proxy: Proxy = closed_address().to_string().parse().unwrap();
     let builder = Client::builder().endpoints(vec![node.address.to_string()]).proxy(proxy);
     let client = builder.region("eu".parse().unwrap()).insecure_plaintext().connect_lazy().unwrap();
     client.get(GetRequest::default(), CallOptions::default()).await.unwrap();

@@ -1,14 +1,13 @@
-//! A scripted node for the tests of the client and, through `#[path]`, of the gateway.
+//! A scripted node for the tests of the client and the gateway.
 //!
-//! It runs behind a TCP relay, so that a test can cut its connections to simulate a crash.
-
-#![expect(dead_code, reason = "each test binary uses its own part of it")]
+//! It runs behind a [`Proxy`], so that a test can cut its connections to simulate a crash.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pi_net::{Acceptor, ClientAuth, Security};
 use pi_proto::raft::v1 as raft;
 use pi_proto::raft::v1::routing_server::{Routing, RoutingServer};
@@ -16,10 +15,12 @@ use pi_proto::reason;
 use pi_proto::secrets::v1::secrets_server::{Secrets, SecretsServer};
 use pi_proto::secrets::v1::*;
 use pi_proto::status::status;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
+
+use crate::proxy::{self, Link, Proxy};
 
 /// The node's reaction to one call. A call without a scripted reaction succeeds.
 #[derive(Clone, Debug)]
@@ -49,14 +50,20 @@ pub enum Act {
 /// A received call.
 #[derive(Clone, Debug)]
 pub struct Seen {
+    /// The method's name in snake case.
     pub method: &'static str,
+    /// The region that the request names.
     pub region: String,
+    /// The name of the secret, or the image.
     pub name: String,
+    /// The resume token of a watch.
     pub resume_token: String,
+    /// The metadata by key.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl Seen {
+    /// The request id; empty if there is none.
     pub fn request_id(&self) -> &str {
         self.metadata.get("pi-request-id").map_or("", String::as_str)
     }
@@ -75,39 +82,30 @@ struct State {
 /// The node. Cheap to clone; it lives as long as the test's runtime.
 #[derive(Clone)]
 pub struct Fake {
+    /// The node id.
     pub id: u64,
+    /// The node's region.
     pub region: String,
-    /// The relay's address.
+    /// The proxy's address.
     pub address: SocketAddr,
     state: Arc<Mutex<State>>,
-    cut: Arc<watch::Sender<u64>>,
-    frozen: Arc<watch::Sender<bool>>,
-}
-
-/// An address without a listener. It avoids 127.0.0.1, where another test could reuse the port.
-pub async fn dead_address() -> SocketAddr {
-    TcpListener::bind("127.66.66.66:0").await.unwrap().local_addr().unwrap()
+    link: Link,
+    _proxy: Arc<Proxy>,
 }
 
 impl Fake {
+    /// Starts a node in plaintext that leads a region of its own.
     pub async fn start(id: u64, region: &str) -> Fake {
         Self::start_with(id, region, Security::Plaintext.acceptor(ClientAuth::None).unwrap()).await
     }
 
     /// Starts a node whose connections go through `acceptor`, for example for TLS.
     pub async fn start_with(id: u64, region: &str, acceptor: Acceptor) -> Fake {
-        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let behind = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let fake = Fake {
-            id,
-            region: region.to_owned(),
-            address: relay.local_addr().unwrap(),
-            state: Arc::default(),
-            cut: Arc::new(watch::channel(0).0),
-            frozen: Arc::new(watch::channel(false).0),
-        };
-        let behind_at = behind.local_addr().unwrap();
-        tokio::spawn(relay_to(relay, behind_at, fake.cut.subscribe(), fake.frozen.subscribe()));
+        let (proxy, link) = Proxy::to(behind.local_addr().unwrap());
+        let (region, address) = (region.to_owned(), proxy.address);
+        let fake = Fake { id, region, address, state: Arc::default(), link, _proxy: Arc::new(proxy) };
+
         let server = tonic::transport::Server::builder()
             .add_service(SecretsServer::new(fake.clone()))
             .add_service(RoutingServer::new(fake.clone()));
@@ -119,12 +117,12 @@ impl Fake {
 
     /// Queues one reaction for each of the next calls.
     pub fn script(&self, acts: impl IntoIterator<Item = Act>) {
-        self.state.lock().unwrap().acts.extend(acts);
+        self.state.lock().acts.extend(acts);
     }
 
     /// Sets the members and the leader that the node reports.
     pub fn lead(&self, members: &[&Fake], leader: u64) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let index = state.members.membership_index + 1;
         state.members = raft::GetMembersResponse {
             cluster: "test".to_owned(),
@@ -147,43 +145,44 @@ impl Fake {
 
     /// Sets the id of the node's Raft group.
     pub fn join(&self, group: u8) {
-        self.state.lock().unwrap().members.group = vec![group; 16].into();
+        self.state.lock().members.group = vec![group; 16].into();
     }
 
     /// Makes the node report neither a group nor members, like one with a new disk.
     pub fn wipe(&self) {
         let region = self.region.clone();
-        self.state.lock().unwrap().members = raft::GetMembersResponse { region, ..Default::default() };
+        self.state.lock().members = raft::GetMembersResponse { region, ..Default::default() };
     }
 
     /// Delays the answers to a gateway's polls, like a long round trip.
     pub fn delay_polls(&self, delay: Duration) {
-        self.state.lock().unwrap().poll_delay = delay;
+        self.state.lock().poll_delay = delay;
     }
 
     /// The connection of each poll so far.
     pub fn polled_from(&self) -> Vec<SocketAddr> {
-        self.state.lock().unwrap().polled_from.clone()
+        self.state.lock().polled_from.clone()
     }
 
+    /// The calls so far.
     pub fn seen(&self) -> Vec<Seen> {
-        self.state.lock().unwrap().seen.clone()
+        self.state.lock().seen.clone()
     }
 
     /// The ids of the applied requests.
     pub fn applied(&self) -> Vec<String> {
-        self.state.lock().unwrap().applied.iter().cloned().collect()
+        self.state.lock().applied.iter().cloned().collect()
     }
 
     /// Closes all connections.
     pub fn cut(&self) {
-        self.cut.send_modify(|count| *count += 1);
+        self.link.cut();
     }
 
     /// Simulates SIGSTOP and SIGCONT: a frozen node keeps and accepts connections but never
     /// answers.
     pub fn freeze(&self, frozen: bool) {
-        self.frozen.send_replace(frozen);
+        self.link.set(if frozen { proxy::State::Stalled } else { proxy::State::Open });
     }
 
     fn arrive<T>(
@@ -206,13 +205,13 @@ impl Fake {
             resume_token: String::new(),
             metadata: metadata.collect(),
         };
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.seen.push(seen.clone());
         (seen, state.acts.pop_front())
     }
 
     async fn act(&self, act: Option<Act>, seen: &Seen) -> Result<(), Status> {
-        let apply = || self.state.lock().unwrap().applied.insert(seen.request_id().to_owned());
+        let apply = || self.state.lock().applied.insert(seen.request_id().to_owned());
         match act {
             None | Some(Act::Stream(_) | Act::StreamThenCut(_)) => drop(apply()),
             Some(Act::Slow(delay)) => {
@@ -249,33 +248,6 @@ impl Fake {
     }
 }
 
-async fn relay_to(
-    listener: TcpListener,
-    to: SocketAddr,
-    cut: watch::Receiver<u64>,
-    frozen: watch::Receiver<bool>,
-) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let (mut cut, mut frozen) = (cut.clone(), frozen.clone());
-        cut.mark_unchanged();
-        tokio::spawn(async move {
-            let mut server = TcpStream::connect(to).await.unwrap();
-            client.set_nodelay(true).unwrap();
-            server.set_nodelay(true).unwrap();
-            let copying = tokio::io::copy_bidirectional(&mut client, &mut server);
-            tokio::pin!(copying);
-            loop {
-                let is_frozen = *frozen.borrow_and_update();
-                tokio::select! {
-                    _ = &mut copying, if !is_frozen => break,
-                    _ = cut.changed() => break,
-                    _ = frozen.changed() => {}
-                }
-            }
-        });
-    }
-}
-
 #[tonic::async_trait]
 impl Routing for Fake {
     type RelayStream = tonic::codegen::BoxStream<raft::RelayAnswers>;
@@ -292,13 +264,13 @@ impl Routing for Fake {
         request: Request<raft::GetMembersRequest>,
     ) -> Result<Response<raft::GetMembersResponse>, Status> {
         let remote = request.extensions().get::<pi_net::ConnectInfo>().and_then(|info| info.remote);
-        self.state.lock().unwrap().polled_from.extend(remote);
+        self.state.lock().polled_from.extend(remote);
 
-        let delay = self.state.lock().unwrap().poll_delay;
+        let delay = self.state.lock().poll_delay;
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        Ok(Response::new(self.state.lock().unwrap().members.clone()))
+        Ok(Response::new(self.state.lock().members.clone()))
     }
 }
 
@@ -350,7 +322,7 @@ impl Secrets for Fake {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (seen, act) = self.arrive("watch", &request, &request.get_ref().region, &request.get_ref().name);
         let token = request.into_inner().resume_token;
-        self.state.lock().unwrap().seen.last_mut().unwrap().resume_token = token;
+        self.state.lock().seen.last_mut().unwrap().resume_token = token;
         self.act(act.clone(), &seen).await?;
         let (sender, receiver) = mpsc::channel(16);
         let fake = self.clone();

@@ -2,12 +2,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_proto::problem::{Skew, TokenTime};
+use pi_client::{CallOptions, Error};
+use pi_proto::problem::{Kind, Problem, Skew, TokenTime};
+use pi_proto::reason;
+use pi_proto::secrets::v1::CreateRequest;
 use pi_runtime::time::now_ms;
+use pi_test_support::node::{Act, Fake, Seen};
 use pi_types::RequestId;
 
-use super::fake::Seen;
-use super::*;
+use crate::support::{client_of, named, signing_client};
 
 fn refusal(kind: Kind) -> Act {
     Act::Fail(Problem::in_region("eu", kind).into_details().build())

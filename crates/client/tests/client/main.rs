@@ -1,0 +1,9 @@
+//! Tests of the client against fake nodes, and of its files. They form one program, to link once.
+
+mod calls;
+mod clocks;
+mod files;
+mod gateways;
+mod literals;
+mod logins;
+mod support;

@@ -1,0 +1,101 @@
+//! Certificates for tests: a cluster's CA, and self-signed certificates of foreign servers.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use pi_auth::pki::{self, Ca, Issued, Validity};
+use pi_net::{Pair, Paths, Security};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, KeyPair};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use tempfile::TempDir;
+use tokio_rustls::TlsAcceptor;
+
+/// A cluster's CA, with its certificates in a temporary directory.
+pub struct Authority {
+    /// The CA, for certificates that need other settings than [`Self::pair`] has.
+    pub ca: Ca,
+    dir: TempDir,
+    written: AtomicU64,
+}
+
+impl Authority {
+    /// Creates a CA. Two of the same cluster do not trust each other.
+    pub fn of(cluster: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
+        Self { ca, dir, written: AtomicU64::new(0) }
+    }
+
+    /// The directory of all files.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Issues a certificate for the identity `uri` and the host names `names`.
+    pub fn issue(&self, uri: &str, names: &[&str], validity: Validity) -> Issued {
+        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+        pki::issue(&self.ca, &uri.parse().unwrap(), &names, validity).unwrap()
+    }
+
+    /// Writes a certificate and its key to new files.
+    pub fn write(&self, issued: &Issued) -> Pair {
+        issued.write(self.dir(), &self.written.fetch_add(1, Ordering::Relaxed).to_string()).unwrap()
+    }
+
+    /// Issues and writes a certificate that is valid for 30 days.
+    pub fn pair(&self, uri: &str, names: &[&str]) -> Pair {
+        self.write(&self.issue(uri, names, Validity::days(SystemTime::now(), 30)))
+    }
+
+    /// The files of a process that trusts this CA and presents `pair`.
+    pub fn paths(&self, pair: Option<Pair>) -> Paths {
+        Paths { ca: Some(self.ca.certificate_path().to_owned()), pair }
+    }
+
+    /// TLS settings with a certificate for `uri`, without host names.
+    pub fn security(&self, uri: &str) -> Security {
+        Security::load(self.paths(Some(self.pair(uri, &[])))).unwrap()
+    }
+}
+
+/// A foreign server's self-signed certificate and its key.
+pub struct Identity {
+    certificate: Certificate,
+    key: KeyPair,
+}
+
+impl Identity {
+    /// A valid certificate. `is_authority` sets the CA flag, as `openssl req -x509` does.
+    pub fn new(name: &str, is_authority: bool) -> Self {
+        Self::valid_in(name, is_authority, 2020, 4000)
+    }
+
+    /// A certificate that is valid between the years `from` and `to`.
+    pub fn valid_in(name: &str, is_authority: bool, from: i32, to: i32) -> Self {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(from, 1, 1);
+        params.not_after = rcgen::date_time_ymd(to, 1, 1);
+        if is_authority {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        }
+
+        let key = KeyPair::generate().unwrap();
+        Self { certificate: params.self_signed(&key).unwrap(), key }
+    }
+
+    /// The certificate, as a client's list of CAs has it.
+    pub fn pem(&self) -> String {
+        self.certificate.pem()
+    }
+
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let key = PrivatePkcs8KeyDer::from(self.key.serialize_der());
+        let config = ServerConfig::builder().with_no_client_auth();
+        let config = config.with_single_cert(vec![self.certificate.der().clone()], key.into()).unwrap();
+        TlsAcceptor::from(Arc::new(config))
+    }
+}

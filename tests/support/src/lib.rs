@@ -1,0 +1,23 @@
+//! The mechanisms that the tests of several crates share.
+//!
+//! - Servers that fail on request: a [`node`], an [`http`] server, and their [`certificates`].
+//! - Faults: a TCP [`proxy`], a [`store`], a [`disk`], and system calls ([`kernel`], [`preload`]).
+//! - Time: [`until`] and [`ignore_pauses`].
+//!
+//! This crate depends on neither the node nor RocksDB, so that it is cheap to build.
+
+pub mod certificates;
+mod command;
+pub mod disk;
+pub mod http;
+pub mod kernel;
+pub mod node;
+mod pauses;
+pub mod preload;
+pub mod proxy;
+pub mod store;
+mod wait;
+
+pub use command::run;
+pub use pauses::ignore_pauses;
+pub use wait::{HANG_GUARD, until};
