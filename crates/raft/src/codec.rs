@@ -254,4 +254,4 @@ pub fn decode_entry(bytes: impl Buf) -> Result<Entry> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

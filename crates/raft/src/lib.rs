@@ -28,6 +28,8 @@ pub mod rebootstrap;
 mod replica;
 mod status;
 pub mod store;
+#[cfg(test)]
+mod tests;
 mod threads;
 pub mod types;
 mod view;

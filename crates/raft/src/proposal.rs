@@ -43,7 +43,7 @@ mod tests {
     use pi_state::CommandKind;
 
     use super::*;
-    use crate::codec::tests::command_of;
+    use crate::tests::command_of;
 
     /// The codec changes this command: it decodes with a quota of 0 secrets.
     fn empty_quota() -> Command {
