@@ -23,6 +23,8 @@ jobs:
             command: cargo xtask advisories
           - name: Chart
             command: cargo xtask chart
+          - name: Fuzzing
+            command: cargo xtask fuzz --seconds 180
           - name: Guides with systemd
             command: cargo xtask setup && cargo xtask package && deploy/systemd/check.sh target/packages
           - name: New seeds

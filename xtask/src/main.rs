@@ -32,7 +32,7 @@ Tasks:
   test --all          every check and test, as in CI, with optimised programs
   test [--all] [--nocapture] [--seed N] FILTER…
                       only the tests with FILTER in their name; N replaces their recorded seeds
-  search --minutes N  properties, model, fuzzing, simulation and chaos with new seeds
+  search --minutes N  properties, model, simulation and chaos with new seeds
   search --busy [--all] [FILTER…]
                       beside busy loops: the quick tests three times, or all tests once
   compat              programs, .proto files and Rust API against the previous release
@@ -46,7 +46,7 @@ Tasks:
   cross arm64|macos   test the packages for arm64 in an emulator, or compile the clients for macOS
   bench [-- ARGS…]    release build, then the benchmark beside other systems (docs/benchmarks.md)
   fuzz [TARGET] [--cost] [--seconds N] [--seed N]
-                      feed decoders with mutated input; findings go to tests/fuzz/corpus.
+                      fuzz the decoders with libFuzzer, N seconds each (docs/testing.md).
                       --cost searches for the costliest valid requests instead
   chaos [--minutes N] [--seed N] [--fault NAME]
                       a cluster under load and faults, every answer checked (docs/testing.md)

@@ -17,7 +17,7 @@ pub const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 pub enum Profile {
     /// No optimisation: the shortest build.
     Quick,
-    /// Cargo's `dev`: fast enough for simulation, chaos and fuzzing.
+    /// Cargo's `dev`: fast enough for simulation and chaos.
     Optimised,
 }
 

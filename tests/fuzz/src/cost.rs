@@ -7,6 +7,7 @@
 //! `content.rs` and `transport.rs` have the cases. `docs/testing.md` lists their RPCs.
 
 mod content;
+mod mutate;
 mod transport;
 
 use std::hint::black_box;
@@ -16,8 +17,7 @@ use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublic
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::driver::Limit;
-use crate::mutate::mutate;
+use self::mutate::mutate;
 
 /// A request may cost this many times as much as an ordinary one.
 pub const RATIO_MAX: f64 = 10.0;
@@ -46,6 +46,24 @@ pub struct Case {
 /// Every case.
 pub fn all() -> impl Iterator<Item = &'static Case> {
     content::CASES.iter().chain(&transport::CASES)
+}
+
+/// When a search stops.
+#[derive(Clone, Copy, Debug)]
+pub enum Limit {
+    /// After this many inputs, so that a seed checks the same inputs on every machine.
+    Inputs(u64),
+    /// After this time.
+    Time(Duration),
+}
+
+impl Limit {
+    fn is_reached(self, mutated: u64, begun: Instant) -> bool {
+        match self {
+            Self::Inputs(inputs) => mutated >= inputs,
+            Self::Time(time) => begun.elapsed() >= time,
+        }
+    }
 }
 
 /// The result of a search.

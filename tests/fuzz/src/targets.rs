@@ -8,7 +8,7 @@ pub(crate) mod oidc;
 mod requests;
 mod token;
 
-use crate::driver::Target;
+use crate::target::Target;
 
 /// Every target.
 #[must_use]
@@ -22,13 +22,4 @@ pub fn all() -> Vec<Target> {
     targets.extend(requests::TARGETS);
     targets.extend(token::TARGETS);
     targets
-}
-
-/// The first lowercase words of a message: enough to identify the failed check, without echoing so
-/// much input that every outcome is new.
-fn gist(text: &str) -> String {
-    let words = text.split([' ', ':', ',', '\'', '"', '`', '.', ';', '(', ')']);
-    let plain =
-        |word: &&str| word.len() > 1 && word.len() < 13 && word.bytes().all(|byte| byte.is_ascii_lowercase());
-    words.filter(plain).take(8).collect::<Vec<_>>().join(" ")
 }

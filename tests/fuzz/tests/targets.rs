@@ -1,34 +1,48 @@
-//! A bounded run of every fuzz target: its corpus, then a fixed number of mutations.
+//! Replays every fuzz target's seeds and corpus, without libFuzzer.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::{fs, thread};
 
-use pi_fuzz::driver::{Limit, run};
+use pi_fuzz::target::Target;
 use pi_fuzz::targets;
-
-/// The mutated inputs of each target.
-const INPUTS: u64 = 10_000;
-/// Fewer outcomes mean that a target is stuck.
-const OUTCOMES_MIN: usize = 3;
 
 fn corpus() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("corpus")
 }
 
+/// A target's inputs, each with a name for failures.
+fn inputs(target: &Target) -> Vec<(String, Vec<u8>)> {
+    let mut inputs = vec![(format!("empty input of {}", target.name), Vec::new())];
+    for (number, seed) in (target.seeds)().into_iter().enumerate() {
+        inputs.push((format!("seed {number} of {}", target.name), seed));
+    }
+
+    // A new target has no directory yet.
+    for entry in fs::read_dir(corpus().join(target.name)).into_iter().flatten() {
+        let path = entry.expect("an entry").path();
+        inputs.push((path.display().to_string(), fs::read(&path).expect("a file")));
+    }
+    inputs
+}
+
 #[test]
-fn no_input_makes_a_decoder_panic_hang_or_contradict_itself() {
-    let seed = pi_test_report::seed(1);
+fn no_input_of_the_corpus_makes_a_decoder_panic_or_contradict_itself() {
     let mut findings = Vec::new();
     for target in targets::all() {
-        // A stack overflow aborts the process, and its message shows only the thread's name.
-        let thread = std::thread::Builder::new().name(format!("{} with seed {seed}", target.name));
-        let fuzzing = thread.spawn(move || run(&target, &corpus(), seed, Limit::Inputs(INPUTS)));
-
-        match fuzzing.expect("a thread").join().expect("the driver catches panics") {
-            Ok(done) => {
-                println!("{}: {} inputs, {} outcomes", target.name, done.runs, done.outcomes);
-                assert!(done.outcomes >= OUTCOMES_MIN, "{} explored nothing: {done:?}", target.name);
+        let mut accepts_some = false;
+        for (name, input) in inputs(&target) {
+            // A stack overflow aborts the process, and its message shows only the thread's name.
+            let replay = thread::Builder::new().name(name.clone()).spawn(move || (target.run)(&input));
+            match replay.expect("a thread").join() {
+                Ok(outcome) => accepts_some |= outcome.is_ok(),
+                Err(_) => findings.push(format!("{name} causes a panic")),
             }
-            Err(finding) => findings.push(finding.to_string()),
+        }
+
+        // Without a valid input to start from, the fuzzer rarely gets past the first check.
+        if !accepts_some {
+            findings.push(format!("{} accepts none of its inputs: add a valid seed", target.name));
         }
     }
     assert!(findings.is_empty(), "\n  {}", findings.join("\n  "));
@@ -37,9 +51,9 @@ fn no_input_makes_a_decoder_panic_hang_or_contradict_itself() {
 #[test]
 fn target_names_are_unique_and_every_corpus_has_a_target() {
     let names: Vec<_> = targets::all().iter().map(|target| target.name).collect();
-    let unique: std::collections::BTreeSet<_> = names.iter().copied().collect();
+    let unique: BTreeSet<_> = names.iter().copied().collect();
     assert_eq!(unique.len(), names.len());
-    for entry in std::fs::read_dir(corpus()).expect("the corpus") {
+    for entry in fs::read_dir(corpus()).expect("the corpus") {
         let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
         assert!(unique.contains(name.as_str()), "corpus/{name} belongs to no target");
     }

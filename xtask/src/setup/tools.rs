@@ -18,6 +18,7 @@ const CARGO_DENY: &str = "0.19";
 const ACTIONLINT: &str = "1.7";
 /// It must support the JSON format of this toolchain's rustdoc.
 const SEMVER_CHECKS: &str = "0.51.0";
+const CARGO_FUZZ: &str = "0.13.2";
 
 /// Installs Kubernetes, etcd, CoreDNS and Helm if they are missing. Without micromamba it prints
 /// what to do, and the tests that need them are skipped.
@@ -87,8 +88,21 @@ fn single_program(name: &str, version: &str) -> Result<Option<PathBuf>> {
 /// # Errors
 /// The build fails.
 pub fn semver_checks() -> Result<PathBuf> {
-    let root = step::cache()?.join(format!("cargo-semver-checks-{SEMVER_CHECKS}"));
-    let program = root.join("bin/cargo-semver-checks");
+    from_crates_io("cargo-semver-checks", SEMVER_CHECKS)
+}
+
+/// The path of `cargo-fuzz`, which is compiled once.
+///
+/// # Errors
+/// The build fails.
+pub fn cargo_fuzz() -> Result<PathBuf> {
+    from_crates_io("cargo-fuzz", CARGO_FUZZ)
+}
+
+/// Compiles the crate with the program `name` into the cache, unless it is there. Returns its path.
+fn from_crates_io(name: &str, version: &str) -> Result<PathBuf> {
+    let root = step::cache()?.join(format!("{name}-{version}"));
+    let program = root.join("bin").join(name);
     if program.is_file() {
         return Ok(program);
     }
@@ -97,12 +111,12 @@ pub fn semver_checks() -> Result<PathBuf> {
     std::fs::create_dir_all(&root)?;
     let mut install = step::cargo(&["install", "--quiet", "--locked", "--debug", "--root=."]);
     install.arg(r#"--config=profile.dev.package."*".opt-level=0"#);
-    install.arg(format!("cargo-semver-checks@{SEMVER_CHECKS}")).current_dir(&root);
+    install.arg(format!("{name}@{version}")).current_dir(&root);
     install
         .env_remove("CARGO_TARGET_DIR")
         .env("CARGO_PROFILE_DEV_DEBUG", "none")
         .env("CARGO_INCREMENTAL", "0");
-    step::run("install cargo-semver-checks", &mut install)?;
+    step::run(&format!("install {name}"), &mut install)?;
     Ok(program)
 }
 

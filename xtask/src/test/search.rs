@@ -19,9 +19,8 @@ use crate::summary::Summary;
 const USAGE: &str = "cargo xtask search --minutes N, or cargo xtask search --busy [--all] [FILTER…]";
 
 /// The tests that have a seed, other than properties. Each runs alone.
-const SEEDED: [(&str, &str); 7] = [
+const SEEDED: [(&str, &str); 6] = [
     ("the model", "model::answers_and_state_are_those_of_the_model"),
-    ("fuzzing", "no_input_makes_a_decoder_panic_hang_or_contradict_itself"),
     ("malformed input", "malformed::random_fields_after_a_valid_region_break_no_server"),
     (
         "edits of the cluster file",

@@ -14,8 +14,7 @@ use pi_storage::memory::MemoryStore;
 use pi_types::Payload;
 use pi_types::docker_config::{Keyring, Summary, check};
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Refused, Target};
 
 pub(super) const TARGETS: [Target; 9] = [
     Target { name: "docker_config", run: docker_config, words: JSON, seeds: docker_configs },
@@ -122,9 +121,9 @@ fn backups() -> Vec<Vec<u8>> {
     vec![bytes]
 }
 
-fn backup(input: &[u8]) -> String {
-    let read = Backup::open(input).and_then(|backup| backup.pairs(&mut |_, _| Ok(())));
-    read.map_or_else(|error| gist(&error.to_string()), |about| format!("good, of node {}", about.node_id))
+fn backup(input: &[u8]) -> Outcome {
+    Backup::open(input)?.pairs(&mut |_, _| Ok(()))?;
+    Ok(())
 }
 
 fn docker_configs() -> Vec<Vec<u8>> {
@@ -138,40 +137,31 @@ fn docker_configs() -> Vec<Vec<u8>> {
     vec![pi_types::docker_config::write(&credential).to_vec(), auth_only.to_vec()]
 }
 
-fn docker_config(input: &[u8]) -> String {
+fn docker_config(input: &[u8]) -> Outcome {
     let checked = check(input);
     let keyring = Keyring::parse([input]);
     assert!(checked.is_err() || keyring.is_ok(), "what a node stores, a kubelet must be able to read");
-    let found = keyring.map(|keyring| {
-        ["docker.io/library/a", "a.example.com:5000/a/b:c", "x"]
-            .map(|image| keyring.lookup(image).len().min(3))
-    });
+    if let Ok(keyring) = keyring {
+        for image in ["docker.io/library/a", "a.example.com:5000/a/b:c", "x"] {
+            _ = keyring.lookup(image);
+        }
+    }
+
     if let Ok(payload) = Payload::new(input.to_vec()) {
         let summary = payload.summary();
         let again = Summary::new(summary.registries().to_vec(), summary.expire_time_ms());
         assert_eq!(again, Ok(summary), "a proposed summary must be valid");
     }
-    match (checked, found) {
-        (Ok(warnings), Ok(found)) => format!("{} warnings, found {found:?}", warnings.len().min(9)),
-        (Err(invalid), found) => format!("{} {found:?}", gist(&invalid.reason), found = found.is_ok()),
-        (Ok(_), Err(_)) => unreachable!("asserted above"),
-    }
+    checked?;
+    Ok(())
 }
 
-fn manifest(input: &[u8]) -> String {
-    let text = match pi_types::text::read(input) {
-        Ok(text) => text,
-        Err(why) => return gist(&why.to_string()),
-    };
-    let source = pi_cli::manifest::ManifestFile { name: "f".to_owned(), text };
-    match pi_cli::manifest::parse(&source) {
-        Ok(Manifests::Objects(secrets)) => format!("{} secrets", secrets.len().min(9)),
-        Ok(Manifests::Access(all)) => {
-            all.iter().for_each(|it| assert_reads_back(&it.declared));
-            format!("{} credentials and quotas", all.len().min(9))
-        }
-        Err(error) => gist(&error),
+fn manifest(input: &[u8]) -> Outcome {
+    let source = pi_cli::manifest::ManifestFile { name: "f".to_owned(), text: pi_types::text::read(input)? };
+    if let Manifests::Access(all) = pi_cli::manifest::parse(&source)? {
+        all.iter().for_each(|it| assert_reads_back(&it.declared));
     }
+    Ok(())
 }
 
 /// An export that meant something else than its source would change who may log in.
@@ -199,38 +189,26 @@ fn access_manifests() -> Vec<Vec<u8>> {
     seeds.map(String::into_bytes).into()
 }
 
-fn toml<T: pi_runtime::config::Settings>(input: &[u8], prefix: &str) -> Result<T, String> {
-    let text = std::str::from_utf8(input).map_err(|_| "not UTF-8".to_owned())?;
-    let file = Some((Path::new("f"), text));
-    pi_runtime::config::from_sources(file, prefix, std::iter::empty(), &[])
-        .map_err(|error| gist(&error.to_string()))
+fn toml<T: pi_runtime::config::Settings>(input: &[u8], prefix: &str) -> Result<T, Refused> {
+    let file = Some((Path::new("f"), str::from_utf8(input)?));
+    Ok(pi_runtime::config::from_sources(file, prefix, std::iter::empty(), &[])?)
 }
 
-fn region_config(input: &[u8]) -> String {
-    match toml::<pi_node::config::Config>(input, "PI_REGION") {
-        Ok(config) => config.check().map_or_else(|error| gist(&error.to_string()), |_| "valid".to_owned()),
-        Err(error) => error,
-    }
+fn region_config(input: &[u8]) -> Outcome {
+    toml::<pi_node::config::Config>(input, "PI_REGION")?.check()?;
+    Ok(())
 }
 
-fn gateway_config(input: &[u8]) -> String {
-    match toml::<pi_gateway::config::Config>(input, "PI_GATEWAY") {
-        Ok(config) => config.check().map_or_else(|error| gist(&error.to_string()), |()| "valid".to_owned()),
-        Err(error) => error,
-    }
+fn gateway_config(input: &[u8]) -> Outcome {
+    toml::<pi_gateway::config::Config>(input, "PI_GATEWAY")?.check()?;
+    Ok(())
 }
 
-fn cli_config(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
-    match pi_cli::config::ConfigFile::parse(text) {
-        Ok(file) => {
-            // Redacting and printing must not panic either.
-            _ = file.redacted().to_yaml();
-            let config = file.config;
-            format!("{} clusters, {} users", config.clusters.len().min(9), config.users.len().min(9))
-        }
-        Err(error) => gist(&error),
-    }
+fn cli_config(input: &[u8]) -> Outcome {
+    let file = pi_cli::config::ConfigFile::parse(str::from_utf8(input)?)?;
+    // Redacting and printing must not panic either.
+    _ = file.redacted().to_yaml();
+    Ok(())
 }
 
 fn audit_lines() -> Vec<Vec<u8>> {
@@ -251,7 +229,7 @@ fn audit_lines() -> Vec<Vec<u8>> {
     vec![line]
 }
 
-fn audit_line(input: &[u8]) -> String {
+fn audit_line(input: &[u8]) -> Outcome {
     // Any record body must produce a line that continues the chain.
     if !input.is_empty() && !input.contains(&b'\n') && input.len() < 8_192 {
         let (mut made, mut line, mut followed) = (Head::GENESIS, Vec::new(), Head::GENESIS);
@@ -259,32 +237,22 @@ fn audit_line(input: &[u8]) -> String {
         assert_eq!(followed.follow(line.trim_ascii_end()), Ok(()));
         assert_eq!(followed, made);
     }
+
     let mut head = Head::GENESIS;
-    match (Link::read(input), head.follow(input)) {
-        (Ok(link), Ok(())) => {
-            assert!(link.sequence == 1 && head.hash == link.hash);
-            "follows".to_owned()
-        }
-        (Ok(_), Err(bad)) => gist(&bad.to_string()),
-        (Err(bad), Err(same)) => {
-            assert_eq!(bad, same);
-            gist(&bad.to_string())
-        }
-        (Err(_), Ok(())) => panic!("an invalid line was accepted"),
+    let followed = head.follow(input);
+    match Link::read(input) {
+        Ok(link) => assert!(followed.is_err() || (link.sequence == 1 && head.hash == link.hash)),
+        Err(bad) => assert_eq!(followed, Err(bad), "an invalid line is refused for the same reason"),
     }
+    Ok(followed?)
 }
 
 fn anchors() -> Vec<Vec<u8>> {
     vec![Anchor { node: 1, head: Head::GENESIS, time_ms: 5 }.line().into_bytes()]
 }
 
-fn audit_anchor(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
-    match Anchor::read(text) {
-        Ok(anchor) => {
-            assert_eq!(Anchor::read(&anchor.line()), Ok(anchor));
-            "an anchor".to_owned()
-        }
-        Err(error) => gist(&error),
-    }
+fn audit_anchor(input: &[u8]) -> Outcome {
+    let anchor = Anchor::read(str::from_utf8(input)?)?;
+    assert_eq!(Anchor::read(&anchor.line()), Ok(anchor));
+    Ok(())
 }

@@ -6,8 +6,7 @@ use pi_proto::frame;
 use pi_proto::secrets::v1::{CreateRequest, ListRequest};
 use prost::Message as _;
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Target};
 
 pub(super) const TARGETS: [Target; 2] = [
     Target {
@@ -42,30 +41,22 @@ fn frames() -> Vec<Vec<u8>> {
     vec![b"\0\0\0\0\x02\x0a\0".to_vec(), b"5S".to_vec()]
 }
 
-fn gateway_frame(input: &[u8]) -> String {
-    let timeout = pi_proto::timeout::parse(input);
+fn gateway_frame(input: &[u8]) -> Outcome {
+    _ = pi_proto::timeout::parse(input);
+
     let end = frame::first_message_end(input);
-    let message = frame::message_of(input);
-    if let Ok(message) = message {
-        assert_eq!(end, Some(input.len()), "a body of one message ends with it");
-        assert_eq!(message.len() + frame::PREFIX_BYTES, input.len());
-    }
-    let end = end.map(|end| end.cmp(&input.len()));
-    format!(
-        "{:?} {:?} {end:?}",
-        message.map(|message| message.len().min(2)),
-        timeout.map(|t| t.as_secs().min(2))
-    )
+    let message = frame::message_of(input)?;
+    assert_eq!(end, Some(input.len()), "a body of one message ends with it");
+    assert_eq!(message.len() + frame::PREFIX_BYTES, input.len());
+    Ok(())
 }
 
-fn field_one(input: &[u8]) -> String {
+fn field_one(input: &[u8]) -> Outcome {
     let scanned = region_of(input);
     if let Ok(message) = CreateRequest::decode(input) {
         let region = scanned.expect("what prost accepts, the scan accepts");
         assert_eq!(region.unwrap_or_default(), message.region, "both read the same region");
     }
-    match scanned {
-        Ok(region) => format!("region of {}", region.map_or(0, str::len).min(3)),
-        Err(error) => gist(&error.to_string()),
-    }
+    scanned?;
+    Ok(())
 }

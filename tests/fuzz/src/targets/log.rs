@@ -7,8 +7,7 @@ use pi_raft::codec;
 use pi_transport::frames::{Decoder, Encoder};
 use prost::Message as _;
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Target};
 
 pub(super) const TARGETS: [Target; 5] = [
     Target { name: "log_entry", run: log_entry, words: &[], seeds: entries },
@@ -194,16 +193,11 @@ fn region_commands() -> Vec<pb::command::Kind> {
     kinds
 }
 
-fn command(input: &[u8]) -> String {
-    match codec::decode_command(input) {
-        Ok(command) => {
-            let encoded = codec::encode_command(command.clone());
-            let again = codec::decode_command(&encoded).expect("what was encoded decodes");
-            assert_eq!(codec::encode_command(again), encoded, "a command round-trips");
-            format!("{:?}", std::mem::discriminant(&command.kind))
-        }
-        Err(error) => gist(&error.to_string()),
-    }
+fn command(input: &[u8]) -> Outcome {
+    let encoded = codec::encode_command(codec::decode_command(input)?);
+    let again = codec::decode_command(&encoded).expect("what was encoded decodes");
+    assert_eq!(codec::encode_command(again), encoded, "a command round-trips");
+    Ok(())
 }
 
 fn log_id() -> pb::LogId {
@@ -231,16 +225,11 @@ fn membership() -> pb::Membership {
     }
 }
 
-fn log_entry(input: &[u8]) -> String {
-    match codec::decode_entry(input) {
-        Ok(entry) => {
-            let bytes = codec::encode_entry(&entry);
-            let again = codec::decode_entry(bytes.clone()).expect("what was encoded decodes");
-            assert_eq!(codec::encode_entry(&again), bytes, "an entry round-trips");
-            format!("{:?}", std::mem::discriminant(&entry.payload))
-        }
-        Err(error) => gist(&error.to_string()),
-    }
+fn log_entry(input: &[u8]) -> Outcome {
+    let bytes = codec::encode_entry(&codec::decode_entry(input)?);
+    let again = codec::decode_entry(bytes.clone()).expect("what was encoded decodes");
+    assert_eq!(codec::encode_entry(&again), bytes, "an entry round-trips");
+    Ok(())
 }
 
 fn records() -> Vec<Vec<u8>> {
@@ -249,32 +238,36 @@ fn records() -> Vec<Vec<u8>> {
     vec![log_id().encode_to_vec(), stored.encode_to_vec(), vote.encode_to_vec()]
 }
 
-fn raft_records(input: &[u8]) -> String {
-    let kind = |result: Result<(), codec::Error>| {
-        result.map_or_else(|error| gist(&error.to_string()), |()| "ok".into())
-    };
-    let vote = codec::decode_vote(input);
-    if let Ok(vote) = &vote {
-        assert_eq!(codec::decode_vote(&codec::encode_vote(vote)).ok().as_ref(), Some(vote));
-    }
-    let membership = codec::decode_stored_membership(input);
-    if let Ok(membership) = &membership {
-        let bytes = codec::encode_stored_membership(membership);
-        assert_eq!(codec::decode_stored_membership(&bytes).ok().as_ref(), Some(membership));
-    }
-    let id = codec::decode_log_id(input);
-    let snapshot =
-        pb::SnapshotMeta::decode(input).ok().map(|meta| kind(codec::snapshot_from_proto(&meta).map(drop)));
-    format!("{} {} {} {snapshot:?}", kind(vote.map(drop)), kind(membership.map(drop)), kind(id.map(drop)))
+/// Decodes the input as each record that Raft stores beside the log.
+fn raft_records(input: &[u8]) -> Outcome {
+    let id = codec::decode_log_id(input).map(drop).map_err(Into::into);
+    vote(input).or(stored_membership(input)).or(snapshot_meta(input)).or(id)
+}
+
+fn vote(input: &[u8]) -> Outcome {
+    let vote = codec::decode_vote(input)?;
+    assert_eq!(codec::decode_vote(&codec::encode_vote(&vote)).ok(), Some(vote));
+    Ok(())
+}
+
+fn stored_membership(input: &[u8]) -> Outcome {
+    let membership = codec::decode_stored_membership(input)?;
+    let bytes = codec::encode_stored_membership(&membership);
+    assert_eq!(codec::decode_stored_membership(&bytes).ok(), Some(membership));
+    Ok(())
+}
+
+fn snapshot_meta(input: &[u8]) -> Outcome {
+    codec::snapshot_from_proto(&pb::SnapshotMeta::decode(input)?)?;
+    Ok(())
 }
 
 fn stored() -> Vec<Vec<u8>> {
     vec![pi_storage::fuzz::log_record(7, 3, b"entry")]
 }
 
-fn log_record(input: &[u8]) -> String {
-    pi_storage::fuzz::read_log_record(7, input)
-        .map_or_else(|error| gist(&error.to_string()), |()| "whole".to_owned())
+fn log_record(input: &[u8]) -> Outcome {
+    Ok(pi_storage::fuzz::read_log_record(7, input)?)
 }
 
 /// Frames as a stream of length-delimited messages.
@@ -283,8 +276,13 @@ fn stream(frames: impl IntoIterator<Item = Frame>) -> Vec<u8> {
     messages.flat_map(|message| message.encode_length_delimited_to_vec()).collect()
 }
 
+/// The first frame of a snapshot with three keys.
+fn begin() -> Begin {
+    Begin { meta: Some(pb::SnapshotMeta { keys: 3, ..Default::default() }), ..Default::default() }
+}
+
 fn snapshots() -> Vec<Vec<u8>> {
-    let mut encoder = Encoder::new(&Begin::default());
+    let mut encoder = Encoder::new(&begin());
     for key in [&b"a"[..], b"b", b"c"] {
         encoder.pair(key, b"value").expect("it is small");
     }
@@ -293,15 +291,13 @@ fn snapshots() -> Vec<Vec<u8>> {
 }
 
 /// Fixes the checksums first, or mutated input would never get past them.
-fn snapshot_frames(input: &[u8]) -> String {
-    let mut decoder = Decoder::new(&Begin::default());
-    let (mut rest, mut pairs, mut whole) = (input, 0_u64, crc32c::crc32c(&Begin::default().encode_to_vec()));
+fn snapshot_frames(input: &[u8]) -> Outcome {
+    let mut decoder = Decoder::new(&begin());
+    let (mut rest, mut whole) = (input, crc32c::crc32c(&begin().encode_to_vec()));
     let mut last: Option<Vec<u8>> = None;
     while !rest.is_empty() {
-        let Ok(message) = pb::SnapshotFrame::decode_length_delimited(&mut rest) else {
-            return "no frame".to_owned();
-        };
-        let Some(mut frame) = message.frame else { return "an empty frame".to_owned() };
+        let mut frame =
+            pb::SnapshotFrame::decode_length_delimited(&mut rest)?.frame.ok_or("an empty frame")?;
         match &mut frame {
             Frame::Chunk(Chunk { crc32c, data, .. }) => {
                 *crc32c = crc32c::crc32c(data);
@@ -313,27 +309,27 @@ fn snapshot_frames(input: &[u8]) -> String {
         let took = decoder.frame(frame, &mut |key, _| {
             assert!(last.as_deref().is_none_or(|last| last < key), "keys ascend");
             last = Some(key.to_vec());
-            pairs += 1;
             Ok(())
         });
         if let Err(error) = took {
             assert!(decoder.finish().is_err(), "what was refused is never complete");
-            return format!("{} after {}", gist(&error.to_string()), pairs.min(3));
+            return Err(error.into());
         }
     }
-    format!("{} {}", decoder.finish().is_ok(), pairs.min(3))
+    Ok(decoder.finish()?)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::HashSet;
+    use std::mem::discriminant;
 
     use super::*;
 
     #[test]
     fn fuzzing_begins_with_a_valid_command_of_every_kind() {
-        let kinds: BTreeSet<String> = commands().iter().map(|bytes| command(bytes)).collect();
-        assert!(kinds.iter().all(|kind| kind.starts_with("Discriminant(")), "{kinds:?}");
+        let kind = |bytes: &[u8]| discriminant(&codec::decode_command(bytes).unwrap().kind);
+        let kinds: HashSet<_> = commands().iter().map(|bytes| kind(bytes)).collect();
         // The number of command kinds in `log.proto`.
         assert_eq!(kinds.len(), 20, "{kinds:?}");
         assert_eq!(commands().len(), 20 + 4, "two more grants, a first seed and another quota");

@@ -4,8 +4,7 @@
 use pi_client::settings::{Options, Side};
 use pi_client::{ConfigFile, ExecCredential};
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Target};
 
 pub(super) const TARGETS: [Target; 3] = [
     Target { name: "exec_user", run: exec_user, words: USER_WORDS, seeds: || vec![USER.into(), FILE.into()] },
@@ -59,37 +58,22 @@ const OUTPUT_WORDS: &[&[u8]] =
 const MARKS: &[&[u8]] = &[b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\0\0", b"\0\xd8"];
 
 /// Merges the settings, which runs no command.
-fn exec_user(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
-    let file = match ConfigFile::parse(text) {
-        Ok(file) => file.resolved("/a/config".as_ref()),
-        Err(error) => return gist(&error),
-    };
-
+fn exec_user(input: &[u8]) -> Outcome {
+    let file = ConfigFile::parse(str::from_utf8(input)?)?.resolved("/a/config".as_ref());
     _ = file.redacted().to_yaml();
-    match file.settings(&Options::default(), &|_| None, Side::Tenant) {
-        Ok(settings) => format!("command: {}", settings.has_login_command()),
-        Err(error) => gist(&error.to_string()),
-    }
+    file.settings(&Options::default(), &|_| None, Side::Tenant)?;
+    Ok(())
 }
 
-fn exec_credential(input: &[u8]) -> String {
-    match ExecCredential::parse(input, "v1") {
-        Ok(credential) => {
-            assert!(pi_auth::bearer(&credential.token).is_sensitive());
-            format!("expires: {}", credential.expire_time_ms.is_some())
-        }
-        Err(error) => gist(&error),
-    }
+fn exec_credential(input: &[u8]) -> Outcome {
+    let credential = ExecCredential::parse(input, "v1")?;
+    assert!(pi_auth::bearer(&credential.token).is_sensitive());
+    Ok(())
 }
 
-fn key_text(input: &[u8]) -> String {
-    match pi_types::text::ascii_format(input) {
-        Ok(text) => {
-            let is_plain = input.iter().all(|byte| (1..128).contains(byte));
-            assert!(!is_plain || *text == input, "plain ASCII must not change");
-            format!("{:?}", text.len().cmp(&input.len()))
-        }
-        Err(why) => gist(&why.to_string()),
-    }
+fn key_text(input: &[u8]) -> Outcome {
+    let text = pi_types::text::ascii_format(input)?;
+    let is_plain = input.iter().all(|byte| (1..128).contains(byte));
+    assert!(!is_plain || *text == input, "plain ASCII must not change");
+    Ok(())
 }

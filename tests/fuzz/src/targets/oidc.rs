@@ -11,8 +11,7 @@ use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 use pi_types::credential::RawRestrictions;
 use serde_json::Value;
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Refused, Target};
 
 pub(super) const TARGETS: [Target; 5] = [
     Target {
@@ -91,7 +90,7 @@ static GROUP: LazyLock<Only> = LazyLock::new(|| {
 });
 
 /// The outcome of a token in a region that has these keys of the issuer at `url`.
-fn verify_for(credential: &Only, url: &str, token: &str, keys: KeySet) -> Result<(), String> {
+fn verify_for(credential: &Only, url: &str, token: &str, keys: KeySet) -> Outcome {
     let trust = Trust {
         name: "k8s".parse().expect("a name"),
         kind: Kind::Kubernetes,
@@ -111,11 +110,11 @@ fn verify_for(credential: &Only, url: &str, token: &str, keys: KeySet) -> Result
     verified.map(drop).map_err(|error| {
         let text = error.to_string();
         assert!(text.len() < 4_096 && !text.contains(char::is_control), "unsafe to show: {text:?}");
-        error.cause().to_owned()
+        Refused(text)
     })
 }
 
-fn verify(token: &str, keys: KeySet) -> Result<(), String> {
+fn verify(token: &str, keys: KeySet) -> Outcome {
     verify_for(&PODS, URL, token, keys)
 }
 
@@ -128,7 +127,7 @@ fn signed_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Signs a token with these claims. Returns its verification by a node that has not seen it.
-pub(crate) fn signed_token(claims: &[u8]) -> impl Fn() -> Result<(), String> + use<> {
+pub(crate) fn signed_token(claims: &[u8]) -> impl Fn() -> Outcome + use<> {
     static PAIR: LazyLock<Ed25519KeyPair> =
         LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("a seed"));
     let public = URL_SAFE_NO_PAD.encode(PAIR.public_key());
@@ -143,25 +142,24 @@ pub(crate) fn signed_token(claims: &[u8]) -> impl Fn() -> Result<(), String> + u
 }
 
 /// Signs the input as a token's claims, which reaches the checks behind the signature.
-fn signed(claims: &[u8]) -> String {
-    let outcome = signed_token(claims)();
-    if outcome.is_ok() {
-        let claims: Value = serde_json::from_slice(claims).expect("accepted claims are JSON");
-        let is_member = |group: &Value| group == "7" || group.as_f64() == Some(7.0);
-        let groups = &claims["groups"];
-        let has_group = is_member(groups) || groups.as_array().is_some_and(|all| all.iter().any(is_member));
-        assert!(has_group, "a token without the required group was accepted");
-    }
-    outcome.err().unwrap_or_default()
+fn signed(claims: &[u8]) -> Outcome {
+    signed_token(claims)()?;
+
+    let claims: Value = serde_json::from_slice(claims).expect("accepted claims are JSON");
+    let is_member = |group: &Value| group == "7" || group.as_f64() == Some(7.0);
+    let groups = &claims["groups"];
+    let has_group = is_member(groups) || groups.as_array().is_some_and(|all| all.iter().any(is_member));
+    assert!(has_group, "a token without the required group was accepted");
+    Ok(())
 }
 
-fn token(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
+fn token(input: &[u8]) -> Outcome {
+    let text = str::from_utf8(input)?;
+    _ = Unverified::read(text);
+
     let outcome = verify(text, KeySet::parse(KEYS.as_bytes()).expect("valid keys"));
     assert_eq!(outcome.is_ok(), text.trim_start_matches(' ') == TOKEN, "only the signed token may verify");
-
-    let claimed = Unverified::read(text).map(|it| (it.access_key.is_some(), it.namespace.is_some()));
-    format!("{outcome:?} {claimed:?}")
+    outcome
 }
 
 /// The header and the claims as JSON, on one line each.
@@ -172,20 +170,18 @@ fn decoded_token() -> Vec<u8> {
 }
 
 /// Mutates the JSON instead of its encoding, which reaches the checks behind the parser.
-fn claims(input: &[u8]) -> String {
+fn claims(input: &[u8]) -> Outcome {
     let parts: Vec<_> =
         input.splitn(2, |byte| *byte == b'\n').map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
     let (_, signature) = TOKEN.rsplit_once('.').expect("three parts");
     token(format!("{}.{signature}", parts.join(".")).as_bytes())
 }
 
-fn keys(input: &[u8]) -> String {
-    match KeySet::parse(input) {
-        Ok(keys) => format!("{:?}", verify(TOKEN, keys)),
-        Err(invalid) => gist(&invalid.to_string()),
-    }
+fn keys(input: &[u8]) -> Outcome {
+    verify(TOKEN, KeySet::parse(input)?)
 }
 
-fn discovery(input: &[u8]) -> String {
-    keys_url(input, URL).map_or_else(|invalid| gist(&invalid.to_string()), |_| "a URL".to_owned())
+fn discovery(input: &[u8]) -> Outcome {
+    keys_url(input, URL)?;
+    Ok(())
 }

@@ -12,8 +12,7 @@ use pi_proto::secrets::v1 as wire;
 use pi_types::SecretName;
 use prost::Message;
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Refused, Target};
 
 pub(super) const TARGETS: [Target; 11] = [
     Target { name: "create", run: create, words: WORDS, seeds: || vec![seed(&create_request())] },
@@ -67,8 +66,15 @@ fn create_request() -> wire::CreateRequest {
 }
 
 fn updates() -> Vec<Vec<u8>> {
-    let request = wire::UpdateRequest { region: "r".into(), name: "db".into(), ..Default::default() };
-    vec![seed(&request), seed(&create_request())]
+    let create = create_request();
+    let request = wire::UpdateRequest {
+        region: create.region,
+        name: create.name,
+        payload: Some(create.payload),
+        labels: Some(wire::StringMap { entries: create.labels }),
+        ..Default::default()
+    };
+    vec![seed(&request)]
 }
 
 fn deletes() -> Vec<Vec<u8>> {
@@ -113,99 +119,59 @@ fn bootstraps() -> Vec<Vec<u8>> {
     vec![seed(&BootstrapRequest { region: "r".into(), members: (1..=3).map(member).collect() })]
 }
 
-/// Checks that a failure converts to a status, and summarizes it without quoted input.
-fn refused(failure: &Failure) -> String {
-    let status = pi_node::status::to_status(failure, &pi_node::failure::RequestInfo::default());
+/// Checks that a failure converts to a status.
+fn refused(failure: Failure) -> Refused {
+    let status = pi_node::status::to_status(&failure, &pi_node::failure::RequestInfo::default());
     assert!(!status.message().is_empty() && status.metadata().len() < 16);
-    match failure {
-        Failure::Invalid(violations) => {
-            let field = |field: &str| field.split(['[', '/']).next().unwrap_or_default().to_owned();
-            let all = violations
-                .iter()
-                .take(4)
-                .map(|v| format!("{} {} {}", field(&v.field), v.reason, gist(&v.description)));
-            all.collect::<Vec<_>>().join("; ")
-        }
-        other => gist(&other.to_string()),
-    }
+    failure.into()
 }
 
-fn outcome<T>(result: Result<T, Failure>, shown: impl FnOnce(T) -> String) -> String {
-    match result {
-        Ok(value) => shown(value),
-        Err(failure) => refused(&failure),
-    }
+/// Decodes a request, and validates it with `read`.
+fn valid<M: Message + Default, T>(
+    input: &[u8],
+    read: impl FnOnce(M) -> Result<T, Failure>,
+) -> Result<T, Refused> {
+    read(M::decode(input)?).map_err(refused)
 }
 
-fn decoded<M: Message + Default>(input: &[u8], then: impl FnOnce(M) -> String) -> String {
-    M::decode(input).map_or_else(|_| "no message".to_owned(), then)
+fn create(input: &[u8]) -> Outcome {
+    let create = valid(input, Create::read)?;
+    assert!(create.payload.len() <= pi_types::limits::PAYLOAD_BYTES_MAX);
+    Ok(())
 }
 
-fn create(input: &[u8]) -> String {
-    decoded(input, |request: wire::CreateRequest| {
-        outcome(Create::read(request), |create| {
-            assert!(create.payload.len() <= pi_types::limits::PAYLOAD_BYTES_MAX);
-            format!("valid, {} warnings", create.warnings.len().min(5))
-        })
-    })
+fn update(input: &[u8]) -> Outcome {
+    valid(input, Update::read).map(drop)
 }
 
-fn update(input: &[u8]) -> String {
-    decoded(input, |request: wire::UpdateRequest| {
-        outcome(Update::read(request), |update| {
-            format!(
-                "valid {:?} {} {}",
-                update.payload.is_some(),
-                update.labels.is_some(),
-                update.annotations.is_some()
-            )
-        })
-    })
-}
-
-fn delete(input: &[u8]) -> String {
-    decoded(input, |request: wire::DeleteRequest| {
-        outcome(secrets::delete(&request), |(_, uid, revision)| {
-            format!("valid {} {}", uid.is_some(), revision.is_some())
-        })
-    })
+fn delete(input: &[u8]) -> Outcome {
+    valid(input, |request| secrets::delete(&request)).map(drop)
 }
 
 /// Decodes the input as both a `GetRequest` and an `AccessImageRequest`.
-fn get_and_access(input: &[u8]) -> String {
-    let image = decoded(input, |request: wire::AccessImageRequest| {
-        outcome(AccessImage::read(&request), |access| {
-            let image = access.image;
-            assert_eq!(image.as_str().parse().as_ref(), Ok(&image), "a name is read back as the same one");
-            format!("valid {} {}", image.is_registry(), access.secrets.len())
-        })
-    });
-    let secret = decoded(input, |request: wire::GetRequest| {
-        let target =
-            outcome(Secret::<SecretName>::read(&request.namespace, &request.name), |_| "valid".to_owned());
-        let freshness =
-            outcome(Freshness::read(request.consistency), |freshness| freshness.is_stale().to_string());
-        format!("{target} {freshness}")
-    });
-    format!("{secret}, {image}")
+fn get_and_access(input: &[u8]) -> Outcome {
+    let access = valid(input, |request| AccessImage::read(&request));
+    if let Ok(AccessImage { image, .. }) = &access {
+        assert_eq!(image.as_str().parse().as_ref(), Ok(image), "a name is read back as the same one");
+    }
+
+    let secret = valid(input, |get: wire::GetRequest| Secret::<SecretName>::read(&get.namespace, &get.name));
+    let freshness = valid(input, |get: wire::GetRequest| Freshness::read(get.consistency));
+    secret.and(freshness).map(drop).or(access.map(drop))
 }
 
-fn list(input: &[u8]) -> String {
-    decoded(input, |request: wire::ListRequest| {
-        let wire::ListRequest { namespace, label_selector, page_size, consistency, .. } = &request;
-        outcome(List::read(namespace, label_selector, *page_size, *consistency), |list| {
-            assert!(list.page_size > 0 && list.page_size <= pi_types::limits::LIST_PAGE_MAX);
-            format!("valid {}", list.namespace.is_some())
-        })
-    })
+fn list(input: &[u8]) -> Outcome {
+    let request = wire::ListRequest::decode(input)?;
+    let wire::ListRequest { namespace, label_selector, page_size, consistency, .. } = &request;
+    let list = List::read(namespace, label_selector, *page_size, *consistency).map_err(refused)?;
+    assert!(list.page_size > 0 && list.page_size <= pi_types::limits::LIST_PAGE_MAX);
+    Ok(())
 }
 
-fn watch(input: &[u8]) -> String {
-    decoded(input, |request: wire::WatchRequest| {
-        outcome(Watch::read(&request.namespace, &request.name, &request.label_selector), |watch| {
-            format!("valid {} {}", watch.name.is_some(), watch.selects_by_label)
-        })
-    })
+fn watch(input: &[u8]) -> Outcome {
+    let request = wire::WatchRequest::decode(input)?;
+    Watch::read(&request.namespace, &request.name, &request.label_selector).map_err(refused)?;
+    Ok(())
 }
 
 fn pods() -> Vec<Vec<u8>> {
@@ -215,23 +181,20 @@ fn pods() -> Vec<Vec<u8>> {
 }
 
 /// Uses the input as the manifest. Other targets cover the request's remaining fields.
-fn pod(input: &[u8]) -> String {
+fn pod(input: &[u8]) -> Outcome {
     let manifest = String::from_utf8_lossy(input).into_owned();
     let request = pi_proto::pods::v1::CreateRequest { manifest, ..Default::default() };
-    outcome(pods::create_pod(&request), |(_, manifest)| {
-        let json = manifest.json();
-        assert!(json.len() <= pi_types::limits::POD_MANIFEST_BYTES_MAX);
-        let again =
-            pi_types::pod::Manifest::parse(json.as_bytes()).expect("what was accepted is accepted again");
-        assert!(again == manifest, "and means the same");
-        format!("valid {}", manifest.pull_secrets().len())
-    })
+    let (_, manifest) = pods::create_pod(&request).map_err(refused)?;
+
+    let json = manifest.json();
+    assert!(json.len() <= pi_types::limits::POD_MANIFEST_BYTES_MAX);
+    let again = pi_types::pod::Manifest::parse(json.as_bytes()).expect("what was accepted is accepted again");
+    assert!(again == manifest, "and means the same");
+    Ok(())
 }
 
-fn bootstrap(input: &[u8]) -> String {
-    decoded(input, |request: BootstrapRequest| {
-        outcome(read_members(request.members, 1), |members| format!("valid {}", members.len()))
-    })
+fn bootstrap(input: &[u8]) -> Outcome {
+    valid(input, |request: BootstrapRequest| read_members(request.members, 1)).map(drop)
 }
 
 fn some_credentials() -> Vec<Vec<u8>> {
@@ -274,25 +237,16 @@ fn some_credentials() -> Vec<Vec<u8>> {
 }
 
 /// Decodes the input as several requests of `pi.admin.v1.Credentials`.
-fn credentials(input: &[u8]) -> String {
+fn credentials(input: &[u8]) -> Outcome {
     let here = "us-central1".parse().expect("a name");
-    let create = decoded(input, |request: admin::CreateCredentialRequest| {
-        outcome(validate::create(request, &here), |_| "valid".to_owned())
+    let create = valid(input, |request| validate::create(request, &here)).map(drop);
+    let list = valid(input, |request| validate::list(&request)).map(drop);
+    let roles = valid(input, |request| validate::set_roles(&request)).map(drop);
+    let apply = valid(input, validate::apply).map(|new| {
+        let name = pi_auth::DeclaredName::of(&new.access_key_id, new.principal.as_str(), &new.grant);
+        assert!(name.is_some(), "only a declared credential can be applied");
     });
-    let list = decoded(input, |request: admin::ListCredentialsRequest| {
-        outcome(validate::list(&request), |(tenant, _)| format!("valid {}", tenant.is_some()))
-    });
-    let roles = decoded(input, |request: admin::SetCredentialRolesRequest| {
-        outcome(validate::set_roles(&request), |_| "valid".to_owned())
-    });
-    let apply = decoded(input, |request: admin::ApplyCredentialRequest| {
-        outcome(validate::apply(request), |new| {
-            let name = pi_auth::DeclaredName::of(&new.access_key_id, new.principal.as_str(), &new.grant);
-            assert!(name.is_some(), "only a declared credential can be applied");
-            "valid".to_owned()
-        })
-    });
-    format!("{create}, {list}, {roles}, {apply}")
+    create.or(list).or(roles).or(apply)
 }
 
 fn some_kubelets() -> Vec<Vec<u8>> {
@@ -319,20 +273,12 @@ fn some_kubelets() -> Vec<Vec<u8>> {
 }
 
 /// Decodes the input as a kubelet's `RegisterRequest` and `ReportPodRequest`.
-fn kubelets(input: &[u8]) -> String {
-    let register = decoded(input, |request: nodes::RegisterRequest| {
-        outcome(pods::Register::read(request), |register| {
-            assert!(
-                !register.kubelet.place.contains(char::is_control),
-                "operators see it on their terminals"
-            );
-            format!("valid {}", register.ended.len())
-        })
+fn kubelets(input: &[u8]) -> Outcome {
+    let register = valid(input, pods::Register::read).map(|register| {
+        assert!(!register.kubelet.place.contains(char::is_control), "operators see it on their terminals");
     });
-    let report = decoded(input, |request: nodes::ReportPodRequest| {
-        outcome(pods::report_pod(request), |_| "valid".to_owned())
-    });
-    format!("{register}, {report}")
+    let report = valid(input, pods::report_pod).map(drop);
+    register.or(report)
 }
 
 fn some_tokens() -> Vec<Vec<u8>> {
@@ -344,8 +290,8 @@ fn some_tokens() -> Vec<Vec<u8>> {
     vec![page.encode(arguments).into_bytes(), resume.encode(arguments).into_bytes()]
 }
 
-fn tokens(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
+fn tokens(input: &[u8]) -> Outcome {
+    let text = str::from_utf8(input)?;
     let arguments = Fingerprint::of(&[b"a"]);
     let page = PageToken::<SecretName>::decode(text, arguments);
     if let Ok(token) = &page {
@@ -355,5 +301,5 @@ fn tokens(input: &[u8]) -> String {
     if let Ok(token) = &resume {
         assert_eq!(token.encode(arguments), text, "the encoding is canonical");
     }
-    format!("{:?} {:?}", page.map(drop), resume.map(drop))
+    Ok(page.map(drop).or(resume.map(drop))?)
 }

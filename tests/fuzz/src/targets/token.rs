@@ -6,8 +6,7 @@ use pi_auth::jwt::{Audience, Credentials, Signer, Verifier};
 use pi_auth::tls::PeerIdentity;
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, SecretKey};
 
-use super::gist;
-use crate::driver::Target;
+use crate::target::{Outcome, Target};
 
 pub(super) const TARGETS: [Target; 3] = [
     Target { name: "token", run: token, words: WORDS, seeds: tokens },
@@ -64,18 +63,15 @@ fn tokens() -> Vec<Vec<u8>> {
     WORLD.signed.iter().map(|token| format!("Bearer {token}").into_bytes()).collect()
 }
 
-fn token(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
+fn token(input: &[u8]) -> Outcome {
+    let text = str::from_utf8(input)?;
     let insecure = pi_auth::verify(Some(text), None, &pi_auth::InsecurePolicy::LoopbackOnly);
-    assert!(insecure.is_err(), "an unsigned token is valid only on loopback");
-    match WORLD.verifier.verify(Some(text), NOW_MS) {
-        Ok(_) => {
-            let bare = text.split_once(' ').map_or(text, |(_, token)| token.trim_start_matches(' '));
-            assert_eq!(bare, WORLD.signed[0], "only the signed token may verify");
-            "verified".to_owned()
-        }
-        Err(error) => format!("{error:?} {}", gist(&insecure.expect_err("asserted above").to_string())),
-    }
+    _ = insecure.expect_err("an unsigned token is valid only on loopback").to_string();
+
+    WORLD.verifier.verify(Some(text), NOW_MS)?;
+    let bare = text.split_once(' ').map_or(text, |(_, token)| token.trim_start_matches(' '));
+    assert_eq!(bare, WORLD.signed[0], "only the signed token may verify");
+    Ok(())
 }
 
 fn identities() -> Vec<Vec<u8>> {
@@ -88,20 +84,13 @@ fn identities() -> Vec<Vec<u8>> {
     ]
 }
 
-fn peer_identity(input: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
-    match text.parse::<PeerIdentity>() {
-        Ok(identity) => {
-            assert_eq!(identity.to_string(), text, "the encoding is canonical");
-            format!("{:?}", std::mem::discriminant(&identity))
-        }
-        Err(error) => format!("{error:?}"),
-    }
+fn peer_identity(input: &[u8]) -> Outcome {
+    let text = str::from_utf8(input)?;
+    assert_eq!(text.parse::<PeerIdentity>()?.to_string(), text, "the encoding is canonical");
+    Ok(())
 }
 
-fn certificate(input: &[u8]) -> String {
-    match PeerIdentity::from_certificate(&input.into()) {
-        Ok(_) => "an identity".to_owned(),
-        Err(error) => format!("{error:?}"),
-    }
+fn certificate(input: &[u8]) -> Outcome {
+    PeerIdentity::from_certificate(&input.into())?;
+    Ok(())
 }
