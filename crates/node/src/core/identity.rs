@@ -454,12 +454,12 @@ mod tests {
         let identities = identities(InsecurePolicy::Refuse);
         for action in [Action::AccessSecret, Action::SetPodStatus, Action::Heartbeat] {
             let is_admitted =
-                |region| identities.permit(&Caller::from(&kubelet("m1", region)), action).is_ok();
+                |region| identities.authorize(&Caller::from(&kubelet("m1", region)), action).is_ok();
             assert_eq!(["us-central1", "eu"].map(is_admitted), [true, false], "{action:?}");
         }
 
         let (caller, moved) = (identified(&kubelet("m1", "us-central1")), kubelet("m2", "us-central1"));
-        let result = identities.permit_by(&caller, Some(&moved), Action::Heartbeat);
+        let result = identities.authorize_by(&caller, Some(&moved), Action::Heartbeat);
         assert!(matches!(result, Err(Failure::Token(jwt::Error::UnknownKey))));
     }
 
@@ -468,8 +468,9 @@ mod tests {
         let raw = pi_types::credential::RawRestrictions { expire_time_ms: Some(7), ..Default::default() };
         let grant = Grant::for_tenant("acme".parse().unwrap(), Roles::ALL, raw).unwrap();
         let caller = identified(&CredentialRecord { grant, ..record(Roles::ALL) });
-        let recheck =
-            |now_ms| identities(InsecurePolicy::Refuse).permit_still(&caller, Action::WatchSecrets, now_ms);
+        let recheck = |now_ms| {
+            identities(InsecurePolicy::Refuse).authorize_again(&caller, Action::WatchSecrets, now_ms)
+        };
 
         assert!(matches!(recheck(7), Err(Failure::Token(jwt::Error::CredentialExpired { .. }))));
         assert!(
