@@ -92,8 +92,16 @@ impl Disk {
         Ok(stat.f_bavail * stat.f_frsize)
     }
 
-    /// Allocates the free space, but no reserve that a node releases meanwhile.
+    /// Like [`Self::try_to_fill`], but fails if 1 MiB is left.
     pub fn fill(&self) -> Result<()> {
+        let left = self.try_to_fill()?;
+        ensure!(left < 1 << 20, "{left} bytes are left");
+        Ok(())
+    }
+
+    /// Allocates the free space, but no reserve that a node releases meanwhile. Returns how many
+    /// bytes of it are left, because busy nodes may allocate and free space at the same time.
+    pub fn try_to_fill(&self) -> Result<u64> {
         let filler = File::options().create(true).append(true).open(self.mount.join(FILLER))?;
         let end = filler.metadata()?.len() + self.free()?;
         let mut step = 64 << 20;
@@ -104,9 +112,7 @@ impl Disk {
             }
         }
 
-        let left = end.saturating_sub(filler.metadata()?.len()).min(self.free()?);
-        ensure!(left < 1 << 20, "{left} bytes are left");
-        Ok(())
+        Ok(end.saturating_sub(filler.metadata()?.len()).min(self.free()?))
     }
 
     /// Frees the space that [`Self::fill`] allocated.

@@ -1,7 +1,8 @@
 //! The mechanisms that the tests of several crates share.
 //!
 //! - Servers that fail on request: a [`node`], an [`http`] server, and their [`certificates`].
-//! - Faults: a TCP [`proxy`], a [`store`], a [`disk`], and system calls ([`kernel`], [`preload`]).
+//! - Faults: a TCP [`proxy`], a [`store`], a [`disk`], a full [`tmpfs`], and system calls
+//!   ([`kernel`], [`preload`]).
 //! - Time: [`until`] and [`ignore_pauses`].
 //!
 //! This crate depends on neither the node nor RocksDB, so that it is cheap to build.
@@ -16,6 +17,7 @@ mod pauses;
 pub mod preload;
 pub mod proxy;
 pub mod store;
+pub mod tmpfs;
 mod wait;
 
 pub use command::run;

@@ -21,6 +21,11 @@ const IN_FLIGHT_MAX: usize = 256;
 
 /// An address that refuses connections. It stays reserved until the process exits.
 pub fn closed_address() -> SocketAddr {
+    // On macOS, a connection to a bound port hangs. So the port is released there.
+    if cfg!(target_os = "macos") {
+        return std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    }
+
     let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     socket.local_addr().unwrap()

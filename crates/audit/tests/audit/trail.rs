@@ -1,5 +1,6 @@
 //! Tests of the audit writer: durability, batching, disk failures, rotation and retention.
 
+use pi_test_support::tmpfs::Tmpfs;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt};
@@ -379,7 +380,7 @@ async fn a_disabled_trail_accepts_and_discards_records() {
 
 #[tokio::test]
 async fn preallocated_space_stays_writable_on_a_full_disk() {
-    let Some(disk) = SmallDisk::mount() else {
+    let Some(disk) = Tmpfs::of(2) else {
         pi_test_report::skip("mounting a small disk needs root");
         return;
     };
@@ -436,27 +437,4 @@ async fn a_restart_without_free_space_uses_the_existing_preallocation() {
     assert!(written > 1_000, "{written}");
     audit.stop().await;
     assert_eq!(verify(dir.path(), &[]).unwrap().segments, 2);
-}
-
-/// A tmpfs of 2 MiB.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    fn mount() -> Option<Self> {
-        let dir = tempfile::tempdir().unwrap();
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=2m", "tmpfs"]).arg(dir.path()).stderr(Stdio::null());
-        mount.status().is_ok_and(|status| status.success()).then_some(Self(dir))
-    }
-
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // A lazy unmount also works while files are open.
-        _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
-    }
 }

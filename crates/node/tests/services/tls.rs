@@ -1,9 +1,7 @@
 //! A node accepts only its cluster's gateways, and starts only with its own certificate.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use pi_auth::pki::{self, Ca, Validity};
 use pi_net::config::Files;
 use pi_net::{Expected, Pair, Paths, Security, ServerAuth};
 use pi_node::config::Config;
@@ -12,7 +10,7 @@ use pi_proto::admin::v1::{StatusRequest, StatusResponse};
 use pi_proto::{metadata, status};
 use pi_runtime::shutdown::Shutdown;
 use pi_storage::memory::MemoryStore;
-use tempfile::TempDir;
+use pi_test_support::certificates::Authority;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -22,36 +20,11 @@ use crate::harness::*;
 const NODE: &str = "pi://pi/region/us-central1/node/1";
 const GATEWAY: &str = "pi://pi/gateway/gw-1";
 
-/// A certificate authority and the directory of its certificates.
-struct Issuer {
-    dir: TempDir,
-    ca: Ca,
-}
-
-impl Issuer {
-    fn of(cluster: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
-        Self { dir, ca }
-    }
-
-    fn pair(&self, uri: &str) -> Pair {
-        let validity = Validity::days(SystemTime::now(), 1);
-        let issued = pki::issue(&self.ca, &uri.parse().unwrap(), &[], validity).unwrap();
-        issued.write(self.dir.path(), &uri.replace(['/', ':'], "_")).unwrap()
-    }
-
-    fn security(&self, uri: &str) -> Security {
-        let ca = Some(self.ca.certificate_path().to_owned());
-        Security::load(Paths { ca, pair: Some(self.pair(uri)) }).unwrap()
-    }
-
-    /// A node's configuration with a certificate for `uri`.
-    fn config(&self, uri: &str) -> Config {
-        let Pair { certificate, key } = self.pair(uri);
-        let files = Files { ca: self.ca.certificate_path().to_owned(), certificate, key };
-        Config { insecure_plaintext: false, tls: Some(files), ..config(self.dir.path(), 1) }
-    }
+/// A node's configuration with a certificate for `uri`.
+fn config_as(issuer: &Authority, uri: &str) -> Config {
+    let Pair { certificate, key } = issuer.pair(uri, &[]);
+    let files = Files { ca: issuer.ca.certificate_path().to_owned(), certificate, key };
+    Config { insecure_plaintext: false, tls: Some(files), ..config(issuer.dir(), 1) }
 }
 
 fn start(config: Config) -> (JoinHandle<anyhow::Result<()>>, Shutdown) {
@@ -76,9 +49,11 @@ async fn get_status(channel: Channel, client: Option<&'static str>) -> Result<St
 
 #[tokio::test]
 async fn only_a_gateway_of_the_cluster_can_connect() {
-    let issuer = Issuer::of("pi");
-    let node = issuer.config(NODE);
+    let issuer = Authority::of("pi");
+    let node = config_as(&issuer, NODE);
     let address = node.client_listen.clone();
+    let files = node.tls.clone().unwrap();
+    let own = Security::load(Paths::peer(&files.ca, &files.certificate, &files.key)).unwrap();
     let (task, shutdown) = start(node);
     let gateway = issuer.security(GATEWAY);
     let answer = retry("answer", || get_status(channel(&gateway, &address), None)).await;
@@ -86,7 +61,7 @@ async fn only_a_gateway_of_the_cluster_can_connect() {
 
     for (what, stranger) in [
         ("a node's certificate", issuer.security("pi://pi/region/us-central1/node/2")),
-        ("its own certificate", Security::load(paths(&issuer, NODE)).unwrap()),
+        ("its own certificate", own),
         ("another authority", impostor(&issuer)),
     ] {
         let refused = get_status(channel(&stranger, &address), None).await.expect_err(what);
@@ -107,25 +82,19 @@ async fn only_a_gateway_of_the_cluster_can_connect() {
     task.await.unwrap().unwrap();
 }
 
-fn paths(issuer: &Issuer, uri: &str) -> Paths {
-    let stem = uri.replace(['/', ':'], "_");
-    let file = |ending: &str| issuer.dir.path().join(format!("{stem}.{ending}"));
-    Paths::peer(issuer.ca.certificate_path(), &file("crt"), &file("key"))
-}
-
 /// A gateway that trusts the real CA but has its certificate from another CA.
-fn impostor(issuer: &Issuer) -> Security {
-    let other = Issuer::of("pi");
-    let bundle = other.dir.path().join("both.crt");
-    let pem = |issuer: &Issuer| std::fs::read_to_string(issuer.ca.certificate_path()).unwrap();
+fn impostor(issuer: &Authority) -> Security {
+    let other = Authority::of("pi");
+    let bundle = other.dir().join("both.crt");
+    let pem = |issuer: &Authority| std::fs::read_to_string(issuer.ca.certificate_path()).unwrap();
     std::fs::write(&bundle, format!("{}{}", pem(issuer), pem(&other))).unwrap();
-    Security::load(Paths { ca: Some(bundle), pair: Some(other.pair(GATEWAY)) }).unwrap()
+    Security::load(Paths { ca: Some(bundle), pair: Some(other.pair(GATEWAY, &[])) }).unwrap()
 }
 
 #[tokio::test]
 async fn unsigned_tokens_over_tls_are_accepted_only_from_loopback() {
-    let issuer = Issuer::of("pi");
-    let node = issuer.config(NODE);
+    let issuer = Authority::of("pi");
+    let node = config_as(&issuer, NODE);
     let address = node.client_listen.clone();
     let (task, shutdown) = start(node);
     let gateway = channel(&issuer.security(GATEWAY), &address);
@@ -141,16 +110,16 @@ async fn unsigned_tokens_over_tls_are_accepted_only_from_loopback() {
 
 #[tokio::test]
 async fn a_node_does_not_start_with_the_certificate_of_another() {
-    let issuer = Issuer::of("pi");
+    let issuer = Authority::of("pi");
     for uri in ["pi://pi/region/us-central1/node/2", "pi://pi/region/eu-west1/node/1", GATEWAY] {
-        let (task, _shutdown) = start(issuer.config(uri));
+        let (task, _shutdown) = start(config_as(&issuer, uri));
         let message = format!("{:#}", task.await.unwrap().unwrap_err());
         assert!(
             message.contains(uri) && message.contains(NODE) && message.contains("tls.certificate"),
             "{message}"
         );
     }
-    let config = issuer.config(NODE);
+    let config = config_as(&issuer, NODE);
     let files = config.tls.clone().unwrap();
     std::fs::remove_file(&files.key).unwrap();
     let message = format!("{:#}", start(config).0.await.unwrap().unwrap_err());

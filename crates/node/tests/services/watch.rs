@@ -7,7 +7,7 @@ use futures::stream::{StreamExt as _, select_all};
 use pi_node::config::Limits;
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{WatchRequest, WatchResponse};
-use pi_test_support::ignore_pauses;
+use pi_test_support::{HANG_GUARD, ignore_pauses};
 use tonic::{Code, Streaming};
 
 use crate::harness::*;
@@ -214,7 +214,8 @@ async fn a_watch_ends_only_at_the_callers_deadline() {
     let begun = std::time::Instant::now();
     let mut stream = node.secrets().watch(request).await.unwrap().into_inner();
     assert_eq!(next_message(&mut stream).await.kind(), Kind::Synced);
-    assert_eq!(stream.message().await.unwrap_err().code(), Code::DeadlineExceeded);
+    let end = tokio::time::timeout(HANG_GUARD, stream.message()).await.expect("the watch ends");
+    assert_eq!(end.unwrap_err().code(), Code::DeadlineExceeded);
     assert!(begun.elapsed() > Duration::from_millis(1_900), "ended after {:?}", begun.elapsed());
     node.create("a").await.unwrap();
     assert_eq!(event(&mut unlimited).await, (Kind::Created, "a".into()));

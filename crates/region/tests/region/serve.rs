@@ -13,10 +13,10 @@ fn assert_no_core_dumps(node: &Node) {
 #[test]
 fn a_data_directory_is_formatted_once_and_serves_only_its_own_node() {
     let machine = Machine::new();
-    machine.assert_run(SERVE, 1, "pi-region init");
+    machine.assert_fails(SERVE, "pi-region init");
     machine.init();
-    machine.assert_run("init --config node.toml", 1, "is not empty: it holds a node's data");
-    machine.assert_run(&format!("{SERVE} --set node_id=2"), 1, "node_id is 1, but the configured value is 2");
+    machine.assert_fails("init --config node.toml", "is not empty: it holds a node's data");
+    machine.assert_fails(&format!("{SERVE} --set node_id=2"), "node_id is 1, but the configured value is 2");
 }
 
 #[tokio::test]
@@ -35,11 +35,11 @@ async fn sigterm_exits_with_0_and_an_invalid_configuration_with_1() {
         ("raft_address=0.0.0.0:7102", "no wildcard"),
         ("limits.nonsense=1", "nonsense"),
     ] {
-        machine.assert_run(&format!("{SERVE} --set {set}"), 1, expected);
+        machine.assert_fails(&format!("{SERVE} --set {set}"), expected);
     }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let set = format!("client_listen={}", taken.local_addr().unwrap());
-    machine.assert_run(&format!("{SERVE} --set {set}"), 1, "cannot listen on");
+    machine.assert_fails(&format!("{SERVE} --set {set}"), "cannot listen on");
 }
 
 #[test]

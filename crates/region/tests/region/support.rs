@@ -26,7 +26,10 @@ impl Machine {
         let member = Member { id: 1, raft_address: free_address(), client_address: free_address() };
         let machine = Self { dir: tempfile::tempdir().unwrap(), member };
 
-        machine.assert_run("seal key-file seal-keys", 0, "provider = \"key-file\"");
+        let created = machine.command("seal key-file seal-keys").output().unwrap();
+        let settings = String::from_utf8_lossy(&created.stdout);
+        assert!(created.status.success() && settings.contains("provider = \"key-file\""), "{created:?}");
+
         machine.configure(&format!("provider = 'key-file'\npath = {:?}", machine.path("seal-keys")));
         machine
     }
@@ -60,6 +63,14 @@ impl Machine {
         let Output { status, stdout, stderr } = self.command(line).output().unwrap();
         let text = String::from_utf8([stdout, stderr].concat()).unwrap();
         assert!(status.code() == Some(code) && text.contains(part), "{line}: {status}: {text}");
+    }
+
+    /// Runs `pi-region`, and asserts that it fails with `part` in its standard error.
+    #[track_caller]
+    pub fn assert_fails(&self, line: &str, part: &str) {
+        let Output { status, stderr, .. } = self.command(line).output().unwrap();
+        let text = String::from_utf8(stderr).unwrap();
+        assert!(status.code() == Some(1) && text.contains(part), "{line}: {status}: {text}");
     }
 
     /// Formats the data directory.

@@ -1,11 +1,7 @@
 //! Opens a store on a file system that is really full, with and without reserved space.
 
-use std::fs::File;
-use std::path::Path;
-use std::process::Command;
-
 use pi_raft::store::Store;
-use rustix::fs::{FallocateFlags, fallocate};
+use pi_test_support::tmpfs::Tmpfs;
 
 use super::fixture::{marker, open_database, try_open};
 use crate::conformance::{append, commit, puts, read, record_of};
@@ -16,41 +12,9 @@ use crate::rocks::RocksStore;
 
 const MIB: u64 = 1 << 20;
 
-/// A tmpfs that is unmounted on drop.
-struct Disk(tempfile::TempDir);
-
-impl Disk {
-    /// `None` if this process may not mount.
-    fn of(mib: u64) -> Option<Self> {
-        let dir = tempfile::tempdir().unwrap();
-        let size = format!("size={mib}m");
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir.path()).output();
-        mounted.is_ok_and(|output| output.status.success()).then_some(Self(dir))
-    }
-
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    /// Uses up all space but `bytes`.
-    fn leave_free(&self, bytes: u64) {
-        // Creating the file frees what an earlier call took.
-        let filler = File::create(self.path().join("filler")).unwrap();
-        fallocate(&filler, FallocateFlags::empty(), 0, free_bytes(self.path()).unwrap() - bytes).unwrap();
-        assert_eq!(free_bytes(self.path()).unwrap(), bytes);
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        drop(Command::new("umount").arg("-l").arg(self.path()).output());
-    }
-}
-
 #[test]
 fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
-    let Some(disk) = Disk::of(96) else {
+    let Some(disk) = Tmpfs::of(96) else {
         pi_test_report::skip("mounting a small disk needs root");
         return;
     };
@@ -87,7 +51,7 @@ fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
 
 #[test]
 fn a_log_of_an_earlier_release_is_rewritten_only_if_the_space_suffices() {
-    let Some(disk) = Disk::of(128) else {
+    let Some(disk) = Tmpfs::of(128) else {
         pi_test_report::skip("mounting a small disk needs root");
         return;
     };

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::Target;
 
 pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
-    target.disk(region)?.fill()?;
+    target.disk(region)?.try_to_fill()?;
     let held = target.hold(Duration::from_secs(2)).await;
     target.disk(region)?.make_room()?;
     let dead = target
