@@ -116,7 +116,7 @@ fn a_gateway_that_reports_to_every_node_gets_each_alarm_once() {
         trusted_cas: vec![7],
         signing_cas: vec![8],
     };
-    let gateway = GatewayReport { name: "a".into(), loaded: Some(loaded), ..GatewayReport::default() };
+    let gateway = GatewayReport { name: "a".into(), loaded: Some(loaded) };
     let mut seen = loaded::changed(|_| {});
     (1..=3).for_each(|id| status(&mut seen, id).gateways = vec![gateway.clone()]);
 

@@ -127,7 +127,8 @@ fn restrictions_of_exactly_each_limit_fit_and_one_more_does_not() {
     let claims = |count| with_claims((0..count).map(|at| (format!("c{at}"), "x".to_owned())));
     let claim_bytes = |bytes: usize| with_claims([("sub".to_owned(), "x".repeat(bytes - "sub".len()))]);
 
-    let limits: [(&dyn Fn(usize) -> RawRestrictions, usize, &str); 3] = [
+    type OfSize<'a> = &'a dyn Fn(usize) -> RawRestrictions;
+    let limits: [(OfSize<'_>, usize, &str); 3] = [
         (&namespaces, CREDENTIAL_NAMESPACES_MAX, "namespaces"),
         (&claims, CREDENTIAL_CLAIMS_MAX, "claims"),
         (&claim_bytes, CREDENTIAL_CLAIMS_BYTES_MAX, "claims"),
