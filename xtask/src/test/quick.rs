@@ -12,18 +12,17 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
     (
         "tests/e2e e2e",
         &[
-            // The main job: secrets, their limits, a killed leader, a waiting pod and its pull.
+            // The main job: secrets, their limits, a waiting pod and its pull.
             "usage::",
             "limits::",
-            "faults::killing_the_leader_under_load_loses_no_acknowledged_write",
             "kubelet::a_private_image_is_pulled_with_the_secret_and_reported",
             "kubelet::the_specifications_pod_waits_for_its_secret_and_then_pulls",
             "pods::",
-            "guides::",
+            "guides::the_commands_of_the_readme_work",
             "program::pi_",
             "plugins::provider_responses_are_valid_and_never_cached_past_expiry",
             // What released builds promise: stored data, command lines and settings.
-            "released::",
+            "released::the_data_and_the_backup_of_0_1_0_open_whole",
             "command_lines::",
             "settings::",
         ],
@@ -34,7 +33,15 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
 ];
 
 /// The tests in `crates/` that are slow by nature, and left to `--all`, in the same form.
-const SLOW: &[(&str, &[&str])] = &[("crates/audit audit", &["defaults::"])];
+const SLOW: &[(&str, &[&str])] = &[
+    // They fill a limit at its default size.
+    ("crates/audit audit", &["defaults::"]),
+    ("crates/cli unit", &["a_list_of_5000_secrets"]),
+    ("crates/gateway gateway", &["defaults::"]),
+    // They run thousands of random steps.
+    ("crates/state state", &["random_clock_jumps"]),
+    ("crates/storage unit", &["both_stores_behave_identically"]),
+];
 
 /// The quick tests of a program, or `None` if it has none.
 ///
