@@ -27,7 +27,6 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
             "settings::",
         ],
     ),
-    ("tests/sim sim", &["promised_times::"]),
     ("xtask tidy", &[]),
     ("xtask unit", &[]),
 ];
@@ -38,9 +37,10 @@ const SLOW: &[(&str, &[&str])] = &[
     ("crates/audit audit", &["defaults::"]),
     ("crates/cli unit", &["a_list_of_5000_secrets"]),
     ("crates/gateway gateway", &["defaults::"]),
-    // They run thousands of random steps.
+    // It runs thousands of random steps.
     ("crates/state state", &["random_clock_jumps"]),
-    ("crates/storage unit", &["both_stores_behave_identically"]),
+    // They write much, or open the database hundreds of times.
+    ("crates/storage unit", &["differential::", "power_cut::", "read_only_works_while", "a_large_snapshot"]),
 ];
 
 /// The quick tests of a program, or `None` if it has none.
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn a_renamed_quick_or_slow_test_is_an_error() {
         for (package, target, missing) in
-            [("tests/sim", "sim", "promised_times::"), ("crates/audit", "audit", "defaults::")]
+            [("tests/e2e", "e2e", "usage::"), ("crates/audit", "audit", "defaults::")]
         {
             let error = selection(&Program::example(package, target, &["renamed"])).unwrap_err();
             assert!(error.to_string().contains(&format!("has no test {missing}")), "{error}");
