@@ -22,7 +22,7 @@ pub async fn patient_status(cluster: &Cluster, region: &str, node: u64) -> Resul
 }
 
 /// Polls until all nodes have reported a digest at the same index, and returns that index. Compares
-/// all digests seen on the way. Also works under light load.
+/// all digests seen on the way. Stop any load first: under load, a common index is luck.
 ///
 /// # Errors
 /// Two nodes differ at the same index, or it takes longer than [`PATIENCE`].

@@ -455,7 +455,10 @@ async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
     crash(&mut cluster, Role::Gateway, "", 1).await;
     await_caught_up(&cluster, US, leader).await.unwrap();
     load.verified(&cluster).await;
-    assert_eq!(access(&holder.client(&cluster, 0), "one").await.unwrap(), payload("second"));
+
+    // On a slow machine, the holder's first token has expired by now.
+    let client = token_client(&cluster, US, signed_token(&holder.keys, US, 0).expose());
+    assert_eq!(access(&client, "one").await.unwrap(), payload("second"));
     for node in 1..=3 {
         outputs.record("a status", format!("{:?}", cluster.node_status(US, node).await.unwrap()));
         for path in ["/metrics", "/readyz?verbose"] {

@@ -3,10 +3,7 @@
 use std::time::Instant;
 
 use pi_dev::Role;
-use pi_e2e::{
-    Load, TestCluster, US, await_equal_replicas, check_logs_are_small, eventually, one_region,
-    small_snapshots,
-};
+use pi_e2e::{Load, TestCluster, US, check_logs_are_small, eventually, one_region, small_snapshots};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
@@ -48,7 +45,6 @@ async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
     );
     // Normal replication continues after the snapshot.
     load.progress(100).await.unwrap();
-    await_equal_replicas(&cluster, US).await.unwrap();
     let history = load.verified(&cluster).await;
 
     check_logs_are_small(&cluster, US).unwrap();
