@@ -82,7 +82,7 @@ pub fn region_of(line: &str) -> Option<&str> {
     line.split_once(": ").map(|(label, _)| label).filter(|label| [US, EU].contains(label))
 }
 
-/// Replaces every match of a pattern, written as in [`PATTERNS`].
+/// Replaces every match of a pattern, written as in `PATTERNS`.
 pub fn replace_pattern(text: &str, pattern: &str, replacement: &str) -> String {
     let mut result = String::new();
     let mut rest = text;

@@ -12,7 +12,7 @@ use crate::command::run;
 /// The client's PyPI dependencies.
 const PACKAGES: [&str; 4] = ["grpcio", "grpcio-tools", "PyJWT", "cryptography"];
 
-/// Creates a virtual environment with [`PACKAGES`] in the target directory, once. Returns its
+/// Creates a virtual environment with `PACKAGES` in the target directory, once. Returns its
 /// `python`.
 pub fn environment() -> Result<PathBuf> {
     static INSTALLING: Mutex<()> = Mutex::new(());
