@@ -28,7 +28,7 @@ Usage: cargo xtask <TASK>
 Tasks:
   dev [-- ARGS…]      build, start a two-region cluster on this machine and show it at work
                       (ARGS go to `pi-dev up`, such as --dir DIR)
-  test                the tests of all crates and the main job; reuses the build of dev, needs no root
+  test                the quick tests; reuses the build of dev, needs no root
   test --all          every check and test, as in CI, with optimised programs
   test [--all] [--nocapture] [--seed N] FILTER…
                       only the tests with FILTER in their name; N replaces their recorded seeds
