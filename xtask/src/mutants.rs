@@ -13,7 +13,7 @@ const MEMORY_KIB_MAX: u32 = 4 * 1024 * 1024;
 /// The exit codes of a complete run: all mutants were caught, some were missed, some timed out.
 const COMPLETE: [i32; 3] = [0, 2, 3];
 
-/// Runs `cargo mutants` with `args`. A missed mutant is no error.
+/// Runs `cargo mutants` with `args`. It succeeds even if mutants survive.
 pub fn run(args: &[String]) -> Result<()> {
     if !step::on_path("cargo-mutants") || !step::on_path("cargo-nextest") {
         bail!("a tool is missing. Install both with: cargo install --locked cargo-mutants cargo-nextest");

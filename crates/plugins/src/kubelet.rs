@@ -102,7 +102,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     let regions = Regions::of(&settings, Wait::Full).await?;
     let found = match regions.find(&image).await.and_then(usable) {
         Ok(found) => Some(found).inspect(explain::login),
-        // An empty response is no error, because the image may be public.
+        // The plugin succeeds with an empty response, because the image may be public.
         Err(Fault::NoCredential(why)) => {
             explain::missing(&why, &regions).await;
             None

@@ -56,7 +56,7 @@ impl Observer<'_> {
             reduce: |namespace| namespace.metadata.deletion_timestamp.is_none(),
         };
 
-        // If all namespaces are given by name, a forbidden watch is no error: assume they exist.
+        // If all namespaces are given by name and the watch is forbidden, assume they exist.
         let is_optional = !self.controller.is_cluster_wide();
         let forbidden = Notify::new();
         let handle = |update| match update {
