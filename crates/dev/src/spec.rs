@@ -40,7 +40,7 @@ pub struct Spec {
     pub nodes: u64,
     /// Gateways, 1 to 10.
     pub gateways: usize,
-    /// Kubelets of each region, 0 to 10, each on a machine of its own.
+    /// Kubelets of each region, 0 to 10, all on this host. Each registers under its own name.
     #[serde(default = "kubelets_default")]
     pub kubelets: u64,
     /// First of the ports used, all on 127.0.0.1; 0 looks for a free range.

@@ -62,7 +62,7 @@ impl Arguments {
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = match self.config.clone().map_or_else(|| config::path(&var), Ok) {
-            // Variables can replace the file, so they need no HOME.
+            // Without HOME the file has no path, but environment variables can replace it.
             Err(_) if var("PI_SERVER").is_some() => {
                 let settings = ConfigFile::default().settings(&self.options, &var, Side::Tenant)?;
                 settings.check()?;

@@ -32,8 +32,8 @@ pub fn may_stream(path: &str) -> bool {
     UNARY.binary_search(&path).is_err()
 }
 
-/// Refuses a method or service that this server lacks. Without a reason of ours, callers would
-/// assume a broken connection and retry.
+/// Refuses a method or service that this server lacks. The status has a `pi.errors.v1` detail,
+/// because callers take a status without one for a broken connection, and retry.
 pub fn unknown_method(name: &str) -> Status {
     // The name comes from the caller, so only a bounded part is echoed.
     Kind::UnknownMethod(name.chars().take(100).collect()).into()

@@ -14,7 +14,8 @@ use crate::seed::{Seed, SeedId};
 /// Unwrapped seeds by id. Cloning is cheap and copies no seed, so a node can modify a clone and
 /// swap it in while requests still use the old keyring.
 ///
-/// The active seed is always in the keyring. Ids are derived from seeds, so they always match.
+/// The active seed is always in the keyring. An id is derived from its seed, so it cannot name
+/// another one.
 #[derive(Clone)]
 pub struct Keyring {
     seeds: BTreeMap<SeedId, Arc<Seed>>,

@@ -6,7 +6,7 @@
 mod cleaner;
 mod compaction;
 mod database;
-mod in_place;
+mod file_check;
 mod log;
 mod open;
 mod options;
@@ -30,7 +30,7 @@ use crate::error::Result;
 use crate::files;
 use crate::marker::Marker;
 use database::{Database, Family};
-use in_place::InPlace;
+use file_check::FileCheck;
 use log::Log;
 pub use options::Options;
 use options::{LOG, META};
@@ -42,7 +42,8 @@ pub struct RocksStore {
     state: State,
     log: Log,
     database: Arc<Database>,
-    in_place: Mutex<InPlace>,
+    /// Notices when another program deletes or replaces a file of the database.
+    file_check: Mutex<FileCheck>,
     id: StoreId,
     group: JoinedGroup,
     /// A copy of the marker file, which names the directory's node and Raft group.
@@ -145,7 +146,7 @@ impl Store for RocksStore {
     }
 
     fn check_files(&self) -> io::Result<Option<PathBuf>> {
-        Ok(self.in_place.lock().check(&self.database)?)
+        Ok(self.file_check.lock().check(&self.database)?)
     }
 
     fn probe(&self) -> io::Result<()> {

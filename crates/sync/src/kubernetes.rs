@@ -46,8 +46,8 @@ pub struct Cluster {
     listings: Semaphore,
     watches: Semaphore,
     pub(crate) throttle: Throttle,
-    /// The pause that Kubernetes has asked for with `Retry-After`. Work waits for its end before it
-    /// reads the cache, so that it does not act on data from before the pause.
+    /// The pause that Kubernetes has asked for with `Retry-After`. The sync waits for its end
+    /// before it decides what to write, so that it does not act on data from before the pause.
     pub(crate) pause: Pause,
 }
 
@@ -58,7 +58,7 @@ impl Cluster {
         Ok(Cluster::new(origin.connect().await?, Some(origin)))
     }
 
-    /// Uses a given client, as the simulation does.
+    /// Uses a given client. Tests pass one that talks to a simulated Kubernetes.
     pub fn with_client(client: Client) -> Cluster {
         Cluster::new(Connection { client, server: "the given client".to_owned() }, None)
     }

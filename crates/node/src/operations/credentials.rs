@@ -223,9 +223,9 @@ impl Credentials {
         let credential = match (&identified.credential, &identified.caller) {
             (Some(own), _) => query::credential(&*view, &own.access_key_id)?.as_ref().map(to_wire),
             (None, Caller::Tenant { tenant, name, roles, .. }) => {
-                Some(requests::unsigned(name, &Grant::Tenant { tenant: tenant.clone(), roles: *roles }))
+                Some(requests::describe(name, &Grant::Tenant { tenant: tenant.clone(), roles: *roles }))
             }
-            (None, Caller::Operator { name }) => Some(requests::unsigned(name, &Grant::Operator)),
+            (None, Caller::Operator { name }) => Some(requests::describe(name, &Grant::Operator)),
             (None, _) => None,
         };
 

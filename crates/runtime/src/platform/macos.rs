@@ -21,12 +21,14 @@ pub fn podman_login_file(var: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBu
     Some(var("HOME")?.join(".config/containers/auth.json"))
 }
 
-/// Does nothing: only servers need the limit.
+/// Does nothing. On Linux, it limits the unsent data that the kernel queues. Only servers need
+/// that, and they do not run on macOS.
 pub fn limit_unsent_bytes(_socket: &TcpStream, _bytes_max: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Does nothing: only servers need the timeout.
+/// Does nothing. On Linux, it ends a connection whose peer stops taking data. Only servers need
+/// that.
 pub fn set_stall_timeout(_socket: &TcpStream, _timeout: Duration) -> io::Result<()> {
     Ok(())
 }
@@ -41,7 +43,8 @@ pub(crate) fn abstract_socket(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "macOS has no abstract sockets"))
 }
 
-/// Does nothing: copying needs unsafe code. On macOS, dropping an ACL does not widen the mode.
+/// Does nothing: copying an access control list (ACL) needs unsafe code. On Linux, a file that
+/// loses its ACL can give its group more rights, but on macOS the mode is independent of the ACL.
 pub(crate) fn copy_acl(_from: &File, _to: &File) -> io::Result<()> {
     Ok(())
 }

@@ -114,7 +114,8 @@ impl Database {
         self.state.read_recursive()
     }
 
-    /// Durably writes the batch that makes state `number` current. No view is pinned meanwhile.
+    /// Durably writes the batch that makes state `number` current. The lock keeps readers from
+    /// taking a view (a consistent picture of the state) during the write.
     pub(super) fn switch_state(&self, number: u64, batch: WriteBatch) -> Result<()> {
         let mut state = self.state.write();
         self.write("switch to the data of the received snapshot", batch, Durability::Synced)?;

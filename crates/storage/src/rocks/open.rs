@@ -15,7 +15,7 @@ use rocksdb::{WriteBatch, WriteOptions};
 use uuid::Uuid;
 
 use super::database::{Database, Db, FIRST_STATE, key, rocks_at};
-use super::in_place::InPlace;
+use super::file_check::FileCheck;
 use super::options::{DEFAULT, LOG, META, Options, Setup, state_name};
 use super::{Log, RocksStore, State, wal};
 use crate::error::{Error, Result};
@@ -121,12 +121,12 @@ impl RocksStore {
         }
         let id = StoreId::from_bytes(marker.store_uuid.into_bytes());
         let group = marker.group.into();
-        let in_place = InPlace::new(&layout.db)?.into();
+        let file_check = FileCheck::new(&layout.db)?.into();
         Ok(RocksStore {
             state,
             log,
             database,
-            in_place,
+            file_check,
             id,
             group,
             marker: marker.into(),

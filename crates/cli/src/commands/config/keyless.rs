@@ -14,8 +14,8 @@ use crate::failure::{Failure, Result};
 /// The options of `pi config set-credentials` for a user without a secret key.
 #[derive(Debug, Args)]
 pub(crate) struct KeylessArgs {
-    /// Audience to request OIDC tokens for, if it does not name the access key. Pass "" to remove
-    /// this setting
+    /// Audience to request OIDC tokens for. The default names the cluster and the access key. Pass
+    /// "" to remove this setting
     #[arg(long, value_name = "AUDIENCE")]
     pub audience: Option<String>,
     /// Login command that prints a token, in the format of kubectl's credential plugins. Pass "" to

@@ -142,12 +142,12 @@ pub(super) fn to_wire(record: &CredentialRecord) -> wire::Credential {
         public_key: if has_key { record.public_key.as_bytes().to_vec() } else { Vec::new() },
         disabled: record.disabled,
         create_time_ms: record.created_ms,
-        ..unsigned(&record.principal, &record.grant)
+        ..describe(&record.principal, &record.grant)
     }
 }
 
-/// Describes the identity that an unsigned token claims, in the form of a credential.
-pub(super) fn unsigned(principal: &PrincipalName, grant: &Grant) -> wire::Credential {
+/// A credential message with only the principal and the grant, and without keys or times.
+pub(super) fn describe(principal: &PrincipalName, grant: &Grant) -> wire::Credential {
     use wire::credential::Grant::{Kubelet, Operator, Restricted, Tenant};
 
     let user = |tenant: &TenantId, roles: &Roles| {

@@ -1,4 +1,5 @@
-//! Asks a region which keys its servers have loaded, with the operator credential from `generate`.
+//! Asks a region which keys its servers have loaded. It calls with the operator credential that
+//! `pi-region generate` has made.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,9 +27,12 @@ pub(super) struct Outdated(pub String);
 /// A region in which every node answered.
 #[derive(Default)]
 pub(super) struct Running {
+    /// What each node has loaded, by node id.
     pub nodes: BTreeMap<u64, Loaded>,
-    /// The ids of each node's seal keys, the active one first.
+    /// The ids of the seal keys that each node has loaded, the active one first. A seal key is a
+    /// key from the file `seal.keys`, and encrypts the seeds.
     pub seal_keys: BTreeMap<u64, Vec<String>>,
+    /// Describes the region's seeds: the secrets from which the payloads' keys are derived.
     pub seeds: Vec<SealingSeed>,
     gateways: BTreeMap<String, Vec<Loaded>>,
 }

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::files::{Layout, at, is_absent, list};
 
 /// What the files were like at the previous check.
-pub(super) struct InPlace {
+pub(super) struct FileCheck {
     /// The database's directory. While it is open, no other one gets its inode.
     directory: File,
     newest_wal: Option<Wal>,
@@ -27,7 +27,7 @@ struct Wal {
     first_bytes: Vec<u8>,
 }
 
-impl InPlace {
+impl FileCheck {
     pub(super) fn new(db: &Path) -> Result<Self> {
         Ok(Self { directory: File::open(db).map_err(at("open", db))?, newest_wal: newest_wal(&list(db)?)? })
     }
