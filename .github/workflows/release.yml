@@ -35,7 +35,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 180
     # The packages need a glibc that is at least as new as this one: 2.36, of Debian 12.
     container: rust:1.95.0-bookworm
     steps:
@@ -43,7 +43,7 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/prepare build
-      - run: cargo xtask package
+      - run: cargo xtask package --tuned
       - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}

@@ -26,7 +26,7 @@ jobs:
           - name: Fuzzing
             command: cargo xtask fuzz --seconds 180
           - name: Guides with systemd
-            command: cargo xtask setup && cargo xtask package && deploy/systemd/check.sh target/packages
+            command: cargo xtask setup && cargo xtask package --tuned && deploy/systemd/check.sh target/packages
           - name: New seeds
             command: cargo xtask search --minutes 60
     uses: ./.github/workflows/debian.yml
@@ -36,18 +36,18 @@ jobs:
   arm64:
     name: Quick tests on arm64
     runs-on: ubuntu-24.04-arm
-    timeout-minutes: 90
+    timeout-minutes: 180
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools,rustfmt
       - run: sudo apt-get update && sudo apt-get install --yes ccache docker-registry libclang-dev skopeo
       # The tests that need root are skipped.
       - run: CI=false cargo xtask test
-      - run: cargo xtask package
+      - run: cargo xtask package --tuned
 
   macos:
     name: Clients on macOS

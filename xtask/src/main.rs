@@ -40,7 +40,7 @@ Tasks:
   verify              read-only checks: format, repository rules, workflows, dependencies, lints
   advisories          check the dependencies against RustSec's database, which it downloads
   fix                 format and apply the lints' suggestions
-  package [--clients] [--target ARCH]… [--out DIR] [--bin-dir DIR]…
+  package [--clients | --tuned] [--target ARCH]… [--out DIR] [--bin-dir DIR]…
                       release build, then Debian packages, tarball, static clients, image,
                       charts and SBOM (docs/install.md)
   cross arm64|macos   test the packages for arm64 in an emulator, or compile the clients for macOS

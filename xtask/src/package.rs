@@ -10,6 +10,7 @@ mod copyright;
 mod sbom;
 mod stage;
 mod target;
+mod tuned;
 mod work;
 
 use std::fs;
@@ -26,9 +27,10 @@ use crate::{static_clients, step};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CLIENT_PACKAGES: [&str; 2] = ["pi-cli", "pi-plugins"];
 const USAGE: &str = "\
-Usage: cargo xtask package [--clients] [--target ARCH]… [--bin-dir DIR]… [--out DIR]
+Usage: cargo xtask package [--clients | --tuned] [--target ARCH]… [--bin-dir DIR]… [--out DIR]
 
   --clients       only the archive with static `pi` and plugins, which needs no RocksDB
+  --tuned         faster servers, by profile-guided optimisation; takes over twice as long
   --target ARCH   amd64, arm64 or macos; default: this machine. One image holds all targets
   --bin-dir DIR   pack the programs in DIR instead of making a release build; one for each target
   --out DIR       where the packages go; default: target/packages";
@@ -75,6 +77,13 @@ impl Programs {
             static_clients::link(&step::artifacts(&mut target.build_command(contents))?, target, out)?;
         }
         Ok(Self { dir, clients, contents, target })
+    }
+
+    /// Like [`Self::build`], but with tuned servers. The programs stay in `target/training/tuned`.
+    fn build_tuned(target: Target, scratch: &Path) -> Result<Self> {
+        let servers = tuned::build_servers(target)?;
+        let plain = Self::build(target, Contents::Everything, scratch)?;
+        Ok(Self { dir: tuned::combine(&plain.dir, &servers, "training/tuned")?, ..plain })
     }
 
     /// The programs in `dir`. Those for Linux have the static clients in the directory `static`.
@@ -163,6 +172,7 @@ fn pack_everything(work: &Work, builds: &[Programs]) -> Result<Vec<String>> {
 #[derive(Default)]
 struct Options {
     contents: Contents,
+    is_tuned: bool,
     targets: Vec<Target>,
     /// Empty, or one for each target.
     bin_dirs: Vec<PathBuf>,
@@ -176,6 +186,10 @@ impl Options {
         while let Some(arg) = args.next() {
             if arg == "--clients" {
                 options.contents = Contents::Clients;
+                continue;
+            }
+            if arg == "--tuned" {
+                options.is_tuned = true;
                 continue;
             }
 
@@ -201,13 +215,20 @@ impl Options {
             options.bin_dirs.is_empty() || options.bin_dirs.len() == options.targets.len(),
             "give one --bin-dir for each --target, in the same order\n\n{USAGE}"
         );
+        ensure!(
+            !options.is_tuned || options.contents == Contents::Everything && options.bin_dirs.is_empty(),
+            "--tuned builds the servers, so it cannot be combined with --clients or --bin-dir\n\n{USAGE}"
+        );
         Ok(options)
     }
 
     /// Reports what is missing before the first build starts.
     fn require_tools(&self) -> Result<()> {
         ensure!(step::on_path(work::TAR), "GNU tar is missing. On a Mac: brew install gnu-tar");
-        for target in &self.targets {
+        for &target in &self.targets {
+            if self.is_tuned {
+                tuned::require_tools(target)?;
+            }
             target.require_tools(self.contents)?;
         }
         if self.contents == Contents::Everything {
@@ -235,6 +256,7 @@ impl Options {
     fn programs(&self, scratch: &Path) -> Result<Vec<Programs>> {
         let programs = |(at, &target): (usize, &Target)| match self.bin_dirs.get(at) {
             Some(dir) => Ok(Programs::given(target, self.contents, dir)),
+            None if self.is_tuned => Programs::build_tuned(target, scratch),
             None => Programs::build(target, self.contents, scratch),
         };
         self.targets.iter().enumerate().map(programs).collect()

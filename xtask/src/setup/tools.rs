@@ -77,6 +77,32 @@ pub fn actionlint() -> Result<Option<PathBuf>> {
     single_program("actionlint", ACTIONLINT)
 }
 
+/// The path of an `llvm-profdata` for the LLVM in rustc: that of rustup, Debian or conda-forge.
+///
+/// # Errors
+/// It is missing, and micromamba is missing or fails.
+pub fn llvm_profdata() -> Result<PathBuf> {
+    let libraries = String::from_utf8(step::output(step::rustc().arg("--print=target-libdir"))?)?;
+    let of_rustup = PathBuf::from(libraries.trim_end()).with_file_name("bin").join("llvm-profdata");
+    if of_rustup.is_file() {
+        return Ok(of_rustup);
+    }
+
+    let versions = String::from_utf8(step::output(step::rustc().arg("-vV"))?)?;
+    let major = versions.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
+    let major = major.context("`rustc -vV` shows no version of LLVM")?;
+    let of_debian = format!("llvm-profdata-{major}");
+    if step::on_path(&of_debian) {
+        return Ok(of_debian.into());
+    }
+
+    let package = [format!("llvm-tools={major}")];
+    let bin = from_conda_forge(&format!("llvm-{major}"), &package, &["llvm-profdata"])?;
+    let missing =
+        format!("llvm-profdata {major} is missing. Install it with: rustup component add llvm-tools");
+    Ok(bin.context(missing)?.join("llvm-profdata"))
+}
+
 /// Installs the package with the program `name`. Without micromamba, looks on `PATH`.
 fn single_program(name: &str, version: &str) -> Result<Option<PathBuf>> {
     let installed = from_conda_forge(&format!("{name}-{version}"), &[format!("{name}={version}")], &[name])?;

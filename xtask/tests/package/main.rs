@@ -248,6 +248,9 @@ fn invalid_options_and_missing_programs_are_named_and_leave_no_files() {
         ("--target macos", "macOS has only the clients. Add --clients"),
         ("--target arm64 --target aarch64", "--target names arm64 twice"),
         ("--target arm64 --target amd64 --bin-dir .", "one --bin-dir for each --target"),
+        ("--tuned --clients", "cannot be combined with --clients or --bin-dir"),
+        ("--tuned --bin-dir .", "cannot be combined with --clients or --bin-dir"),
+        ("--tuned --target macos", "needs a machine of the target macos"),
         ("--clients --bin-dir . --out .", "/static does not exist"),
         ("--bin-dir . --out .", "/pi does not exist"),
     ] {
