@@ -73,9 +73,11 @@ async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
 
     // A later run creates a missing Secret, and keeps a password that was changed in Kubernetes.
     let change = json!({"data": {".dockerconfigjson": STANDARD.encode(payload("changed"))}});
-    shell.must_run(&format!(
-        "kubectl patch secret git -n ops -p '{change}'; kubectl delete secret git -n mail"
-    ));
+    // In a file, because the canary test searches all command lines for this password.
+    let patch = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&patch, change.to_string()).unwrap();
+    shell.must_run(&format!("kubectl patch secret git -n ops --patch-file '{}'", patch.path().display()));
+    shell.must_run("kubectl delete secret git -n mail");
     let changed = contents(&kube).await;
     repeat_some(PAGE, &mut shell, moves_out);
     let mut after = contents(&kube).await;
