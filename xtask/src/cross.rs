@@ -37,9 +37,7 @@ pub fn run(args: &[String]) -> Result<()> {
 fn arm64() -> Result<()> {
     setup::run(Purpose::Demo)?;
     let dir = step::bin_dir("cross-arm64")?;
-    if dir.exists() {
-        fs::remove_dir_all(&dir)?;
-    }
+    step::remove_dir(&dir)?;
     package::run(&["--target=arm64".to_owned(), format!("--out={}", dir.display())])?;
 
     let unpack = |command| step::output(Command::new("sh").args(["-c", command]).current_dir(&dir));

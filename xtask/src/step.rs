@@ -145,6 +145,14 @@ pub fn bin_dir(profile: &str) -> Result<PathBuf> {
     Ok(target_dir()?.join(profile))
 }
 
+/// Removes a directory with its contents, if it exists.
+pub fn remove_dir(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
+    Ok(())
+}
+
 /// Where tasks keep programs, for all checkouts of this user.
 pub fn cache() -> Result<PathBuf> {
     let below_home = || Some(std::env::home_dir()?.join(".cache"));

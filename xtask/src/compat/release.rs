@@ -67,9 +67,7 @@ impl Release {
     }
 
     fn build(&self, commit: &str, profile: Profile) -> Result<()> {
-        if self.dir.exists() {
-            fs::remove_dir_all(&self.dir)?;
-        }
+        step::remove_dir(&self.dir)?;
         let (source, target) = (self.source(), self.dir.join("target"));
         copy_compiled_crates(profile, &target)?;
         unpack(commit, &source)?;

@@ -105,9 +105,7 @@ fn build(what: &str, target: Target, options: &[&str]) -> Result<PathBuf> {
 /// Creates or empties the directory `name` in the target directory.
 fn empty_dir(name: &str) -> Result<PathBuf> {
     let dir = step::target_dir()?.join(name);
-    if dir.exists() {
-        fs::remove_dir_all(&dir).with_context(|| format!("cannot empty {}", dir.display()))?;
-    }
+    step::remove_dir(&dir)?;
     fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     Ok(dir)
 }

@@ -119,9 +119,7 @@ impl Program {
 /// Fills the directory `static` beside the programs. Without it, the tests that need it skip.
 fn link_static_clients(artifacts: &[Value], profile: Profile) -> Result<()> {
     let dir = step::bin_dir(profile.dir())?.join("static");
-    if dir.exists() {
-        std::fs::remove_dir_all(&dir)?;
-    }
+    step::remove_dir(&dir)?;
 
     match Target::native().and_then(|target| static_clients::require_glibc(target).map(|()| target)) {
         Ok(target) => static_clients::link(artifacts, target, &dir),
