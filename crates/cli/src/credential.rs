@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pi_client::Hidden;
-use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, LIST_SEPARATORS, Logins};
+use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins};
 use pi_types::terminal::escaped;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
@@ -111,7 +111,7 @@ pub(crate) async fn prepare(args: &CredentialArgs, cx: &Context) -> Result<Accep
 
     let advice = if credentials.len() > 1 { ". Choose one registry with --docker-server" } else { "" };
     let place = "the generated .dockerconfigjson";
-    let mut bytes = Credential::write_all(&credentials);
+    let mut bytes = Login::write_all(&credentials);
     if args.from_docker_config
         && credentials.iter().any(|credential| credential.username == IDENTITY_TOKEN_USER)
     {
@@ -156,7 +156,7 @@ fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<
     Ok((path.to_owned(), read_file(std::path::Path::new(path), SECRET_INPUT_BYTES_MAX)?))
 }
 
-fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Credential> {
+fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Login> {
     let server = args.docker_server.clone().unwrap_or_else(|| DEFAULT_SERVER.to_owned());
     let username = args.docker_username.clone().unwrap_or_default();
     if !is_given(args) {
@@ -195,7 +195,7 @@ fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Credential> {
     }
 
     let email = args.docker_email.clone().filter(|email| !email.is_empty());
-    Ok(Credential { server, username, password, email })
+    Ok(Login { server, username, password, email })
 }
 
 /// The error for an empty password, which names the option that supplied it.
@@ -348,13 +348,13 @@ mod tests {
 
     #[test]
     fn several_credentials_become_one_payload_in_the_order_of_servers() {
-        let credential = |server: &str| Credential {
+        let credential = |server: &str| Login {
             server: server.to_owned(),
             username: "u".to_owned(),
             password: Zeroizing::new("p".to_owned()),
             email: None,
         };
-        let bytes = Credential::write_all(&[credential("b.io"), credential("a.io")]);
+        let bytes = Login::write_all(&[credential("b.io"), credential("a.io")]);
         let entry = r#"{"username":"u","password":"p","auth":"dTpw"}"#;
         let expected = format!(r#"{{"auths":{{"a.io":{entry},"b.io":{entry}}}}}"#);
         assert_eq!(std::str::from_utf8(&bytes).unwrap(), expected);

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use pi_types::DEFAULT_SERVER;
-use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, registry, same_registry};
+use pi_types::docker_config::{IDENTITY_TOKEN_USER, Login, registry, same_registry};
 use zeroize::Zeroizing;
 
 use crate::context::{Context, read_file};
@@ -56,7 +56,7 @@ impl LeftOut {
 
 /// Reads the credential of `server`, or all credentials. Prints a note for each entry that is
 /// skipped or that Docker would not use. Fails if none is usable.
-pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Credential>, LeftOut)> {
+pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Login>, LeftOut)> {
     let mut notes = Vec::new();
     let variable = cx.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
         notes.push(format!(
@@ -136,7 +136,7 @@ struct Lookup {
 
 /// The result of searching one level of a [`Lookup`].
 enum Search {
-    Found(Credential),
+    Found(Login),
     /// Has the credential helper's message, if a helper ran.
     NotFound(Option<String>),
 }
@@ -221,7 +221,7 @@ impl Sources {
     }
 
     /// Finds a registry's credential. The error explains why there is no usable one.
-    async fn find(&mut self, lookup: &Lookup) -> Result<Credential, String> {
+    async fn find(&mut self, lookup: &Lookup) -> Result<Login, String> {
         let mut missing = None;
         for spellings in &lookup.levels {
             match self.search_level(lookup, spellings).await? {
@@ -296,7 +296,7 @@ impl Sources {
     }
 
     /// Adds notes if the credential comes from another path, or shadows different credentials.
-    fn note_source(&mut self, lookup: &Lookup, used: &str, source: &str, credential: &Credential) {
+    fn note_source(&mut self, lookup: &Lookup, used: &str, source: &str, credential: &Login) {
         let name = registry(used);
         if name != registry(&lookup.server) {
             self.notes.push(format!(
@@ -319,7 +319,7 @@ impl Sources {
 
     /// The fallback for a registry that has entries only for paths within it. Docker picks an
     /// arbitrary one. This function requires that there is exactly one.
-    fn single_path_entry(&mut self, lookup: &Lookup) -> Result<Credential, String> {
+    fn single_path_entry(&mut self, lookup: &Lookup) -> Result<Login, String> {
         let prefix = format!("{}/", registry(&lookup.server).unwrap_or_default());
         let is_path = |(key, auth): &&(String, Auth)| {
             registry(key).is_some_and(|name| name.starts_with(&prefix)) && !auth.is_empty()
@@ -379,7 +379,7 @@ fn entry<'a>(auths: &'a [(String, Auth)], spellings: &[String]) -> Option<&'a (S
 }
 
 /// Converts an entry to a credential. The error explains why it is unusable.
-fn to_credential(lookup: &Lookup, auth: &Auth) -> Result<Credential, String> {
+fn to_credential(lookup: &Lookup, auth: &Auth) -> Result<Login, String> {
     if auth.is_malformed {
         return Err("the auth field is not the base64 encoding of username:password".to_owned());
     }
@@ -401,7 +401,7 @@ fn to_credential(lookup: &Lookup, auth: &Auth) -> Result<Credential, String> {
 
     // Kubelets cannot use an identity token, so store Azure's as the password of its special user.
     let is_acr_token = *auth.username == IDENTITY_TOKEN_USER && is_acr(&lookup.server);
-    Ok(Credential {
+    Ok(Login {
         server: lookup.server.clone(),
         username: if is_acr_token { ACR_TOKEN_USER.to_owned() } else { auth.username.to_string() },
         password: auth.password.clone(),

@@ -196,7 +196,7 @@ fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
     Ok((server, ImageName::from_server(server).map_err(Fault::other)?))
 }
 
-fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
+fn login_of(input: &[u8]) -> Result<docker_config::Login, Fault> {
     // serde's error could quote the password.
     let given: Credential = serde_json::from_slice(input).map_err(|_| {
         Fault::other(
@@ -209,7 +209,7 @@ fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
         return Err(Fault::other(NO_USERNAME));
     }
 
-    Ok(docker_config::Credential {
+    Ok(docker_config::Login {
         server: given.server_url.trim().to_owned(),
         username: given.username,
         password: Zeroizing::new(given.secret.expose().to_owned()),

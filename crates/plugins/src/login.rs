@@ -14,7 +14,7 @@ use pi_client::secrets::{
 };
 use pi_client::{Error, reason};
 use pi_types::SecretName;
-use pi_types::docker_config::{Credential, ImageName, Logins, PERSONAL_LOGINS, same_registry, write};
+use pi_types::docker_config::{ImageName, Login, Logins, PERSONAL_LOGINS, same_registry, write};
 use zeroize::Zeroizing;
 
 use crate::region::Region;
@@ -55,7 +55,7 @@ pub(crate) async fn store(
     region: &Region,
     secret: &SecretName,
     registry: &ImageName,
-    login: &Credential,
+    login: &Login,
 ) -> Result<(), Fault> {
     let is_personal = is_served_by_another(region, secret, registry).await?;
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;

@@ -40,10 +40,10 @@ pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untes
 pub use leak::drop_revealing;
 pub(crate) use lint::check_and_summarize;
 pub use lint::{LIST_SEPARATORS, check};
-pub use logins::{Login, Logins};
+pub use logins::{LoginInfo, Logins};
 pub use shorten::{Shortened, shorten};
 pub use summary::Summary;
-pub use write::{Credential, write};
+pub use write::{Login, write};
 
 /// The username by which Docker's credential helpers mark a password as an identity token.
 pub const IDENTITY_TOKEN_USER: &str = "<token>";

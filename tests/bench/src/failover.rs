@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::{Cluster, Role, eventually};
-use pi_types::docker_config::{self, Credential};
+use pi_types::docker_config::{self, Login};
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use zeroize::Zeroizing;
@@ -318,7 +318,7 @@ async fn create_anywhere(
 
 /// A distinct payload for each number, because an update that changes nothing is not written.
 fn payload(number: u64) -> Vec<u8> {
-    let credential = Credential {
+    let credential = Login {
         server: "127.0.0.1:5000".to_owned(),
         username: "benchmark".to_owned(),
         password: Zeroizing::new(number.to_string()),

@@ -9,7 +9,7 @@ use pi_client::KeyFile;
 use pi_proto::metadata;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{AccessRequest, CreateRequest};
-use pi_types::docker_config::{self, Credential};
+use pi_types::docker_config::{self, Login};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use zeroize::Zeroizing;
@@ -150,7 +150,7 @@ pub async fn channels(service: &Service, serial: u32) -> Result<Vec<Channel>> {
 /// A valid docker configuration of exactly [`PAYLOAD_BYTES`].
 pub fn payload() -> Result<Vec<u8>> {
     let write = |email: usize| {
-        docker_config::write(&Credential {
+        docker_config::write(&Login {
             server: "https://registry.example.com/v1/".to_owned(),
             username: "benchmark".to_owned(),
             password: Zeroizing::new("correct-horse-battery-staple".to_owned()),

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
-use pi_types::docker_config::{Login, Logins, same_registry};
+use pi_types::docker_config::{LoginInfo, Logins, same_registry};
 use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
 use super::input::MetadataArgs;
@@ -277,7 +277,7 @@ impl Update<'_> {
         }
 
         let (_, new) = self.payload.as_ref()?;
-        let is_replaced = |login: &Login<'_>| {
+        let is_replaced = |login: &LoginInfo<'_>| {
             if self.is_password_only { has_user(new, login) } else { new.find(login.address).is_some() }
         };
         let kept: Vec<_> =
@@ -477,7 +477,7 @@ fn logins_of(payload: &[u8]) -> Result<Logins> {
 }
 
 /// Whether `logins` has an entry with the registry and username of `login`.
-fn has_user(logins: &Logins, login: &Login<'_>) -> bool {
+fn has_user(logins: &Logins, login: &LoginInfo<'_>) -> bool {
     logins
         .iter()
         .any(|stored| same_registry(stored.address, login.address) && stored.username == login.username)

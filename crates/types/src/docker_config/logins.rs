@@ -27,7 +27,7 @@ pub struct Logins {
 }
 
 /// An entry of a payload, without its password.
-pub struct Login<'a> {
+pub struct LoginInfo<'a> {
     /// The registry as the payload spells it. It may contain a password: show [`Self::shown`].
     pub address: &'a str,
     /// Empty if the entry has none. [`IDENTITY_TOKEN_USER`] if it has only an identity token.
@@ -36,7 +36,7 @@ pub struct Login<'a> {
     pub email: Option<&'a str>,
 }
 
-impl<'a> Login<'a> {
+impl<'a> LoginInfo<'a> {
     fn of((address, entry): &'a (Text, Node)) -> Self {
         let text = |field| match entry.get(field) {
             Some(Node::String(text)) if !text.is_empty() => Some(text.as_str()),
@@ -67,8 +67,8 @@ impl Logins {
     }
 
     /// The entries in the payload's order.
-    pub fn iter(&self) -> impl Iterator<Item = Login<'_>> {
-        self.entries.iter().map(Login::of)
+    pub fn iter(&self) -> impl Iterator<Item = LoginInfo<'_>> {
+        self.entries.iter().map(LoginInfo::of)
     }
 
     /// Whether there are no entries.
@@ -77,8 +77,8 @@ impl Logins {
     }
 
     /// The entry for a registry. If it has several, the one whose spelling is closest to `address`.
-    pub fn find(&self, address: &str) -> Option<Login<'_>> {
-        self.position_of(address).map(|at| Login::of(&self.entries[at]))
+    pub fn find(&self, address: &str) -> Option<LoginInfo<'_>> {
+        self.position_of(address).map(|at| LoginInfo::of(&self.entries[at]))
     }
 
     fn position_of(&self, address: &str) -> Option<usize> {
@@ -88,7 +88,7 @@ impl Logins {
 
     /// The entries whose images lose their credential, at least in a kubelet, if `new` replaces
     /// the whole payload.
-    pub fn dropped_by<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = Login<'a>> {
+    pub fn dropped_by<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = LoginInfo<'a>> {
         self.iter().filter(|old| !new.entries.iter().any(|(key, _)| same_for_kubelets(key, old.address)))
     }
 
@@ -103,12 +103,12 @@ impl Logins {
         self.merge_where(new, |old, new| old.username == new.username);
     }
 
-    fn merge_where(&mut self, new: &Self, replaces: impl Fn(&Login<'_>, &Login<'_>) -> bool) {
+    fn merge_where(&mut self, new: &Self, replaces: impl Fn(&LoginInfo<'_>, &LoginInfo<'_>) -> bool) {
         let mut is_placed = vec![false; new.entries.len()];
         for old in &mut self.entries {
             let Some(at) = new.position_of(&old.0) else { continue };
             let entry = &new.entries[at];
-            if old.0 == entry.0 || replaces(&Login::of(old), &Login::of(entry)) {
+            if old.0 == entry.0 || replaces(&LoginInfo::of(old), &LoginInfo::of(entry)) {
                 old.1 = in_dockers_form(&entry.1);
                 is_placed[at] |= same_for_kubelets(&old.0, &entry.0);
             }

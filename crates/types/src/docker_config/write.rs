@@ -8,10 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-/// A credential for one registry, as a user gives it.
+/// A login for one registry, as a user gives it.
 ///
 /// It has no `Debug`: the password must not be printed by accident.
-pub struct Credential {
+pub struct Login {
     /// The entry's key, written verbatim. Callers default to [`crate::DEFAULT_SERVER`].
     pub server: String,
     /// The user's name at the registry. Readers treat text after a colon as part of the password,
@@ -23,24 +23,24 @@ pub struct Credential {
     pub email: Option<String>,
 }
 
-/// The payload that `kubectl create secret docker-registry` makes of this credential, byte for
+/// The payload that `kubectl create secret docker-registry` makes of this login, byte for
 /// byte.
-pub fn write(credential: &Credential) -> Zeroizing<Vec<u8>> {
-    Credential::write_all(std::slice::from_ref(credential))
+pub fn write(login: &Login) -> Zeroizing<Vec<u8>> {
+    Login::write_all(std::slice::from_ref(login))
 }
 
-impl Credential {
-    /// kubectl's form of several credentials. They are ordered by server, as Go orders a map.
-    pub fn write_all(credentials: &[Credential]) -> Zeroizing<Vec<u8>> {
-        let mut ordered: Vec<&Credential> = credentials.iter().collect();
-        ordered.sort_by_key(|credential| &credential.server);
+impl Login {
+    /// kubectl's form of several logins. They are ordered by server, as Go orders a map.
+    pub fn write_all(logins: &[Login]) -> Zeroizing<Vec<u8>> {
+        let mut ordered: Vec<&Login> = logins.iter().collect();
+        ordered.sort_by_key(|login| &login.server);
         // Growing the buffer would leave a copy behind that is not wiped.
-        let bytes_max = 16 + credentials.iter().map(Credential::entry_bytes_max).sum::<usize>();
+        let bytes_max = 16 + logins.iter().map(Login::entry_bytes_max).sum::<usize>();
         let mut out = Zeroizing::new(Vec::with_capacity(bytes_max));
         out.extend_from_slice(br#"{"auths":{"#);
-        for (at, credential) in ordered.into_iter().enumerate() {
+        for (at, login) in ordered.into_iter().enumerate() {
             out.extend((at > 0).then_some(b','));
-            credential.write_entry(&mut out);
+            login.write_entry(&mut out);
         }
         out.extend_from_slice(b"}}");
         assert!(out.len() <= bytes_max, "the buffer was never grown");

@@ -25,10 +25,10 @@ mod terminal;
 mod text;
 mod write;
 
-use pi_types::docker_config::Credential;
+use pi_types::docker_config::Login;
 
-fn credential(server: &str, username: &str, password: &str, email: Option<&str>) -> Credential {
-    Credential {
+fn credential(server: &str, username: &str, password: &str, email: Option<&str>) -> Login {
+    Login {
         server: server.to_owned(),
         username: username.to_owned(),
         password: password.to_owned().into(),

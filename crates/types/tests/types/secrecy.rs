@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Display};
 
-use pi_types::docker_config::{Credential, Entry, Keyring, check, shorten};
+use pi_types::docker_config::{Entry, Keyring, Login, check, shorten};
 use pi_types::document::Node;
 use pi_types::{Payload, limits};
 
@@ -24,7 +24,7 @@ macro_rules! assert_lacks {
 #[test]
 fn secret_types_cannot_be_printed_serialized_or_compared() {
     assert_lacks!(Payload: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
-    assert_lacks!(Credential: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
+    assert_lacks!(Login: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
     assert_lacks!(Keyring: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
     assert_lacks!(Entry: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
 }

@@ -38,7 +38,7 @@ fn empty_fields_are_left_out() {
 #[test]
 fn several_credentials_are_written_in_the_order_of_their_servers() {
     let all = [credential("r.io", "", "", None), credential("q.io", "", "", None)];
-    let written = pi_types::docker_config::Credential::write_all(&all);
+    let written = pi_types::docker_config::Login::write_all(&all);
     assert_eq!(*written, br#"{"auths":{"q.io":{"auth":"Og=="},"r.io":{"auth":"Og=="}}}"#);
 }
 

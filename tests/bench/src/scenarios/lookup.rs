@@ -59,7 +59,7 @@ fn full_payload(secret: usize) -> Vec<u8> {
     let mut payload = Vec::new();
     loop {
         logins.push(tenants::login(&format!("r{secret}-{}.example.com", logins.len()), PASSWORD));
-        let longer = docker_config::Credential::write_all(&logins);
+        let longer = docker_config::Login::write_all(&logins);
         if longer.len() > PAYLOAD_BYTES_MAX {
             return payload;
         }

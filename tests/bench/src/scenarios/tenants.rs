@@ -90,8 +90,8 @@ where
 }
 
 /// A login for `registry`.
-pub fn login(registry: &str, password: &str) -> docker_config::Credential {
-    docker_config::Credential {
+pub fn login(registry: &str, password: &str) -> docker_config::Login {
+    docker_config::Login {
         server: registry.to_owned(),
         username: USERNAME.to_owned(),
         password: Zeroizing::new(password.to_owned()),

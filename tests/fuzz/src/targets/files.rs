@@ -127,7 +127,7 @@ fn backup(input: &[u8]) -> Outcome {
 }
 
 fn docker_configs() -> Vec<Vec<u8>> {
-    let credential = pi_types::docker_config::Credential {
+    let credential = pi_types::docker_config::Login {
         server: "https://index.docker.io/v1/".into(),
         username: "bob".into(),
         password: "pw".to_owned().into(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pi_proto::admin::v1::SetQuotaRequest;
 use pi_proto::secrets::v1::*;
-use pi_types::docker_config::{self, Credential};
+use pi_types::docker_config::{self, Login};
 use tonic::Request;
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ pub fn new_id() -> String {
 /// A payload with one login, as kubectl writes it.
 pub fn payload_for(server: &str, username: &str, password: &str) -> Vec<u8> {
     let (server, username) = (server.to_owned(), username.to_owned());
-    let credential = Credential { server, username, password: password.to_owned().into(), email: None };
+    let credential = Login { server, username, password: password.to_owned().into(), email: None };
     docker_config::write(&credential).to_vec()
 }
 

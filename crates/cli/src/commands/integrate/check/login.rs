@@ -6,7 +6,7 @@ use std::time::Duration;
 use pi_client::Hidden;
 use pi_registry::{Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, status};
 use pi_runtime::host::{is_loopback, without_port};
-use pi_types::docker_config::{self, Credential, IDENTITY_TOKEN_USER, Keyring};
+use pi_types::docker_config::{self, IDENTITY_TOKEN_USER, Keyring};
 use pi_types::terminal::shell_word;
 
 use super::plugin::Explanation;
@@ -145,7 +145,7 @@ impl Login {
         let connections = connections.map_err(|error| Refused::Failed(error.to_string()))?;
 
         // `pi_registry` takes its logins from a payload, so wrap this one in a payload.
-        let payload = docker_config::write(&Credential {
+        let payload = docker_config::write(&docker_config::Login {
             server: target.host.clone(),
             username: self.username.clone(),
             password: self.password.expose().to_owned().into(),
