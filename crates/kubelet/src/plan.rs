@@ -42,7 +42,7 @@ pub struct PodKey {
 
 /// Identifies a secret.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SecretKey {
+pub struct SecretPath {
     /// The secret's owner.
     pub tenant: TenantId,
     /// The secret's namespace.
@@ -51,7 +51,7 @@ pub struct SecretKey {
     pub name: SecretName,
 }
 
-impl fmt::Display for SecretKey {
+impl fmt::Display for SecretPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.tenant, self.namespace, self.name)
     }
@@ -71,11 +71,11 @@ pub enum Input {
     /// A pod was removed from this machine.
     Gone(PodKey),
     /// A pod's secret exists in this version.
-    Present(SecretKey, Version),
+    Present(SecretPath, Version),
     /// A pod's secret does not exist.
-    Absent(SecretKey),
+    Absent(SecretPath),
     /// The result of the [`Action::Fetch`] with this number.
-    Fetched(SecretKey, u64, Result<Version, Cause>),
+    Fetched(SecretPath, u64, Result<Version, Cause>),
     /// The result of [`Action::Check`]: whether the image is present.
     Checked(PodKey, usize, bool),
     /// An [`Action::Pull`] found no usable local image and needs the registry.
@@ -142,9 +142,9 @@ pub enum Unreported {
 pub enum Action {
     /// Fetch a secret. The other fields are the fetch's number and the pod that authorizes it. Keep
     /// the payload only if [`Planner::holds`] is true after [`Input::Fetched`].
-    Fetch(SecretKey, u64, Uid),
+    Fetch(SecretPath, u64, Uid),
     /// Wipe the payload of a secret.
-    Forget(SecretKey),
+    Forget(SecretPath),
     /// Check that the image with this digest, which an earlier run pulled, is still here.
     Check(Pull, String),
     /// Pull an image.
@@ -169,7 +169,7 @@ pub struct Pull {
     /// Decides whether a local image is enough.
     pub policy: PullPolicy,
     /// The pod's pull secrets, in the manifest's order.
-    pub secrets: Vec<SecretKey>,
+    pub secrets: Vec<SecretPath>,
 }
 
 /// The arguments of [`Action::Report`].
@@ -199,7 +199,7 @@ pub struct Policy {
 /// The operation that a timer retries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    Secret(SecretKey),
+    Secret(SecretPath),
     Image(PodKey, usize),
     Report(PodKey),
 }
@@ -234,7 +234,7 @@ impl Timers {
 pub struct Planner {
     machine: status::Machine,
     pods: BTreeMap<PodKey, Pod>,
-    secrets: BTreeMap<SecretKey, Secret>,
+    secrets: BTreeMap<SecretPath, Secret>,
     timers: Timers,
     /// Between [`Input::Begin`] and [`Input::Synced`]: the pods that the stream has listed.
     listed: Option<BTreeSet<PodKey>>,

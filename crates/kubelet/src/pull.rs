@@ -21,7 +21,7 @@ use pi_types::{Namespace, TenantId};
 use zeroize::Zeroizing;
 
 use crate::config::Config;
-use crate::plan::{INVALID_IMAGE_NAME, PullFailure, Pulled, SecretKey, Version};
+use crate::plan::{INVALID_IMAGE_NAME, PullFailure, Pulled, SecretPath, Version};
 use refused::Login;
 
 /// Maximum number of failures or secrets that a message lists.
@@ -30,7 +30,7 @@ const LISTED_MAX: usize = 8;
 /// A fetched pull secret. It has no `Debug`, stays in memory, and is wiped when dropped.
 pub struct Secret {
     /// The secret's tenant, namespace and name.
-    pub key: SecretKey,
+    pub key: SecretPath,
     /// The version of the payload.
     pub version: Version,
     /// The `.dockerconfigjson`.

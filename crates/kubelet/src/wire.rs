@@ -4,7 +4,7 @@ use pi_client::nodes::{self, watch_response::Event};
 use pi_types::Uid;
 use pi_types::pod::{Manifest, PULL_WITHOUT_SECRETS};
 
-use crate::plan::{Bound, Input, PodKey, Report, SecretKey, Version};
+use crate::plan::{Bound, Input, PodKey, Report, SecretPath, Version};
 
 /// Converts a message of the watch. Returns `None` for a keepalive or an invalid message.
 pub(crate) fn input(response: nodes::WatchResponse) -> Option<Input> {
@@ -15,10 +15,10 @@ pub(crate) fn input(response: nodes::WatchResponse) -> Option<Input> {
         Event::Pod(it) => Input::Pod(Box::new(bound(it)?)),
         Event::GonePod(it) => Input::Gone(pod_key(&it.tenant, &it.uid)?),
         Event::Secret(it) => {
-            let key = secret_key(&it.tenant, &it.namespace, &it.name)?;
+            let key = secret_path(&it.tenant, &it.namespace, &it.name)?;
             Input::Present(key, Version { uid: it.uid.parse().ok()?, generation: it.generation })
         }
-        Event::AbsentSecret(it) => Input::Absent(secret_key(&it.tenant, &it.namespace, &it.name)?),
+        Event::AbsentSecret(it) => Input::Absent(secret_path(&it.tenant, &it.namespace, &it.name)?),
     })
 }
 
@@ -26,8 +26,8 @@ fn pod_key(tenant: &str, uid: &str) -> Option<PodKey> {
     Some(PodKey { tenant: tenant.parse().ok()?, uid: uid.parse().ok()? })
 }
 
-fn secret_key(tenant: &str, namespace: &str, name: &str) -> Option<SecretKey> {
-    Some(SecretKey {
+fn secret_path(tenant: &str, namespace: &str, name: &str) -> Option<SecretPath> {
+    Some(SecretPath {
         tenant: tenant.parse().ok()?,
         namespace: namespace.parse().ok()?,
         name: name.parse().ok()?,
@@ -39,7 +39,7 @@ fn bound(message: nodes::BoundPod) -> Option<Bound> {
     let pod = message.pod?;
     let manifest = Manifest::parse(pod.manifest.as_bytes()).ok()?;
     // Use the region's list and not the manifest's, because the region authorizes fetches by it.
-    let secrets = pod.pull_secrets.iter().map(|name| secret_key(&tenant, &pod.namespace, name));
+    let secrets = pod.pull_secrets.iter().map(|name| secret_path(&tenant, &pod.namespace, name));
     Some(Bound {
         key: pod_key(&tenant, &pod.uid)?,
         namespace: pod.namespace.parse().ok()?,

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::context::Context;
-use crate::plan::{Cause, Input, Pull, PullFailure, Pulled, Report, SecretKey, Unreported, Version};
+use crate::plan::{Cause, Input, Pull, PullFailure, Pulled, Report, SecretPath, Unreported, Version};
 use crate::pull::{Image, Puller, Secret};
 use crate::wire;
 
@@ -27,7 +27,7 @@ const PERMIT_TIME: Duration = Duration::from_secs(30);
 pub(crate) struct Worker {
     context: Arc<Context>,
     puller: Puller,
-    secrets: Mutex<BTreeMap<SecretKey, Arc<Secret>>>,
+    secrets: Mutex<BTreeMap<SecretPath, Arc<Secret>>>,
     /// Receives [`Input::Began`] from each pull that needs its registry.
     begins: mpsc::Sender<Input>,
     fetches: Semaphore,
@@ -45,12 +45,12 @@ impl Worker {
     }
 
     /// The payloads that pods need. A running pull keeps those that it began with.
-    pub(crate) fn secrets(&self) -> MutexGuard<'_, BTreeMap<SecretKey, Arc<Secret>>> {
+    pub(crate) fn secrets(&self) -> MutexGuard<'_, BTreeMap<SecretPath, Arc<Secret>>> {
         self.secrets.lock()
     }
 
     /// Reads a secret on behalf of a pod that names it.
-    pub(crate) async fn fetch(&self, key: &SecretKey, pod: Uid) -> Result<Secret, Cause> {
+    pub(crate) async fn fetch(&self, key: &SecretPath, pod: Uid) -> Result<Secret, Cause> {
         let _permit = self.fetches.acquire().await;
         let request = AccessRequest {
             tenant: key.tenant.to_string(),

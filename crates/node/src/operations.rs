@@ -27,7 +27,7 @@ use pi_proto::admin::v1::StatusResponse;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
-use pi_transport::{IncomingData, Network, OperationsHandler, SecretKey, StatusDetail};
+use pi_transport::{IncomingData, Network, OperationsHandler, SecretPath, StatusDetail};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -129,7 +129,7 @@ impl OperationsHandler for Operations {
         }
     }
 
-    fn readers(&self, secret: &SecretKey) -> ListReadersResponse {
+    fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
         self.own_readers(secret)
     }
 

@@ -32,5 +32,5 @@ pub use identity::Identity;
 pub use local::{IncomingData, LocalNode};
 pub use network::Network;
 pub use operations::client::{PeerError, PeerInfo};
-pub use operations::service::{Operations, OperationsHandler, ReportedHead, SecretKey, StatusDetail};
+pub use operations::service::{Operations, OperationsHandler, ReportedHead, SecretPath, StatusDetail};
 pub use server::{listen, serve};

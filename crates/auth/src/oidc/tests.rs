@@ -110,9 +110,9 @@ impl Node {
         self.issuer.fetch_succeeded(key_set(keys), KEYS_END_MS);
     }
 
-    fn verify(&self, header: &str) -> Result<Arc<Login>, jwt::Error> {
+    fn verify(&self, header: &str) -> Result<Arc<VerifiedToken>, jwt::Error> {
         let cached = self.verifier.cached(header, &Records, NOW_MS).map(Ok);
-        cached.or_else(|| self.verifier.verify(header, &Records, NOW_MS)).unwrap().map(|(_, login)| login)
+        cached.or_else(|| self.verifier.verify(header, &Records, NOW_MS)).unwrap().map(|(_, token)| token)
     }
 
     fn refusal(&self, header: &str) -> Error {
@@ -183,36 +183,36 @@ fn a_new_key_without_a_new_id_causes_a_fetch() {
 }
 
 #[test]
-fn a_login_ends_with_its_key_but_an_outage_is_no_withdrawal() {
+fn a_verified_token_ends_with_its_key_but_an_outage_is_no_withdrawal() {
     let node = Node::new(|_| {});
     let token = signed(1, json!({}));
-    let login = node.verify(&token).unwrap();
+    let verified = node.verify(&token).unwrap();
 
-    assert!(login.check(KEYS_END_MS - 1).is_ok());
-    assert!(issuers_error(login.check(KEYS_END_MS)).is_undecided());
+    assert!(verified.check(KEYS_END_MS - 1).is_ok());
+    assert!(issuers_error(verified.check(KEYS_END_MS)).is_undecided());
     assert!(issuers_error(node.verifier.verify(&token, &Records, KEYS_END_MS).unwrap()).is_undecided());
     node.fetch(&[2]);
-    assert!(matches!(issuers_error(login.check(NOW_MS)), Error::KeyWithdrawn(_)));
+    assert!(matches!(issuers_error(verified.check(NOW_MS)), Error::KeyWithdrawn(_)));
 }
 
 #[test]
-fn replacing_or_removing_an_issuer_ends_its_logins_and_cached_tokens() {
+fn replacing_or_removing_an_issuer_ends_its_verified_and_cached_tokens() {
     let node = Node::new(|_| {});
     let token = signed(1, json!({}));
-    let login = node.verify(&token).unwrap();
+    let verified = node.verify(&token).unwrap();
     let other = Node::new(|trust| trust.name = "other".parse().unwrap()).issuer;
 
     node.trusted.replace(vec![Arc::clone(&other), Arc::clone(&node.issuer)]);
-    assert!(login.check(NOW_MS).is_ok());
+    assert!(verified.check(NOW_MS).is_ok());
 
     node.trusted.replace(vec![Node::new(|trust| trust.lifetime_max_s = 60).issuer]);
-    assert!(matches!(issuers_error(login.check(NOW_MS)), Error::IssuerChanged(_)));
+    assert!(matches!(issuers_error(verified.check(NOW_MS)), Error::IssuerChanged(_)));
     assert!(matches!(node.refusal(&token), Error::WrongLifetime { .. }));
 
     node.trusted.replace(vec![Node::new(|_| {}).issuer]);
-    let login = node.verify(&token).unwrap();
+    let verified = node.verify(&token).unwrap();
     node.trusted.replace(vec![other]);
-    assert!(matches!(issuers_error(login.check(NOW_MS)), Error::UnknownIssuer(_)));
+    assert!(matches!(issuers_error(verified.check(NOW_MS)), Error::UnknownIssuer(_)));
     assert!(matches!(node.refusal(&token), Error::UnknownIssuer(_)));
 }
 

@@ -26,9 +26,9 @@ use crate::{AccessKeyId, CredentialRecord};
 const CACHED_TOKENS: usize = 4_096;
 
 /// What a verified token proves.
-pub struct Login {
+pub struct VerifiedToken {
     /// The credential at the time of verification.
-    verified: Arc<CredentialRecord>,
+    credential: Arc<CredentialRecord>,
     issuer: Arc<Issuer>,
     key: Arc<Key>,
     times: Times,
@@ -38,7 +38,7 @@ pub struct Login {
     pub workload: Arc<BTreeMap<String, String>>,
 }
 
-impl Login {
+impl VerifiedToken {
     /// The token's expiry, in seconds since 1970.
     pub const fn expires_s(&self) -> i64 {
         self.times.expires_s
@@ -53,13 +53,13 @@ impl Login {
 }
 
 /// A credential's current record, and the token that proves it.
-type Proved = (Arc<CredentialRecord>, Arc<Login>);
+type Proved = (Arc<CredentialRecord>, Arc<VerifiedToken>);
 
 /// Verifies issuers' tokens for one region.
 pub struct Verifier {
     here: Audience,
     issuers: Arc<Trusted>,
-    cache: Mutex<Cache<Arc<Login>>>,
+    cache: Mutex<Cache<Arc<VerifiedToken>>>,
 }
 
 impl Verifier {
@@ -75,14 +75,14 @@ impl Verifier {
             return None;
         }
         let hash = hash(crate::strip_bearer(header)?);
-        let login = self.cache.lock().get(&hash)?;
+        let verified = self.cache.lock().get(&hash)?;
 
         // A credential that was deleted and created again may accept other tokens.
-        let record = credentials.lookup(&login.verified.access_key_id)?;
-        let is_same = Arc::ptr_eq(&record, &login.verified)
-            || record.grant.restrictions() == login.verified.grant.restrictions();
-        let is_valid = is_same && login.check(now_ms).is_ok() && check_record(&record, now_ms).is_ok();
-        is_valid.then_some((record, login))
+        let record = credentials.lookup(&verified.credential.access_key_id)?;
+        let is_same = Arc::ptr_eq(&record, &verified.credential)
+            || record.grant.restrictions() == verified.credential.grant.restrictions();
+        let is_valid = is_same && verified.check(now_ms).is_ok() && check_record(&record, now_ms).is_ok();
+        is_valid.then_some((record, verified))
     }
 
     /// Verifies the value of the `authorization` metadata. `None` if it is not an issuer's token.
@@ -103,10 +103,10 @@ impl Verifier {
         };
 
         let hash = hash(token);
-        let login = self.check(&parsed, &hash, credentials, now_ms).map(Arc::new);
-        Some(login.map(|login| {
-            self.cache.lock().insert(hash, Arc::clone(&login));
-            (Arc::clone(&login.verified), login)
+        let verified = self.check(&parsed, &hash, credentials, now_ms).map(Arc::new);
+        Some(verified.map(|verified| {
+            self.cache.lock().insert(hash, Arc::clone(&verified));
+            (Arc::clone(&verified.credential), verified)
         }))
     }
 
@@ -123,7 +123,7 @@ impl Verifier {
         hash: &Hash,
         credentials: &dyn Credentials,
         now_ms: i64,
-    ) -> Result<Login, jwt::Error> {
+    ) -> Result<VerifiedToken, jwt::Error> {
         token.algorithm()?;
         let (record, issuer) = self.select(token, credentials)?;
         let restrictions = record.grant.restrictions().ok_or(jwt::Error::UnknownKey)?;
@@ -147,7 +147,7 @@ impl Verifier {
         check_record(&record, now_ms)?;
 
         let workload = Arc::new(workload(token, &trust.name, trust.kind));
-        Ok(Login { issuer, verified: record, key, times, namespace, workload })
+        Ok(VerifiedToken { issuer, credential: record, key, times, namespace, workload })
     }
 
     /// The credential that a token's audience selects, and its issuer.

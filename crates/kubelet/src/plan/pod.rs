@@ -10,7 +10,7 @@ use pi_types::{Namespace, PodName};
 use super::secret::{Cause, Secret};
 use super::{
     Action, INVALID_IMAGE_NAME, PULLING, Planner, PodKey, Pull, PullFailure, Pulled, Report, Retries,
-    SecretKey, Timer, Unreported, clip,
+    SecretPath, Timer, Unreported, clip,
 };
 
 /// A pod that the region has bound to this machine.
@@ -23,7 +23,7 @@ pub struct Bound {
     /// The pod's name.
     pub name: PodName,
     /// The pull secrets, in the manifest's order.
-    pub pull_secrets: Vec<SecretKey>,
+    pub pull_secrets: Vec<SecretPath>,
     /// The containers whose images are needed.
     pub containers: Vec<Container>,
     /// Whether images are pulled even if secrets are missing.
@@ -33,7 +33,7 @@ pub struct Bound {
 }
 
 /// The secrets that a pod lacks, in its order, each with the cause.
-pub(super) type Missing = Vec<(SecretKey, Cause)>;
+pub(super) type Missing = Vec<(SecretPath, Cause)>;
 
 pub(super) struct Pod {
     pub bound: Bound,
@@ -119,7 +119,7 @@ impl Pod {
             .all(|image| matches!(image.step, Step::Done(_) | Step::Known(_) | Step::Checking(_)))
     }
 
-    pub(crate) fn missing(&self, secrets: &BTreeMap<SecretKey, Secret>) -> Missing {
+    pub(crate) fn missing(&self, secrets: &BTreeMap<SecretPath, Secret>) -> Missing {
         let cause = |key| secrets.get(key).map_or(Some(Cause::Pending), Secret::missing);
         self.bound.pull_secrets.iter().filter_map(|key| Some((key.clone(), cause(key)?))).collect()
     }

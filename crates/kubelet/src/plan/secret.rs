@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use pi_types::Uid;
 
-use super::{Action, Planner, PodKey, Retries, SecretKey, Timer, Timers};
+use super::{Action, Planner, PodKey, Retries, SecretPath, Timer, Timers};
 
 /// Identifies one payload of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,13 +107,13 @@ impl Secret {
     }
 
     /// Schedules a fetch, unless one is scheduled or running.
-    pub(crate) fn retry(&mut self, key: &SecretKey, timers: &mut Timers) {
+    pub(crate) fn retry(&mut self, key: &SecretPath, timers: &mut Timers) {
         if self.due_ms.is_none() && self.fetching.is_none() {
             self.due_ms = Some(timers.retry(&mut self.retries, Timer::Secret(key.clone())));
         }
     }
 
-    fn cancel_retry(&mut self, key: &SecretKey, timers: &mut Timers) {
+    fn cancel_retry(&mut self, key: &SecretPath, timers: &mut Timers) {
         if let Some(due_ms) = self.due_ms.take() {
             timers.queue.remove(&(due_ms, Timer::Secret(key.clone())));
         }
@@ -122,7 +122,7 @@ impl Secret {
 
 impl Planner {
     /// Handles the removal of a pod that named the secret.
-    pub(super) fn release_secret(&mut self, key: &SecretKey, pod: &PodKey) {
+    pub(super) fn release_secret(&mut self, key: &SecretPath, pod: &PodKey) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.pods.remove(pod);
         if secret.pods.is_empty() {
@@ -135,7 +135,7 @@ impl Planner {
         }
     }
 
-    pub(super) fn present(&mut self, key: &SecretKey, version: Version) {
+    pub(super) fn present(&mut self, key: &SecretPath, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.seen == Observed::Present(version) {
             // A restarted watch lists the known version again, so the region is reachable. If the
@@ -162,7 +162,7 @@ impl Planner {
         self.reconcile_pods_of(key, false);
     }
 
-    pub(super) fn absent(&mut self, key: &SecretKey) {
+    pub(super) fn absent(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.seen != Observed::Absent {
             secret.seen = Observed::Absent;
@@ -171,7 +171,7 @@ impl Planner {
         self.lose(key);
     }
 
-    pub(super) fn fetched(&mut self, key: &SecretKey, number: u64, result: Result<Version, Cause>) {
+    pub(super) fn fetched(&mut self, key: &SecretPath, number: u64, result: Result<Version, Cause>) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         let Some(Fetching { at_change, .. }) = secret.fetching.take_if(|fetch| fetch.number == number) else {
             return;
@@ -211,12 +211,12 @@ impl Planner {
     }
 
     /// Whether this version of the secret should be in memory.
-    pub fn holds(&self, key: &SecretKey, version: Version) -> bool {
+    pub fn holds(&self, key: &SecretPath, version: Version) -> bool {
         self.secrets.get(key).is_some_and(|secret| secret.holds(version))
     }
 
     /// Handles a secret that does not exist: wipes its payload and cancels the pulls that need it.
-    fn lose(&mut self, key: &SecretKey) {
+    fn lose(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.failure = Some(Cause::NotFound);
         if secret.held.take().is_some() {
@@ -236,7 +236,7 @@ impl Planner {
     }
 
     /// Starts a fetch, unless one is in flight.
-    fn fetch(&mut self, key: &SecretKey) {
+    fn fetch(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key).filter(|secret| secret.fetching.is_none()) else {
             return;
         };
@@ -249,7 +249,7 @@ impl Planner {
         secret.cancel_retry(key, &mut self.timers);
     }
 
-    pub(super) fn secret_is_due(&mut self, key: &SecretKey) {
+    pub(super) fn secret_is_due(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.due_ms = None;
         secret.forbidden = 0;
@@ -259,7 +259,7 @@ impl Planner {
     }
 
     /// Reconciles the secret's pods. If the payload `is_new`, failed pulls are retried immediately.
-    fn reconcile_pods_of(&mut self, key: &SecretKey, is_new: bool) {
+    fn reconcile_pods_of(&mut self, key: &SecretPath, is_new: bool) {
         for pod in self.secrets[key].pods.clone() {
             if is_new && let Some(pod) = self.pods.get_mut(&pod) {
                 pod.secret_changed();

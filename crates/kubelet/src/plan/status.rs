@@ -9,7 +9,7 @@ use pi_types::pod::{Condition, ConditionStatus, ContainerStatus, PULL_SECRETS_RE
 
 use super::pod::{Missing, Pod, Step};
 use super::secret::Cause;
-use super::{ERR_IMAGE_PULL, PULLING, SecretKey, clip};
+use super::{ERR_IMAGE_PULL, PULLING, SecretPath, clip};
 
 /// The parts of the status size limit for the condition's message, and for all container statuses.
 const CONDITION_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 4;
@@ -68,8 +68,8 @@ impl Machine {
     }
 
     /// Describes one missing secret, with the cause and the remedy.
-    fn line(&self, key: &SecretKey, cause: Cause) -> String {
-        let SecretKey { namespace, name, .. } = key;
+    fn line(&self, key: &SecretPath, cause: Cause) -> String {
+        let SecretPath { namespace, name, .. } = key;
         let Self { region, name: machine } = self;
         let why = match cause {
             Cause::NotFound => format!(

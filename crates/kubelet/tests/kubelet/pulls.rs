@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use pi_kubelet::config::Pull;
-use pi_kubelet::plan::{PullFailure, Pulled, SecretKey, Version};
+use pi_kubelet::plan::{PullFailure, Pulled, SecretPath, Version};
 use pi_kubelet::pull::oci::Oci;
 use pi_kubelet::pull::{Image, Puller, Secret};
 use pi_types::pod::PullPolicy;
@@ -116,7 +116,7 @@ fn secret(name: &str, registry: &str) -> Arc<Secret> {
 fn secret_with(name: &str, registry: &str, password: &str) -> Arc<Secret> {
     let payload = serde_json::json!({"auths": {registry: {"username": "bob", "password": password}}});
     Arc::new(Secret {
-        key: SecretKey {
+        key: SecretPath {
             tenant: "acme".parse().unwrap(),
             namespace: "default".parse().unwrap(),
             name: name.parse().unwrap(),

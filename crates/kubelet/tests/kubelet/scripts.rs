@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
 use pi_kubelet::plan::{
-    Action, Bound, Cause, Input, Planner, PodKey, Policy, Pull, PullFailure, Pulled, SecretKey, Unreported,
+    Action, Bound, Cause, Input, Planner, PodKey, Policy, Pull, PullFailure, Pulled, SecretPath, Unreported,
     Version,
 };
 use pi_runtime::backoff::Backoff;
@@ -38,7 +38,7 @@ struct Script {
     /// The last reported status of each pod, as the region would store it.
     known: BTreeMap<u64, Status>,
     /// The number of each secret's last fetch.
-    fetches: BTreeMap<SecretKey, u64>,
+    fetches: BTreeMap<SecretPath, u64>,
     /// Whether images are already present, so that no pull gets `Input::Began`.
     are_here: bool,
 }
@@ -71,8 +71,8 @@ fn pod(number: u64) -> PodKey {
     PodKey { tenant: "acme".parse().expect("a tenant"), uid: uid(number) }
 }
 
-fn secret(name: &str) -> Result<SecretKey, Box<dyn Error>> {
-    Ok(SecretKey { tenant: "acme".parse()?, namespace: "default".parse()?, name: name.parse()? })
+fn secret(name: &str) -> Result<SecretPath, Box<dyn Error>> {
+    Ok(SecretPath { tenant: "acme".parse()?, namespace: "default".parse()?, name: name.parse()? })
 }
 
 fn words(text: Option<&str>) -> Vec<String> {
@@ -122,7 +122,7 @@ impl Script {
         let pod_arg = |args: &mut ArgumentConsumer<'_>| -> Result<PodKey, Box<dyn Error>> {
             Ok(pod(args.next_pos().ok_or("which pod?")?.parse()?))
         };
-        let secret_arg = |args: &mut ArgumentConsumer<'_>| -> Result<SecretKey, Box<dyn Error>> {
+        let secret_arg = |args: &mut ArgumentConsumer<'_>| -> Result<SecretPath, Box<dyn Error>> {
             secret(args.next_pos().ok_or("which secret?")?)
         };
         let version = |args: &mut ArgumentConsumer<'_>| -> Result<Version, Box<dyn Error>> {

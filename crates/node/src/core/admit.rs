@@ -154,7 +154,7 @@ impl Core {
             Some(identified) => identified,
             None => self.identities.identify(token, info.peer, self.clock.now_ms())?,
         };
-        info.workload = identified.login.as_ref().map(|login| login.workload.clone());
+        info.workload = identified.oidc_token.as_ref().map(|token| token.workload.clone());
         let request_id = self
             .check_caller(&identified, request, action)
             .map_err(|failure| NotAdmitted { failure, caller: Some(Box::new(identified.caller.clone())) })?;

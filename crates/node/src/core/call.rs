@@ -202,7 +202,7 @@ mod tests {
             deadline: Instant::now() + Duration::from_secs(20),
             watch_until: None,
             request_id: "0190163d-8694-739b-aea5-966c26f8ad91".parse().unwrap(),
-            identified: Identified { caller, credential: None, login: None, credentials_version: None },
+            identified: Identified { caller, credential: None, oidc_token: None, credentials_version: None },
             action: Action::AccessSecret,
             is_dry_run: false,
             skip_audit: false,

@@ -52,7 +52,7 @@ impl Credentials for Replicated {
 }
 
 /// A credential's record and, if the credential has no key of its own, the verified OIDC token.
-type Proof = (Arc<CredentialRecord>, Option<Arc<oidc::Login>>);
+type Proof = (Arc<CredentialRecord>, Option<Arc<oidc::VerifiedToken>>);
 
 #[derive(Clone)]
 pub(crate) struct Identified {
@@ -60,7 +60,7 @@ pub(crate) struct Identified {
     /// The credential at the time of verification. `None` for an unsigned token.
     pub credential: Option<Arc<CredentialRecord>>,
     /// What the caller's token proves, if it is an OIDC token.
-    pub login: Option<Arc<oidc::Login>>,
+    pub oidc_token: Option<Arc<oidc::VerifiedToken>>,
     /// The version of this node's credentials when `credential` was read. While it is unchanged,
     /// the credential need not be read again. `None` if it must always be.
     pub credentials_version: Option<CredentialsVersion>,
@@ -95,7 +95,7 @@ impl Identities {
     ) -> Result<Identified> {
         if header.is_some_and(pi_auth::is_insecure_token) {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
-            return Ok(Identified { caller, credential: None, login: None, credentials_version: None });
+            return Ok(Identified { caller, credential: None, oidc_token: None, credentials_version: None });
         }
         // Another request may have had the same token verified while this one waited.
         if let Some(identified) = header.and_then(|header| self.identify_cached(header, now_ms)) {
@@ -112,8 +112,8 @@ impl Identities {
         let version = self.credentials_version();
         let by_key = || Some((self.verifier.cached(header, now_ms)?.record, None));
         let by_issuer = || {
-            let (record, login) = self.oidc.cached(header, self.verifier.credentials(), now_ms)?;
-            Some((record, Some(login)))
+            let (record, oidc_token) = self.oidc.cached(header, self.verifier.credentials(), now_ms)?;
+            Some((record, Some(oidc_token)))
         };
 
         // Each cache hashes the token, so the likely one comes first.
@@ -152,7 +152,7 @@ impl Identities {
             Err(error) => error,
         };
         let by_issuer = header.and_then(|it| self.oidc.verify(it, self.verifier.credentials(), now_ms));
-        by_issuer.unwrap_or(Err(by_key)).map(|(record, login)| (record, Some(login)))
+        by_issuer.unwrap_or(Err(by_key)).map(|(record, oidc_token)| (record, Some(oidc_token)))
     }
 
     /// The credential that the token in a header claims, not verified. It proves nothing.
@@ -224,24 +224,24 @@ impl Identities {
 
 impl Identified {
     /// `version` is that of this node's credentials before the proof's record was read.
-    fn new((record, login): Proof, version: Option<CredentialsVersion>) -> Self {
+    fn new((record, oidc_token): Proof, version: Option<CredentialsVersion>) -> Self {
         // An operator's credential may come from the configuration and not be in the state yet.
         let credentials_version = if record.grant == Grant::Operator { None } else { version };
 
         let mut caller = Caller::from(&*record);
-        if let Some(namespace) = login.as_ref().and_then(|login| login.namespace.clone())
+        if let Some(namespace) = oidc_token.as_ref().and_then(|token| token.namespace.clone())
             && let Caller::Tenant { namespaces, .. } = &mut caller
         {
             *namespaces = Some([namespace].into_iter().collect());
         }
-        Self { caller, credential: Some(record), login, credentials_version }
+        Self { caller, credential: Some(record), oidc_token, credentials_version }
     }
 
     /// Fails once the credential or an issuer's token has expired. A token that a secret key signed
     /// does not end the request when it expires, because its holder could sign another one.
     pub(super) fn check_times(&self, now_ms: i64) -> Result<(), jwt::Error> {
         self.credential.iter().try_for_each(|record| jwt::check_record(record, now_ms))?;
-        self.login.iter().try_for_each(|login| login.check(now_ms))
+        self.oidc_token.iter().try_for_each(|token| token.check(now_ms))
     }
 
     pub(crate) fn tenant(&self) -> Option<&TenantId> {
@@ -374,7 +374,7 @@ mod tests {
         Identified {
             caller: Caller::from(record),
             credential: Some(Arc::new(record.clone())),
-            login: None,
+            oidc_token: None,
             credentials_version: None,
         }
     }

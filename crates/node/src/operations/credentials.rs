@@ -217,7 +217,7 @@ impl Credentials {
     async fn describe_caller(&self, call: &mut Call, _: GetCallerRequest) -> Result<GetCallerResponse> {
         let view = self.core.view(call).await?;
         let identified = &call.identified;
-        let login = call.identified.login.as_deref();
+        let oidc_token = call.identified.oidc_token.as_deref();
 
         // An unsigned token has no stored credential, so describe the identity that it claims.
         let credential = match (&identified.credential, &identified.caller) {
@@ -233,8 +233,8 @@ impl Credentials {
         Ok(GetCallerResponse {
             credential,
             namespaces: namespaces.map(ToString::to_string).collect(),
-            workload: login.map(|login| (*login.workload).clone()).unwrap_or_default(),
-            token_expire_time_ms: login.map_or(0, |login| login.expires_s().saturating_mul(1_000)),
+            workload: oidc_token.map(|token| (*token.workload).clone()).unwrap_or_default(),
+            token_expire_time_ms: oidc_token.map_or(0, |token| token.expires_s().saturating_mul(1_000)),
         })
     }
 

@@ -12,7 +12,7 @@ use pi_proto::secrets::v1::readers_server::Readers;
 use pi_proto::secrets::v1::{ListReadersRequest, ListReadersResponse, Reader};
 use pi_raft::{Member, NodeId};
 use pi_state::{Reject, query};
-use pi_transport::SecretKey;
+use pi_transport::SecretPath;
 use pi_types::authorize::Action;
 use tonic::Request;
 
@@ -50,7 +50,7 @@ impl Operations {
         drop(view);
 
         // Ask all nodes, because each remembers only the reads that it served.
-        let secret = SecretKey { tenant: call.tenant()?.clone(), namespace, name };
+        let secret = SecretPath { tenant: call.tenant()?.clone(), namespace, name };
         let limit = PEER_TIMEOUT.min(call.deadline.saturating_duration_since(Instant::now()) / 2);
         let members = self.core.replica().members();
         let asked = members.nodes.iter().map(|(id, member)| self.ask_readers(*id, member, &secret, limit));
@@ -73,7 +73,7 @@ impl Operations {
         &self,
         id: NodeId,
         member: &Member,
-        secret: &SecretKey,
+        secret: &SecretPath,
         limit: Duration,
     ) -> Result<ListReadersResponse, NodeId> {
         if id == self.core.node_id() {
@@ -82,7 +82,7 @@ impl Operations {
         self.network.readers(id, member, secret, limit).await.map_err(|_| id)
     }
 
-    pub(super) fn own_readers(&self, secret: &SecretKey) -> ListReadersResponse {
+    pub(super) fn own_readers(&self, secret: &SecretPath) -> ListReadersResponse {
         check_members(&self.core);
         self.core.readers().list(&secret.tenant, &secret.namespace, &secret.name)
     }

@@ -9,7 +9,7 @@ use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::{Member, NodeId, StoreId};
 
-use super::service::{ReportedHead, SecretKey, StatusDetail};
+use super::service::{ReportedHead, SecretPath, StatusDetail};
 use crate::channel::Purpose;
 use crate::network::Network;
 use crate::peer::{NoAnswer, Peer, with_causes};
@@ -156,7 +156,7 @@ impl Network {
         &self,
         target: NodeId,
         member: &Member,
-        secret: &SecretKey,
+        secret: &SecretPath,
         limit: Duration,
     ) -> Result<ListReadersResponse, PeerError> {
         let peer = self.peer(target, member, Purpose::Append);

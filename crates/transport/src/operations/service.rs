@@ -49,7 +49,7 @@ pub trait OperationsHandler: Send + Sync + 'static {
     fn undrain(&self);
 
     /// The callers that fetched a secret from this node.
-    fn readers(&self, secret: &SecretKey) -> ListReadersResponse;
+    fn readers(&self, secret: &SecretPath) -> ListReadersResponse;
 
     /// Checks that the disk has room for a peer's data. The error describes the free space.
     fn has_room(&self, data: IncomingData) -> Result<(), String>;
@@ -70,7 +70,7 @@ fn detail_of(is_brief: bool) -> StatusDetail {
 
 /// The full name of a secret in a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SecretKey {
+pub struct SecretPath {
     /// The owner.
     pub tenant: TenantId,
     /// The secret's namespace.
@@ -150,7 +150,7 @@ impl Operations {
         }
         let malformed =
             |invalid: Invalid| Error::malformed("request to list who has read a secret", invalid.to_string());
-        Ok(self.handler.readers(&SecretKey {
+        Ok(self.handler.readers(&SecretPath {
             tenant: request.tenant.parse().map_err(malformed)?,
             namespace: request.namespace.parse().map_err(malformed)?,
             name: request.name.parse().map_err(malformed)?,

@@ -7,7 +7,7 @@ use pi_net::Security;
 use pi_proto::raft::v1 as pb;
 use pi_proto::{reason, status};
 use pi_raft::{Options, Threads};
-use pi_transport::{Network, OperationsHandler, ReportedHead, SecretKey, StatusDetail};
+use pi_transport::{Network, OperationsHandler, ReportedHead, SecretPath, StatusDetail};
 use prost::Message;
 use tonic::Status;
 use tonic::service::Routes;
@@ -104,7 +104,7 @@ async fn only_members_get_the_readers_of_a_secret() {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let member = member(&group.nodes[&1].address);
-    let secret = SecretKey {
+    let secret = SecretPath {
         tenant: "acme".parse().unwrap(),
         namespace: Default::default(),
         name: "db".parse().unwrap(),

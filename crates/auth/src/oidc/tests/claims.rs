@@ -75,14 +75,14 @@ fn a_service_accounts_token_is_limited_to_its_namespace() {
         (Node::new(|trust| trust.kind = Kind::Kubernetes), restricted(namespace_from_token()));
     let namespace = |sub: &str| {
         let verified = node.verifier.verify(&signed(1, json!({ "sub": sub })), &records, NOW_MS).unwrap();
-        verified.map(|(_, login)| login.namespace.clone())
+        verified.map(|(_, token)| token.namespace.clone())
     };
     assert_eq!(namespace("system:serviceaccount:prod:sync"), Ok("prod".parse().ok()));
     assert!(matches!(namespace("bob"), Err(jwt::Error::InvalidClaim { name: "sub", .. })));
 }
 
 #[test]
-fn a_login_has_its_expiry_and_the_claims_that_name_its_workload() {
+fn a_verified_token_has_its_expiry_and_the_claims_that_name_its_workload() {
     let claims = json!({ "sub": "job", "run_id": 7, "pipeline_id": "8", "email": "a@b", "kubernetes.io": { "pod": { "name": "web" } } });
     for (kind, label, value) in [
         (Kind::Github, "run", "7"),
@@ -90,9 +90,9 @@ fn a_login_has_its_expiry_and_the_claims_that_name_its_workload() {
         (Kind::Kubernetes, "pod", "web"),
         (Kind::Other, "email", "a@b"),
     ] {
-        let login = Node::new(|trust| trust.kind = kind).verify(&signed(1, claims.clone())).unwrap();
-        assert_eq!(json!(*login.workload), json!({ "issuer": "ci", "sub": "job", label: value }));
-        assert_eq!(login.expires_s(), NOW_S + 300);
+        let verified = Node::new(|trust| trust.kind = kind).verify(&signed(1, claims.clone())).unwrap();
+        assert_eq!(json!(*verified.workload), json!({ "issuer": "ci", "sub": "job", label: value }));
+        assert_eq!(verified.expires_s(), NOW_S + 300);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::secrets::v1::ListReadersResponse;
-use pi_transport::{IncomingData, OperationsHandler, SecretKey, StatusDetail};
+use pi_transport::{IncomingData, OperationsHandler, SecretPath, StatusDetail};
 
 #[derive(Default)]
 pub struct FakeHandler {
@@ -40,7 +40,7 @@ impl OperationsHandler for FakeHandler {
         self.drained.store(false, Relaxed);
     }
 
-    fn readers(&self, secret: &SecretKey) -> ListReadersResponse {
+    fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
         ListReadersResponse { uid: secret.name.to_string(), ..ListReadersResponse::default() }
     }
 
