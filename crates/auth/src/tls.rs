@@ -33,7 +33,7 @@ pub use expiry::Expiry;
 pub use identity::{Expected, IdentityError, PeerIdentity};
 pub use material::{Material, Pair, Paths, Reload};
 pub use pi_runtime::files;
-use verify::{Clients, Verifier};
+use verify::{ByName, Clients, Verifier};
 #[cfg(feature = "pki")]
 pub(crate) use {cas::id_of, identity::parse_name, material::dates};
 
@@ -113,6 +113,19 @@ pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Ar
         ClientAuth::Required(expected) => server_config_with(material, Some(Clients::Peers(expected)), ALPN),
         ClientAuth::None => server_config_with(material, None, ALPN),
     }
+}
+
+/// The configuration of a server with two certificates, which requests none from its clients.
+///
+/// It presents `fallback` to a client that asks for a DNS name (SNI) that only `fallback` has. All
+/// other clients get `preferred`, including those that dial an IP address and so send no name.
+pub fn server_config_by_name(
+    preferred: &Arc<Material>,
+    fallback: &Arc<Material>,
+) -> Result<Arc<ServerConfig>, Error> {
+    let mut config = Arc::unwrap_or_clone(server_config(preferred, ClientAuth::None)?);
+    config.cert_resolver = Arc::new(ByName { preferred: preferred.clone(), fallback: fallback.clone() });
+    Ok(Arc::new(config))
 }
 
 /// The HTTP/1.1 configuration of a monitoring listener. A client certificate is optional, but any

@@ -74,6 +74,7 @@ pub struct Tls {
     pub key: PathBuf,
     /// A separate certificate to present to users, for example from a public CA. Default:
     /// `certificate`, which must then contain the DNS names and addresses that users connect to.
+    /// A client that dials a DNS name that only `certificate` has gets `certificate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_certificate: Option<PathBuf>,
     /// Private key of `user_certificate`. Set both or neither.

@@ -46,8 +46,14 @@ impl Certificates {
     }
 
     /// The acceptor of the client listener. It requests no client certificate.
+    ///
+    /// The gateway's own certificate serves the names that the one for users lacks. The chart's
+    /// Jobs dial `pi-gateway.NAMESPACE.svc`, for which no public CA issues a certificate.
     pub(crate) fn client_acceptor(&self) -> anyhow::Result<Acceptor> {
-        Ok(self.users.as_ref().unwrap_or(&self.nodes).acceptor(ClientAuth::None)?)
+        Ok(match &self.users {
+            Some(users) => users.acceptor_with_fallback(&self.nodes)?,
+            None => self.nodes.acceptor(ClientAuth::None)?,
+        })
     }
 
     /// A connector that accepts only `node` of `region`, or any node of it for `None`.

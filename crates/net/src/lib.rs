@@ -68,6 +68,15 @@ impl Security {
         Ok(Acceptor { tls: config.map(TlsAcceptor::from) })
     }
 
+    /// Creates an acceptor that requests no client certificate, and presents the certificate of
+    /// `fallback` for the DNS names that only that one has.
+    pub fn acceptor_with_fallback(&self, fallback: &Self) -> Result<Acceptor, Error> {
+        let Some((preferred, fallback)) = self.material().zip(fallback.material()) else {
+            return self.acceptor(ClientAuth::None);
+        };
+        Ok(Acceptor { tls: Some(tls::server_config_by_name(preferred, fallback)?.into()) })
+    }
+
     /// Creates a connector for one kind of server.
     pub fn connector(&self, servers: ServerAuth) -> Result<Connector, Error> {
         Connector::new(self.material(), servers)

@@ -1,17 +1,21 @@
 //! Certificates for tests: a cluster's CA, and self-signed certificates of foreign servers.
 
+use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use pi_auth::pki::{self, Ca, Issued, Validity};
+use pi_auth::tls::{Material, ServerAuth, client_config};
 use pi_net::{Pair, Paths, Security};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, KeyPair};
 use rustls::ServerConfig;
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
 use tempfile::TempDir;
-use tokio_rustls::TlsAcceptor;
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// A cluster's CA, with its certificates in a temporary directory.
 pub struct Authority {
@@ -29,7 +33,12 @@ impl Authority {
         Self { ca, dir, written: AtomicU64::new(0) }
     }
 
-    /// The directory of all files.
+    /// Opens the CA in `pki`. Its certificates are written to a temporary directory, not there.
+    pub fn open(pki: &Path) -> Self {
+        Self { ca: Ca::open(pki).unwrap(), dir: tempfile::tempdir().unwrap(), written: AtomicU64::new(0) }
+    }
+
+    /// The directory of all files that this value writes.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -58,6 +67,17 @@ impl Authority {
     /// TLS settings with a certificate for `uri`, without host names.
     pub fn security(&self, uri: &str) -> Security {
         Security::load(self.paths(Some(self.pair(uri, &[])))).unwrap()
+    }
+
+    /// Shakes hands with the server at `address`, as a client that dials `name` and trusts this CA.
+    ///
+    /// # Errors
+    /// The server is down, or its certificate has another CA or lacks the name.
+    pub async fn verify_server(&self, address: SocketAddr, name: &str) -> io::Result<()> {
+        let trust = Material::load(self.paths(None)).unwrap();
+        let connector = TlsConnector::from(client_config(&trust, ServerAuth::Name).unwrap());
+        let name = ServerName::try_from(name.to_owned()).unwrap();
+        connector.connect(name, TcpStream::connect(address).await?).await.map(drop)
     }
 }
 

@@ -8,11 +8,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
@@ -25,6 +25,32 @@ impl ResolvesServerCert for Material {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.key()
     }
+}
+
+/// Chooses between two certificates, as [`super::server_config_by_name`] describes.
+#[derive(Debug)]
+pub(super) struct ByName {
+    pub(super) preferred: Arc<Material>,
+    pub(super) fallback: Arc<Material>,
+}
+
+impl ResolvesServerCert for ByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let preferred = self.preferred.key()?;
+        if let Some(Ok(name)) = hello.server_name().map(ServerName::try_from)
+            && !has_name(&preferred, &name)
+            && let Some(fallback) = self.fallback.key()
+            && has_name(&fallback, &name)
+        {
+            return Some(fallback);
+        }
+        Some(preferred)
+    }
+}
+
+fn has_name(key: &CertifiedKey, name: &ServerName<'_>) -> bool {
+    let leaf = key.end_entity_cert().and_then(ParsedCertificate::try_from);
+    leaf.is_ok_and(|leaf| verify_server_name(&leaf, name).is_ok())
 }
 
 impl ResolvesClientCert for Material {

@@ -138,6 +138,26 @@ async fn clients_verify_the_gateways_authority_and_host_name() {
 }
 
 #[tokio::test]
+async fn the_clusters_certificate_serves_only_the_names_that_the_one_for_users_lacks() {
+    let (cluster, public) = (Authority::of("prod"), Authority::of("public"));
+    let own = cluster.pair(GATEWAY, &["pi.example.com", "pi-gateway.pi.svc", "127.0.0.1"]);
+    let users = public.pair(GATEWAY, &["pi.example.com", "lb.example.com", "127.0.0.1"]);
+    let more =
+        format!("user_certificate = '{}'\nuser_key = '{}'", users.certificate.display(), users.key.display());
+    let gateway = Gateway::serve(config(&cluster, &own, closed_address(), &more)).await;
+
+    for (name, signer) in [
+        ("pi-gateway.pi.svc", &cluster),
+        ("pi.example.com", &public),
+        ("lb.example.com", &public),
+        ("127.0.0.1", &public),
+    ] {
+        let verified = signer.verify_server(gateway.address, name).await;
+        assert!(verified.is_ok(), "{name}: {verified:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_user_in_plaintext_is_refused() {
     let authority = Authority::of("prod");
     let node = start_node(&authority, 1, "pi://prod/region/eu/node/1").await;
