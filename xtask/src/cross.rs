@@ -7,8 +7,9 @@ use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::package::{self, Target};
+use crate::package;
 use crate::setup::{self, Purpose};
+use crate::target::Target;
 use crate::{step, test};
 
 const PRELOAD: &str = "LD_PRELOAD=${LD_PRELOAD//.so/.cross.so}";

@@ -15,6 +15,7 @@ mod sim;
 mod static_clients;
 mod step;
 mod summary;
+mod target;
 mod test;
 mod verify;
 

@@ -9,7 +9,6 @@ mod components;
 mod copyright;
 mod sbom;
 mod stage;
-mod target;
 mod tuned;
 mod work;
 
@@ -19,13 +18,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub use self::target::Target;
 use self::work::Work;
 use crate::setup::{self, Purpose};
-use crate::{static_clients, step};
+use crate::static_clients;
+use crate::step::{self, text};
+use crate::target::{Contents, Target};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CLIENT_PACKAGES: [&str; 2] = ["pi-cli", "pi-plugins"];
 const USAGE: &str = "\
 Usage: cargo xtask package [--clients | --tuned] [--target ARCH]… [--bin-dir DIR]… [--out DIR]
 
@@ -34,25 +33,6 @@ Usage: cargo xtask package [--clients | --tuned] [--target ARCH]… [--bin-dir D
   --target ARCH   amd64, arm64 or macos; default: this machine. One image holds all targets
   --bin-dir DIR   pack the programs in DIR instead of making a release build; one for each target
   --out DIR       where the packages go; default: target/packages";
-
-/// What to build and pack.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Contents {
-    #[default]
-    Everything,
-    Clients,
-}
-
-impl Contents {
-    /// Cargo's options that select the packages. The default is all of `crates`; `--workspace`
-    /// would turn on features that only tests need.
-    fn packages(self) -> Vec<String> {
-        match self {
-            Self::Everything => Vec::new(),
-            Self::Clients => CLIENT_PACKAGES.map(|name| format!("--package={name}")).into(),
-        }
-    }
-}
 
 /// The built programs of one target.
 pub struct Programs {
@@ -265,11 +245,6 @@ impl Options {
 
 fn git(args: &[&str]) -> Result<String> {
     text(Command::new("git").args(args).current_dir(step::root())).context("packages need a git checkout")
-}
-
-/// A command's standard output without the final newline.
-fn text(command: &mut Command) -> Result<String> {
-    Ok(String::from_utf8(step::output(command)?)?.trim_end().to_owned())
 }
 
 /// Writes a file, and creates its directory.

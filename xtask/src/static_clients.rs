@@ -15,8 +15,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::package::Target;
 use crate::step;
+use crate::target::Target;
 
 /// The programs that a machine needs to pull.
 pub const CLIENTS: [&str; 3] = ["docker-credential-pi", "pi", "pi-credential-provider"];

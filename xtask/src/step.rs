@@ -115,6 +115,11 @@ pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
+/// A command's standard output without the final newline.
+pub fn text(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8(output(command)?)?.trim_end().to_owned())
+}
+
 /// Repeats a finished `build`, and returns cargo's message about each library and program.
 pub fn artifacts(build: &mut Command) -> Result<Vec<Value>> {
     let messages = String::from_utf8(output(build.arg("--message-format=json"))?)?;

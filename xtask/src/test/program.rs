@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::package::Target;
 use crate::static_clients;
 use crate::step::{self, Profile};
+use crate::target::Target;
 
 /// An executable with tests.
 pub struct Program {

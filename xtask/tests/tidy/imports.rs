@@ -15,7 +15,7 @@ type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 fn no_files_import_each_other_in_a_circle() {
     let mut found = Vec::new();
     for (dir, sources) in
-        crates().iter().filter(|(dir, _)| dir.starts_with("crates/") && dir.ends_with("/src"))
+        crates().iter().filter(|(dir, _)| !dir.starts_with("tests/") && dir.ends_with("/src"))
     {
         assert!(sources.contains_key("crate"), "{dir} has no root");
         found.extend(circles(sources).iter().map(|circle| format!("{dir}: {circle}")));

@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::{Component, bundled, licence_texts, purl};
-use crate::package::{CLIENT_PACKAGES, Contents, Target, text};
-use crate::step::{self, field};
+use crate::step::{self, field, text};
+use crate::target::{CLIENT_PACKAGES, Contents, Target};
 
 /// A crate's name and version.
 type Id<'a> = (&'a str, &'a str);

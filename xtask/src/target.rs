@@ -7,8 +7,29 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Contents, text};
-use crate::step;
+use crate::step::{self, text};
+
+/// The packages of `pi` and the plugins.
+pub const CLIENT_PACKAGES: [&str; 2] = ["pi-cli", "pi-plugins"];
+
+/// What to build and pack.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Contents {
+    #[default]
+    Everything,
+    Clients,
+}
+
+impl Contents {
+    /// Cargo's options that select the packages. The default is all of `crates`; `--workspace`
+    /// would turn on features that only tests need.
+    pub fn packages(self) -> Vec<String> {
+        match self {
+            Self::Everything => Vec::new(),
+            Self::Clients => CLIENT_PACKAGES.map(|name| format!("--package={name}")).into(),
+        }
+    }
+}
 
 /// An operating system on one architecture.
 #[derive(Clone, Copy, PartialEq, Eq)]
