@@ -29,14 +29,14 @@ pub fn library((name, version): (&str, &str), dir: &Path) -> Result<Option<Compo
             notices: &["aws-lc/LICENSE", "aws-lc/third_party/fiat/LICENSE"],
         },
         "libmimalloc-sys" => {
-            let header = dir.join("c_src/mimalloc/v3/include/mimalloc.h");
+            let header = dir.join("mimalloc/include/mimalloc.h");
             let number: u32 = defined(&header, "MI_MALLOC_VERSION")?.parse()?;
             Library {
                 name: "mimalloc",
                 repository: "microsoft/mimalloc",
                 version: format!("{}.{}.{}", number / 10_000, number / 100 % 100, number % 100),
                 licence: "MIT",
-                notices: &["c_src/mimalloc/v3/LICENSE"],
+                notices: &["mimalloc/LICENSE"],
             }
         }
         // RocksDB offers GPL-2.0 or Apache-2.0, and we take the latter.
