@@ -64,14 +64,14 @@ pub fn link(artifacts: &[Value], target: Target, out: &Path) -> Result<()> {
 
 /// The command that compiles the `main` of `program` like a release build.
 fn compile_main(program: &Value, library: &Value) -> Result<Command> {
-    let rlib = files(library).find(|file| file.extension().is_some_and(|it| it == "rlib"));
-    let rlib = rlib.context("cargo's message about a library names no rlib")?;
+    let library_name = step::field(library, "/target/name")?;
     let main = Path::new(step::field(program, "/target/src_path")?).strip_prefix(step::root())?;
 
     let mut rustc = step::rustc();
     rustc.arg(main);
     rustc.args(["--edition", step::field(program, "/target/edition")?]);
-    rustc.arg(format!("--extern={}={}", step::field(library, "/target/name")?, rlib.display()));
+    // Cargo may keep the code and the metadata of a library in separate files.
+    rustc.args(files(library).map(|file| format!("--extern={library_name}={}", file.display())));
     rustc.arg(format!("-Copt-level={}", step::field(program, "/profile/opt_level")?));
     rustc.args(["-Cpanic=abort", "-Ccodegen-units=1"]);
     Ok(rustc)

@@ -225,8 +225,11 @@ pub fn bin_dir() -> Result<PathBuf> {
     }
     let me = std::env::current_exe()?;
     let dir = me.parent().context("cannot determine the directory of this executable")?;
-    // Test executables are in the subdirectory `deps`.
-    Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir).to_path_buf() } else { dir.to_path_buf() })
+
+    // Plain `cargo test` starts a test from some directory below that of the binaries.
+    let is_run_by_cargo = std::env::var_os("CARGO_MANIFEST_DIR").is_some();
+    let above = dir.ancestors().find(|dir| is_run_by_cargo && dir.join("pi-dev").is_file());
+    Ok(above.unwrap_or(dir).to_path_buf())
 }
 
 pub(crate) fn binary(name: &str) -> Result<PathBuf> {

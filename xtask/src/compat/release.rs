@@ -76,7 +76,7 @@ impl Release {
         let metadata = step::metadata(&source)?;
         let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
         let names = packages.iter().filter_map(|package| package["name"].as_str());
-        let mut options = vec![profile.option().to_owned()];
+        let mut options = vec![profile.option().to_owned(), format!("--config=build.build-dir={target:?}")];
         options.extend(names.map(|name| format!("--config=profile.dev.package.{name}.opt-level=0")));
 
         let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
@@ -100,11 +100,11 @@ impl Release {
 /// Starts the directory `target` as a copy of this checkout's, so that cargo finds the dependencies
 /// that both have. It cannot be shared: cargo would take the release's crates for ours.
 fn copy_compiled_crates(profile: Profile, target: &Path) -> Result<()> {
-    let (from, to) = (step::bin_dir(profile.dir())?, target.join(profile.dir()));
-    fs::create_dir_all(&to)?;
+    let metadata = step::metadata(&step::root())?;
+    let compiled = Path::new(step::field(&metadata, "/build_directory")?).join(profile.dir());
 
-    let parts = [".fingerprint", "build", "deps"].map(|part| from.join(part));
-    step::output(Command::new("cp").args(["--archive", "--reflink=auto"]).args(parts).arg(to)).map(drop)
+    fs::create_dir_all(target)?;
+    step::output(Command::new("cp").args(["--archive", "--reflink=auto"]).arg(compiled).arg(target)).map(drop)
 }
 
 /// Writes the files of a commit to `source`.

@@ -19,6 +19,8 @@ pub struct Program {
     /// The names of its tests, without the ignored ones.
     tests: Vec<String>,
     executable: PathBuf,
+    /// The directory of the servers and clients that its tests start.
+    bin_dir: PathBuf,
 }
 
 /// Some tests of a program, by parts of their names. The default selects all.
@@ -54,15 +56,17 @@ impl Program {
         let targets = ["--bins", "--examples", "--tests", profile.option()];
         step::build(&targets)?;
         let artifacts = step::artifacts(&mut step::build_command(&targets))?;
-        link_static_clients(&artifacts, profile)?;
+        let bin_dir = step::bin_dir(profile.dir())?;
+        link_static_clients(&artifacts, &bin_dir)?;
 
         let tests = artifacts.iter().filter(|artifact| artifact["profile"]["test"] == true);
-        let mut programs = tests.map(Self::from_artifact).collect::<Result<Vec<_>>>()?;
+        let mut programs =
+            tests.map(|test| Self::from_artifact(test, &bin_dir)).collect::<Result<Vec<_>>>()?;
         programs.sort_by_key(Self::name);
         Ok(programs)
     }
 
-    fn from_artifact(artifact: &Value) -> Result<Self> {
+    fn from_artifact(artifact: &Value, bin_dir: &Path) -> Result<Self> {
         let text = |pointer| step::field(artifact, pointer);
         let manifest = Path::new(text("/manifest_path")?).strip_prefix(step::root())?;
         let is_integration_test = text("/target/kind/0")? == "test";
@@ -72,6 +76,7 @@ impl Program {
             target: if is_integration_test { text("/target/name")? } else { "unit" }.to_owned(),
             tests: Vec::new(),
             executable: text("/executable")?.into(),
+            bin_dir: bin_dir.to_owned(),
         };
         let ignored = program.list(&["--ignored"])?;
         program.tests = program.list(&[])?;
@@ -99,9 +104,7 @@ impl Program {
         let package = step::root().join(&self.package);
         let mut command = Command::new(&self.executable);
         command.current_dir(&package).env("CARGO_MANIFEST_DIR", &package).stdin(Stdio::null());
-
-        // Without this variable, tests start the programs that were built with them.
-        command.env_remove("PI_BIN_DIR");
+        command.env("PI_BIN_DIR", &self.bin_dir);
         command
     }
 
@@ -112,13 +115,14 @@ impl Program {
             target: target.to_owned(),
             tests: tests.iter().map(|&test| test.to_owned()).collect(),
             executable: "true".into(),
+            bin_dir: PathBuf::new(),
         }
     }
 }
 
 /// Fills the directory `static` beside the programs. Without it, the tests that need it skip.
-fn link_static_clients(artifacts: &[Value], profile: Profile) -> Result<()> {
-    let dir = step::bin_dir(profile.dir())?.join("static");
+fn link_static_clients(artifacts: &[Value], bin_dir: &Path) -> Result<()> {
+    let dir = bin_dir.join("static");
     step::remove_dir(&dir)?;
 
     match Target::native().and_then(|target| static_clients::require_glibc(target).map(|()| target)) {
