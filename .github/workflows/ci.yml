@@ -29,7 +29,7 @@ jobs:
           path: ~/.cache/ccache
           key: ccache-quick-${{ hashFiles('Cargo.lock', '.cargo/c++') }}
           restore-keys: ccache-quick-
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: sudo apt-get update && sudo apt-get install --yes ccache docker-registry libclang-dev skopeo
       # As for a newcomer, the tests that need root are skipped. The other job runs them.
       - run: CI=false cargo xtask test

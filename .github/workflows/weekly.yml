@@ -43,7 +43,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools,rustfmt
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: sudo apt-get update && sudo apt-get install --yes ccache docker-registry libclang-dev skopeo
       # The tests that need root are skipped.
       - run: CI=false cargo xtask test

@@ -76,14 +76,13 @@ pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     let profile = options.set_up()?;
 
-    // The checks come first, because they fail sooner than the build of all tests.
+    // The checks come first, because they fail sooner than the build of all tests. Their results
+    // depend on the version of Rust, so the quick tests leave them out.
     let mut summary = Summary::default();
     let is_whole_run = options.filters.is_empty();
     if is_whole_run && options.all {
         verify::check(profile, &mut summary)?;
         verify::documentation(profile)?;
-    } else if is_whole_run {
-        verify::format()?;
     }
 
     let programs = Program::build_all(profile)?;
@@ -103,7 +102,9 @@ pub fn run(args: &[String]) -> Result<()> {
     if is_whole_run && !options.all {
         let total: usize = programs.iter().map(|program| program.count(&Selection::default())).sum();
         let left = total - summary.tests_run();
-        eprintln!("`cargo xtask test --all` adds {left} slower tests, the linter and the documentation.");
+        eprintln!(
+            "`cargo xtask test --all` adds {left} slower tests, and checks format, lints and documentation."
+        );
     }
     summary.conclude(SkipPolicy::from_environment())
 }

@@ -27,7 +27,7 @@ pub fn run() -> Result<()> {
 /// # Errors
 /// A check failed.
 pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
-    format()?;
+    step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))?;
 
     // Only this package, whose dependencies `cargo xtask` has already built with the same features.
     let tidy = ["test", "--quiet", "--package=xtask", "--test=tidy", "--locked"];
@@ -41,14 +41,6 @@ pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--locked", profile.option(), "--", "-D", "warnings"];
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))
-}
-
-/// Checks the format of all Rust files.
-///
-/// # Errors
-/// A file is not formatted.
-pub fn format() -> Result<()> {
-    step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))
 }
 
 /// Builds the API documentation. After [`check`] with the same profile, no dependency is compiled.

@@ -31,8 +31,8 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
     ("xtask unit", &[]),
 ];
 
-/// The tests in `crates/` that are slow by nature, and left to `--all`, in the same form.
-const SLOW: &[(&str, &[&str])] = &[
+/// The tests of these programs and of `crates/` that are left to `--all`, in the same form.
+const LEFT_OUT: &[(&str, &[&str])] = &[
     // They fill a limit at its default size.
     ("crates/audit audit", &["defaults::"]),
     ("crates/cli unit", &["a_list_of_5000_secrets"]),
@@ -41,6 +41,8 @@ const SLOW: &[(&str, &[&str])] = &[
     ("crates/state state", &["random_clock_jumps"]),
     // They write much, or open the database hundreds of times.
     ("crates/storage unit", &["differential::", "power_cut::", "read_only_works_while", "a_large_snapshot"]),
+    // It reads rustdoc's JSON, which any version of Rust may change.
+    ("xtask unit", &["compat::exposed::"]),
 ];
 
 /// The quick tests of a program, or `None` if it has none.
@@ -48,11 +50,11 @@ const SLOW: &[(&str, &[&str])] = &[
 /// # Errors
 /// A listed name matches no test, so a renamed test would change sides unnoticed.
 pub fn selection(program: &Program) -> Result<Option<Selection>> {
+    let skips = listed(LEFT_OUT, program)?.unwrap_or_default();
     if program.package.starts_with("crates") {
-        let skips = listed(SLOW, program)?.unwrap_or_default();
         return Ok(Some(Selection { filters: Vec::new(), skips }));
     }
-    Ok(listed(OUTSIDE_CRATES, program)?.map(|filters| Selection::of(&filters)))
+    Ok(listed(OUTSIDE_CRATES, program)?.map(|filters| Selection { filters, skips }))
 }
 
 /// The parts of names that `table` has for `program`.
