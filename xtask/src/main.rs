@@ -7,6 +7,7 @@ mod compat;
 mod cross;
 mod dev;
 mod fuzz;
+mod jobs;
 mod mutants;
 mod package;
 mod planted;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::jobs;
+
 /// How often a long step reports that it still runs.
 pub const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 
@@ -50,6 +52,9 @@ pub fn root() -> PathBuf {
 pub fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
+    if let Some(limit) = jobs::limit(&root()) {
+        command.env(jobs::VARIABLE, limit.to_string());
+    }
     command
 }
 

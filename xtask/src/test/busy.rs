@@ -9,6 +9,7 @@ use anyhow::Result;
 
 use super::program::Program;
 use super::{Options, runner, select, use_release};
+use crate::jobs::cores;
 use crate::summary::{SkipPolicy, Summary};
 use crate::{compat, step};
 
@@ -25,7 +26,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     let profile = options.set_up()?;
     let programs = Program::build_all(profile)?;
-    let loops = LOOPS_PER_CORE * thread::available_parallelism()?.get();
+    let loops = LOOPS_PER_CORE * cores();
     let runs = if options.all { 1 } else { QUICK_RUNS };
 
     for run in 1..=runs {

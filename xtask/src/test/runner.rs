@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 
 use super::program::{Program, Selection};
+use crate::jobs::cores;
 use crate::step;
 use crate::summary::{Outcome, Summary};
 
@@ -103,10 +104,6 @@ pub fn run(mut jobs: Vec<Job>, summary: &mut Summary) -> Result<()> {
     // machine, and starve the tests that have deadlines.
     run_queue(together, 1 + cores().isqrt(), summary)?;
     run_queue(alone, 1, summary)
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn run_queue(mut waiting: VecDeque<Job>, concurrent_max: usize, summary: &mut Summary) -> Result<()> {
