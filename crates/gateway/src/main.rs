@@ -6,7 +6,7 @@ use clap::Parser;
 use pi_gateway::Server;
 use pi_gateway::config::{Config, ENV_PREFIX};
 use pi_runtime::config::Source;
-use pi_runtime::{config, reload, server};
+use pi_runtime::{config, console, reload, server};
 
 /// Faster than the system allocator for many small allocations. `pi-region` uses it too.
 #[global_allocator]
@@ -28,7 +28,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     let config: Config = arguments.source.load(ENV_PREFIX)?;
     config.check()?;
     if arguments.source.dump_config {
-        print!("{}", config::dump(&config));
+        console::print(config::dump(&config));
         return Ok(());
     }
     let level = server::prepare("pi-gateway", &config.log)?;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use pi_kubelet::config::{Config, ENV_PREFIX};
 use pi_runtime::config::{self, Source};
-use pi_runtime::{reload, server};
+use pi_runtime::{console, reload, server};
 
 /// Pulls the images of the pods on this machine, using each pod's image pull secrets.
 #[derive(Parser)]
@@ -27,7 +27,7 @@ fn run(Arguments { source, cri }: Arguments) -> anyhow::Result<()> {
     let load = move || source.load(ENV_PREFIX).map(|config: Config| config.with_cri_option(cri.clone()));
     let config = load()?;
     if dump_config {
-        print!("{}", config::dump(&config));
+        console::print(config::dump(&config));
         return Ok(());
     }
     let level = server::prepare("pi-kubelet", &config.log)?;

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use pi_client::Hidden;
 use pi_client::settings::Settings;
+use pi_runtime::errln;
 use pi_types::docker_config::{self, ImageName};
 use pi_types::terminal::escaped;
 use pi_types::{DEFAULT_SERVER, SecretName};
@@ -96,7 +97,7 @@ fn not_found(fault: Fault) -> Fault {
 
 /// Reports a problem that does not fail the command.
 fn report(problem: &str) {
-    eprintln!("{NAME}: {}", escaped(&problem.replace('\n', " ")));
+    errln!("{NAME}: {}", escaped(&problem.replace('\n', " ")));
 }
 
 async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {

@@ -4,6 +4,7 @@
 
 use pi_client::CallOptions;
 use pi_client::settings::Settings;
+use pi_runtime::errln;
 use serde_json::json;
 
 use crate::region::ImageLogin;
@@ -26,7 +27,7 @@ pub(crate) fn login(found: &ImageLogin) {
             "reason": reason,
             "expireTimeMs": expire_time_ms,
         });
-        eprintln!("{explanation}");
+        errln!("{explanation}");
     }
 }
 
@@ -34,14 +35,14 @@ pub(crate) fn login(found: &ImageLogin) {
 pub(crate) async fn missing(reason: &str, regions: &Regions) {
     if is_wanted() {
         let registries = regions.ask(async |region| region.registries().await).await.ok();
-        eprintln!("{}", json!({"reason": reason, "registries": registries}));
+        errln!("{}", json!({"reason": reason, "registries": registries}));
     }
 }
 
 /// Names the registries that a list leaves out, each with its cause.
 pub(crate) fn left_out(causes: &[(String, String)]) {
     if is_wanted() {
-        eprintln!("{}", json!({"leftOut": causes}));
+        errln!("{}", json!({"leftOut": causes}));
     }
 }
 
@@ -72,6 +73,6 @@ pub(crate) async fn setup(settings: &Settings) -> Result<(), Fault> {
         "regions": names,
         "keylessAccessKey": settings.workload_access_key().map(|key| key.to_string()),
     });
-    eprintln!("{}", json!({"setup": setup}));
+    errln!("{}", json!({"setup": setup}));
     Ok(())
 }

@@ -28,6 +28,7 @@ use std::time::Duration;
 use pi_client::settings::Unusable;
 use pi_client::{Error, reason};
 use pi_net::dns;
+use pi_runtime::errln;
 use pi_runtime::files::read_bounded;
 use pi_runtime::tasks::on_thread;
 use pi_types::terminal::escaped_lines;
@@ -140,7 +141,7 @@ fn end(name: &str, outcome: Result<Zeroizing<Vec<u8>>, Fault>) -> ExitCode {
         Ok(answer) if print(&answer) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(fault) => {
-            eprintln!("{name}: {}", escaped_lines(fault.text()));
+            errln!("{name}: {}", escaped_lines(fault.text()));
             ExitCode::FAILURE
         }
     }
@@ -148,7 +149,7 @@ fn end(name: &str, outcome: Result<Zeroizing<Vec<u8>>, Fault>) -> ExitCode {
 
 /// Writes a warning to standard error. Docker and Podman show it to their user.
 fn warn(text: impl std::fmt::Display) {
-    eprintln!("Warning: {}", escaped_lines(&text.to_string()));
+    errln!("Warning: {}", escaped_lines(&text.to_string()));
 }
 
 /// Writes to standard output. Returns false if that fails.

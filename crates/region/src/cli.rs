@@ -15,7 +15,7 @@ use pi_health::Setup;
 use pi_node::config::{Config, ENV_PREFIX, RELOADED, check_changed_files};
 use pi_node::node;
 use pi_runtime::config::Source;
-use pi_runtime::{config, process, reload, server};
+use pi_runtime::{config, console, errln, process, reload, server};
 
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
@@ -99,7 +99,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     };
     let loaded: Config = source.load(ENV_PREFIX)?;
     if source.dump_config {
-        print!("{}", config::dump(&loaded));
+        console::print(config::dump(&loaded));
         return Ok(());
     }
     let setup = source.config.as_deref().map(crate::setup::of).unwrap_or_default();
@@ -123,7 +123,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     .inspect_err(|_| {
         // Storage errors suggest commands for a manual setup, which do not fit a cluster file.
         if setup != Setup::SingleCommands {
-            eprintln!(
+            errln!(
                 "note: this node comes from a cluster file. If it needs other settings or a replacement, edit \
                  that file (/usr/share/doc/pi-secrets/operating/scaling.md)"
             );
@@ -133,7 +133,7 @@ fn run(command: Command) -> anyhow::Result<()> {
 
 fn print_output(work: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
     process::harden()?;
-    print!("{}", work()?);
+    console::print(work()?);
     Ok(())
 }
 

@@ -12,6 +12,7 @@
 pub mod backoff;
 pub mod causes;
 pub mod config;
+pub mod console;
 mod directory;
 pub mod files;
 pub mod git;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::shutdown::{self, CLOSING_MAX, Shutdown};
-use crate::{process, telemetry};
+use crate::{console, process, telemetry};
 
 /// How long the exit waits for blocking threads. It is part of [`CLOSING_MAX`].
 const BLOCKED_MAX: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub fn run(
 
 /// The exit code for a program's result. Prints an error, with its causes, to stderr.
 pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("{program}: {error:#}");
+    let Err(error) = result.and_then(|()| console::check()) else { return ExitCode::SUCCESS };
+    console::eprint(format!("{program}: {error:#}\n"));
     ExitCode::FAILURE
 }

@@ -18,6 +18,7 @@ use pi_node::parsers::backup::Backup;
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
 use pi_raft::{GroupId, Member, NodeId, StoreId, rebootstrap};
+use pi_runtime::errln;
 use pi_runtime::time::now_ms;
 use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
@@ -130,7 +131,7 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
             "{error}. Nothing was changed. Set [seal] to the key that the region had at the time of the \
              backup. To restore without being able to read these payloads, add --accept-wrong-key"
         ),
-        Err(error) => eprintln!(
+        Err(error) => errln!(
             "Warning: {error}. Without the right key, the region cannot return payloads. To check it later: \
              `pi-region backup verify --config FILE BACKUP`"
         ),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use pi_node::config::Checked;
+use pi_runtime::errln;
 use tempfile::NamedTempFile;
 
 use crate::backup::contents::Contents;
@@ -41,7 +42,7 @@ impl Command {
         let path = path.display();
 
         let Some(seal) = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file)) else {
-            eprintln!(
+            errln!(
                 "note: to also check that your key opens the backup, add --key-file FILE or --config FILE"
             );
             return Ok(format!("{path}: good: {about}\n"));

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use pi_auth::pki::{self, Ca, Description, Subject, Validity};
 use pi_cluster_file::Cluster;
-use pi_runtime::files;
+use pi_runtime::{errln, files};
 use pi_types::ClusterName;
 
 use super::disk;
@@ -118,7 +118,7 @@ impl Certificates {
     pub(super) fn ensure_scraper(&mut self, pair: &Pair) -> Result<Option<Pem>> {
         match self.ensure(pair, Subject::Scraper(SCRAPER), "Prometheus") {
             Err(error) if !self.ca_files.key.exists() => {
-                eprintln!("warning: {error:#}");
+                errln!("warning: {error:#}");
                 Ok(None)
             }
             ensured => ensured.map(Some),

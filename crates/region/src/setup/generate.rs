@@ -12,7 +12,7 @@ use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
-use pi_runtime::{files, git};
+use pi_runtime::{errln, files, git};
 use pi_seal::kms::key_file::key_ids;
 use pi_types::RegionName;
 
@@ -174,7 +174,7 @@ impl<'a> Directory<'a> {
         }
         clients::write_pi_config(&mut output, cluster, keys, &certificates.trusted)?;
         for warning in certificates.warnings() {
-            eprintln!("warning: {warning}");
+            errln!("warning: {warning}");
         }
         Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
     }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use pi_node::config::{Checked, RELOADED};
+use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
@@ -63,7 +64,7 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
     let install = |plan: &Plan<'_>| {
         plan.report_trust(host);
         for warning in &plan.warnings {
-            eprintln!("warning: {host}: {warning}");
+            errln!("warning: {host}: {warning}");
         }
         if options.is_dry_run { plan.preview(host) } else { plan.carry_out(host, machine) }
     };
@@ -188,10 +189,10 @@ impl<'a> Plan<'a> {
     fn preview(&self, host: &str) -> Result<()> {
         let (server, changes) = (self.name(), self.changes());
         for change in &changes {
-            println!("{host}: {server} would {change}");
+            outln!("{host}: {server} would {change}");
         }
         self.check_has_data()?;
-        println!(
+        outln!(
             "{host}: {server}: {} (dry run)",
             if changes.is_empty() { "unchanged" } else { "not installed" }
         );
@@ -222,10 +223,10 @@ impl<'a> Plan<'a> {
             (activated == Activated::Started).then_some("started"),
             (activated == Activated::Reloaded).then_some("reloaded"),
         ];
-        println!("{host}: {server}: {}", steps.into_iter().flatten().collect::<Vec<_>>().join(", "));
+        outln!("{host}: {server}: {}", steps.into_iter().flatten().collect::<Vec<_>>().join(", "));
 
         if activated == Activated::Disabled {
-            eprintln!(
+            errln!(
                 "warning: {host}: {server} is disabled, so it was not started. Unless it was removed or has \
                  data from before a restore, start it: `systemctl enable --now {}`",
                 program.name()
@@ -241,7 +242,7 @@ impl<'a> Plan<'a> {
             pending = record_pending(&self.key_dir.join(RESTART_FILE), &run_id, &pending)?;
         }
         if !pending.is_empty() {
-            println!(
+            outln!(
                 "{host}: {server} needs a restart for {}. Restart one server at a time: \
                  /usr/share/doc/pi-secrets/operating/restarting.md",
                 pending.join(", ")

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use pi_runtime::files;
 use pi_runtime::process::User;
+use pi_runtime::{errln, files};
 
 use super::bundle::{Bundle, Program};
 use super::disk::{self, Content};
@@ -31,7 +31,7 @@ pub(crate) trait Machine {
     /// changed its unit, so that it needs a restart.
     fn allow_writes(&self, dirs: &[PathBuf]) -> Result<bool> {
         for dir in dirs {
-            eprintln!("note: under systemd, the node's unit needs `ReadWritePaths={}`", dir.display());
+            errln!("note: under systemd, the node's unit needs `ReadWritePaths={}`", dir.display());
         }
         Ok(false)
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use pi_auth::pki::Description;
+use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
 use super::{Data, Files, LATEST, Plan, differences};
@@ -22,10 +23,9 @@ impl Plan<'_> {
         let trusted = trusted(&self.config, &self.files);
         let Some(old) = &self.old_config else {
             let all = Vec::from_iter(descriptions(trusted.iter()));
-            return println!("{host}: {} trusts {}", self.name(), all.join(", "));
+            return outln!("{host}: {} trusts {}", self.name(), all.join(", "));
         };
-        let warn =
-            |text: String| eprintln!("warning: {host}: the file {text}. If that is a mistake, {LATEST}");
+        let warn = |text: String| errln!("warning: {host}: the file {text}. If that is a mistake, {LATEST}");
 
         for added in descriptions(trusted.difference(&self::trusted(old, &self.installed))) {
             warn(format!("adds trust in {added}"));

@@ -10,6 +10,7 @@ use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, Sealing
 use pi_client::settings::{Options, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
 use pi_cluster_file::{Cluster, Region};
+use pi_runtime::errln;
 use pi_types::RegionName;
 
 use super::Rotation;
@@ -76,7 +77,7 @@ pub(super) fn wait_until(
             }
 
             if cause != noted {
-                eprintln!("waiting: {cause}");
+                errln!("waiting: {cause}");
                 noted = cause;
             }
             tokio::time::sleep(POLL_EVERY).await;
