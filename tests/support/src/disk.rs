@@ -19,6 +19,12 @@ const CAP_SYS_ADMIN: u32 = 21;
 /// The file that fills the disk.
 const FILLER: &str = "filler";
 
+/// The free space of the file system at `mount`.
+pub(crate) fn free_bytes(mount: &Path) -> Result<u64> {
+    let stat = statvfs(mount)?;
+    Ok(stat.f_bavail * stat.f_frsize)
+}
+
 /// The reason why this process cannot mount, if any.
 pub fn may_not_mount() -> Option<&'static str> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -88,8 +94,7 @@ impl Disk {
 
     /// Free space in bytes.
     pub fn free(&self) -> Result<u64> {
-        let stat = statvfs(&self.mount)?;
-        Ok(stat.f_bavail * stat.f_frsize)
+        free_bytes(&self.mount)
     }
 
     /// Like [`Self::try_to_fill`], but fails if 1 MiB is left.

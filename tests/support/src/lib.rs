@@ -3,7 +3,7 @@
 //! - Servers that fail on request: a [`node`], an [`http`] server, and their [`certificates`].
 //! - Faults: a TCP [`proxy`], a [`store`], a [`disk`], a full [`tmpfs`], and system calls
 //!   ([`kernel`], [`preload`]).
-//! - Time: [`until`] and [`ignore_pauses`].
+//! - Time: [`until`], [`wait_for`], [`retry`] and [`ignore_pauses`].
 //!
 //! This crate depends on neither the node nor RocksDB, so that it is cheap to build.
 
@@ -22,4 +22,4 @@ mod wait;
 
 pub use command::run;
 pub use pauses::ignore_pauses;
-pub use wait::{HANG_GUARD, until};
+pub use wait::{HANG_GUARD, retry, until, wait_for};

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::disk::free_bytes;
 use crate::run;
 
 /// A tmpfs that is unmounted on drop.
@@ -29,13 +30,8 @@ impl Tmpfs {
     pub fn leave_free(&self, bytes: u64) {
         // Creating the file frees what an earlier call took.
         let filler = File::create(self.path().join("filler")).unwrap();
-        fallocate(&filler, FallocateFlags::empty(), 0, self.free() - bytes).unwrap();
-        assert_eq!(self.free(), bytes);
-    }
-
-    fn free(&self) -> u64 {
-        let stat = statvfs(self.path()).unwrap();
-        stat.f_bavail * stat.f_frsize
+        fallocate(&filler, FallocateFlags::empty(), 0, free_bytes(self.path()).unwrap() - bytes).unwrap();
+        assert_eq!(free_bytes(self.path()).unwrap(), bytes);
     }
 }
 

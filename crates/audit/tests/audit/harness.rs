@@ -94,13 +94,7 @@ pub fn actions(dir: &Path) -> Vec<String> {
 }
 
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    for _ in 0..6_000 {
-        if condition() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("not within 60 s: {what}");
+    pi_test_support::until(what, async || condition()).await;
 }
 
 pub async fn until_working(audit: &Audit) {

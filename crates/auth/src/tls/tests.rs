@@ -6,57 +6,42 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use pi_auth::pki::{self, Validity};
+use pi_test_support::certificates::Authority;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
-use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::pki::{self, Ca, Validity};
 
 const NODE_1: &str = "pi://prod/region/us/node/1";
 const NODE_2: &str = "pi://prod/region/us/node/2";
 const GATEWAY: &str = "pi://prod/gateway/gw-1";
 const TIMEOUT: Duration = Duration::from_secs(10);
+const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A CA and its certificates in a temporary directory.
-struct Authority {
-    dir: TempDir,
-    ca: Ca,
+/// Writes a certificate and its key. [`Authority`] links this crate's ordinary build, `pi_auth`,
+/// whose `Pair` is another type than that of the build under test.
+fn write(authority: &Authority, issued: &pki::Issued) -> Pair {
+    let written = authority.write(issued);
+    Pair { certificate: written.certificate, key: written.key }
 }
 
-impl Authority {
-    fn new() -> Self {
-        Self::of("prod")
-    }
+/// The files of a peer.
+fn paths_of(authority: &Authority, uri: &str) -> Paths {
+    let pair = write(authority, &authority.issue(uri, HOSTS, days(30)));
+    Paths { ca: Some(authority.ca.certificate_path().to_owned()), pair: Some(pair) }
+}
 
-    fn of(cluster: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
-        Self { dir, ca }
-    }
+fn peer_of(authority: &Authority, uri: &str) -> Arc<Material> {
+    Material::load(paths_of(authority, uri)).unwrap()
+}
 
-    fn issue(&self, uri: &str, validity: Validity) -> pki::Issued {
-        pki::issue(&self.ca, &uri.parse().unwrap(), &["localhost".into(), "127.0.0.1".into()], validity)
-            .unwrap()
-    }
-
-    /// Files of a peer, in `<dir>/<stem>.*`.
-    fn paths(&self, stem: &str, uri: &str) -> Paths {
-        let pair = self.issue(uri, days(30)).write(self.dir.path(), stem).unwrap();
-        Paths { ca: Some(self.ca.certificate_path().to_owned()), pair: Some(pair) }
-    }
-
-    fn peer(&self, stem: &str, uri: &str) -> Arc<Material> {
-        Material::load(self.paths(stem, uri)).unwrap()
-    }
-
-    /// A user's material: only the CA.
-    fn user(&self) -> Arc<Material> {
-        Material::load(Paths { ca: Some(self.ca.certificate_path().to_owned()), pair: None }).unwrap()
-    }
+/// A user's material: only the CA.
+fn user_of(authority: &Authority) -> Arc<Material> {
+    Material::load(Paths { ca: Some(authority.ca.certificate_path().to_owned()), pair: None }).unwrap()
 }
 
 fn days(days: u32) -> Validity {
@@ -159,9 +144,9 @@ async fn connect_peers(
 
 #[tokio::test]
 async fn peers_of_one_cluster_authenticate_each_other() {
-    let authority = Authority::new();
-    let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
-    let gateway = authority.peer("gateway", GATEWAY);
+    let authority = Authority::of("prod");
+    let (one, two) = (peer_of(&authority, NODE_1), peer_of(&authority, NODE_2));
+    let gateway = peer_of(&authority, GATEWAY);
     connect_peers(&one, nodes(), &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
     connect_peers(&one, gateways(), &gateway, nodes()).await.both_accept(Some(GATEWAY), Some(NODE_1));
     connect_peers(&one, gateways(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
@@ -169,15 +154,15 @@ async fn peers_of_one_cluster_authenticate_each_other() {
 
 #[tokio::test]
 async fn a_node_refuses_clients_with_an_unexpected_identity() {
-    let authority = Authority::new();
-    let one = authority.peer("one", NODE_1);
-    for (stem, uri, expected) in [
-        ("region", "pi://prod/region/eu/node/2", nodes()),
-        ("gateway", GATEWAY, nodes()),
-        ("node", NODE_2, gateways()),
-        ("third", "pi://prod/region/us/node/3", node(2)),
+    let authority = Authority::of("prod");
+    let one = peer_of(&authority, NODE_1);
+    for (uri, expected) in [
+        ("pi://prod/region/eu/node/2", nodes()),
+        (GATEWAY, nodes()),
+        (NODE_2, gateways()),
+        ("pi://prod/region/us/node/3", node(2)),
     ] {
-        let client = authority.peer(stem, uri);
+        let client = peer_of(&authority, uri);
         let outcome = connect_peers(&one, expected.clone(), &client, node(1)).await;
         outcome.server_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
@@ -185,17 +170,17 @@ async fn a_node_refuses_clients_with_an_unexpected_identity() {
 
 #[tokio::test]
 async fn a_client_refuses_servers_with_an_unexpected_identity() {
-    let authority = Authority::new();
-    let two = authority.peer("two", NODE_2);
-    for (stem, uri, expected) in [
-        ("region", "pi://prod/region/eu/node/1", node(1)),
-        ("region-any", "pi://prod/region/eu/node/1", nodes()),
-        ("third", "pi://prod/region/us/node/3", node(1)),
-        ("itself", NODE_2, node(1)),
-        ("gateway", GATEWAY, nodes()),
-        ("node", NODE_1, gateways()),
+    let authority = Authority::of("prod");
+    let two = peer_of(&authority, NODE_2);
+    for (uri, expected) in [
+        ("pi://prod/region/eu/node/1", node(1)),
+        ("pi://prod/region/eu/node/1", nodes()),
+        ("pi://prod/region/us/node/3", node(1)),
+        (NODE_2, node(1)),
+        (GATEWAY, nodes()),
+        (NODE_1, gateways()),
     ] {
-        let server = authority.peer(stem, uri);
+        let server = peer_of(&authority, uri);
         let outcome = connect_peers(&server, nodes(), &two, expected.clone()).await;
         outcome.client_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
@@ -203,12 +188,12 @@ async fn a_client_refuses_servers_with_an_unexpected_identity() {
 
 #[tokio::test]
 async fn certificates_of_another_authority_are_refused_by_both_sides() {
-    let (authority, impostor) = (Authority::new(), Authority::new());
-    let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
-    let (false_one, false_two) = (impostor.peer("one", NODE_1), impostor.peer("two", NODE_2));
+    let (authority, impostor) = (Authority::of("prod"), Authority::of("prod"));
+    let (one, two) = (peer_of(&authority, NODE_1), peer_of(&authority, NODE_2));
+    let (false_one, false_two) = (peer_of(&impostor, NODE_1), peer_of(&impostor, NODE_2));
     connect_peers(&false_one, nodes(), &two, node(1)).await.client_refuses("UnknownIssuer");
     // This client trusts the server, but presents a certificate from the impostor's CA.
-    let mixed = client_with(&authority, &impostor.issue(NODE_2, days(1)));
+    let mixed = client_with(&authority, &impostor.issue(NODE_2, HOSTS, days(1)));
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     handshake(server, mixed).await.server_refuses("UnknownIssuer");
     connect_peers(&one, nodes(), &false_two, node(1)).await.client_refuses("UnknownIssuer");
@@ -218,7 +203,7 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
 fn client_with(trusts: &Authority, presents: &pki::Issued) -> Arc<ClientConfig> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-    let material = trusts.user();
+    let material = user_of(trusts);
     let chain = vec![CertificateDer::from_pem_slice(presents.certificate_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(presents.key_pem.as_bytes()).unwrap();
     let verifier = Verifier { material, accepts: ServerAuth::Peer(nodes()) };
@@ -235,21 +220,21 @@ fn client_with(trusts: &Authority, presents: &pki::Issued) -> Arc<ClientConfig> 
 
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
-    let authority = Authority::new();
-    let one = authority.peer("one", NODE_1);
+    let authority = Authority::of("prod");
+    let one = peer_of(&authority, NODE_1);
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
-    handshake(server, client_with(&authority, &authority.issue(NODE_2, past)))
+    handshake(server, client_with(&authority, &authority.issue(NODE_2, HOSTS, past)))
         .await
         .server_refuses("expired");
 }
 
 #[tokio::test]
 async fn a_client_without_a_certificate_is_refused() {
-    let authority = Authority::new();
-    let (one, user) = (authority.peer("one", NODE_1), authority.user());
+    let authority = Authority::of("prod");
+    let (one, user) = (peer_of(&authority, NODE_1), user_of(&authority));
     let client = client_config(&user, ServerAuth::Name).unwrap();
     let name = || ServerName::try_from("localhost").unwrap();
     let required = server_config(&one, ClientAuth::Required(nodes())).unwrap();
@@ -258,24 +243,24 @@ async fn a_client_without_a_certificate_is_refused() {
 
 #[tokio::test]
 async fn a_user_verifies_a_gateway_by_its_name_or_address() {
-    let authority = Authority::new();
-    let server = server_config(&authority.peer("gateway", GATEWAY), ClientAuth::None).unwrap();
-    let client = client_config(&authority.user(), ServerAuth::Name).unwrap();
+    let authority = Authority::of("prod");
+    let server = server_config(&peer_of(&authority, GATEWAY), ClientAuth::None).unwrap();
+    let client = client_config(&user_of(&authority), ServerAuth::Name).unwrap();
     for name in ["localhost", "127.0.0.1"] {
         let name = ServerName::try_from(name).unwrap();
         handshake_as(server.clone(), client.clone(), name).await.both_accept(None, Some(GATEWAY));
     }
     let other = ServerName::try_from("gateway.example").unwrap();
     handshake_as(server.clone(), client, other).await.client_refuses("not valid for name");
-    let stranger = client_config(&Authority::new().user(), ServerAuth::Name).unwrap();
+    let stranger = client_config(&user_of(&Authority::of("prod")), ServerAuth::Name).unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     handshake_as(server, stranger, name).await.client_refuses("UnknownIssuer");
 }
 
 #[tokio::test]
 async fn a_plaintext_client_is_refused() {
-    let authority = Authority::new();
-    let server = server_config(&authority.peer("one", NODE_1), ClientAuth::Required(nodes())).unwrap();
+    let authority = Authority::of("prod");
+    let server = server_config(&peer_of(&authority, NODE_1), ClientAuth::Required(nodes())).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -287,8 +272,8 @@ async fn a_plaintext_client_is_refused() {
 
 #[tokio::test]
 async fn tls_1_2_is_refused_on_both_sides() {
-    let authority = Authority::new();
-    let one = authority.peer("one", NODE_1);
+    let authority = Authority::of("prod");
+    let one = peer_of(&authority, NODE_1);
     let server = server_config(&one, ClientAuth::None).unwrap();
     let roots = one.trust().unwrap().roots.clone();
     let old_client = ClientConfig::builder_with_provider(PROVIDER.clone())
@@ -304,7 +289,7 @@ async fn tls_1_2_is_refused_on_both_sides() {
         .unwrap()
         .with_no_client_auth()
         .with_cert_resolver(one.clone());
-    let client = client_config(&authority.user(), ServerAuth::Name).unwrap();
+    let client = client_config(&user_of(&authority), ServerAuth::Name).unwrap();
     let outcome = handshake_as(Arc::new(old_server), client, name).await;
     assert!(outcome.server.is_err() && outcome.client.is_err(), "{outcome:?}");
 }
@@ -323,16 +308,16 @@ fn replace(paths: &Paths, issued: &pki::Issued) {
 
 #[tokio::test]
 async fn an_existing_configuration_presents_the_reloaded_certificate() {
-    let authority = Authority::new();
-    let paths = authority.paths("one", NODE_1);
+    let authority = Authority::of("prod");
+    let paths = paths_of(&authority, NODE_1);
     let one = Material::load(paths.clone()).unwrap();
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
-    let client = client_config(&authority.peer("two", NODE_2), ServerAuth::Peer(node(1))).unwrap();
+    let client = client_config(&peer_of(&authority, NODE_2), ServerAuth::Peer(node(1))).unwrap();
     let before = leaf_seen(&server, &client).await;
     assert_eq!(one.poll().unwrap(), Reload::Unchanged);
     assert_eq!(leaf_seen(&server, &client).await, before);
 
-    replace(&paths, &authority.issue(NODE_1, days(90)));
+    replace(&paths, &authority.issue(NODE_1, HOSTS, days(90)));
     assert_eq!(leaf_seen(&server, &client).await, before, "no poll has run yet");
     let old_end = one.not_after_ms().unwrap();
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
@@ -356,8 +341,8 @@ async fn leaf_seen(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> Ve
 
 #[tokio::test]
 async fn an_authority_is_replaced_through_a_bundle_of_both() {
-    let (old, new) = (Authority::new(), Authority::new());
-    let bundle = old.dir.path().join("bundle.crt");
+    let (old, new) = (Authority::of("prod"), Authority::of("prod"));
+    let bundle = old.dir().join("bundle.crt");
     let pem = |authority: &Authority| std::fs::read_to_string(authority.ca.certificate_path()).unwrap();
     let trust = |text: String| {
         let next = bundle.with_extension("next");
@@ -365,12 +350,12 @@ async fn an_authority_is_replaced_through_a_bundle_of_both() {
         std::fs::rename(next, &bundle).unwrap();
     };
     trust(pem(&old));
-    let mut paths = old.paths("one", NODE_1);
+    let mut paths = paths_of(&old, NODE_1);
     paths.ca = Some(bundle.clone());
     let one = Material::load(paths.clone()).unwrap();
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
-    let old_client = client_with(&old, &old.issue(NODE_2, days(1)));
-    let new_client = client_with(&old, &new.issue(NODE_2, days(1)));
+    let old_client = client_with(&old, &old.issue(NODE_2, HOSTS, days(1)));
+    let new_client = client_with(&old, &new.issue(NODE_2, HOSTS, days(1)));
     handshake(server.clone(), new_client.clone()).await.server_refuses("UnknownIssuer");
 
     trust(format!("{}{}", pem(&old), pem(&new)));
@@ -378,24 +363,24 @@ async fn an_authority_is_replaced_through_a_bundle_of_both() {
     handshake(server.clone(), old_client).await.both_accept(Some(NODE_2), Some(NODE_1));
     handshake(server.clone(), new_client).await.both_accept(Some(NODE_2), Some(NODE_1));
 
-    replace(&paths, &new.issue(NODE_1, days(1)));
+    replace(&paths, &new.issue(NODE_1, HOSTS, days(1)));
     trust(pem(&new));
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
-    let old_client = client_with(&new, &old.issue(NODE_2, days(1)));
-    let new_client = client_with(&new, &new.issue(NODE_2, days(1)));
+    let old_client = client_with(&new, &old.issue(NODE_2, HOSTS, days(1)));
+    let new_client = client_with(&new, &new.issue(NODE_2, HOSTS, days(1)));
     handshake(server.clone(), old_client).await.server_refuses("UnknownIssuer");
     handshake(server, new_client).await.both_accept(Some(NODE_2), Some(NODE_1));
 }
 
 #[test]
 fn a_failed_reload_changes_nothing_and_is_retried() {
-    let authority = Authority::new();
-    let paths = authority.paths("one", NODE_1);
+    let authority = Authority::of("prod");
+    let paths = paths_of(&authority, NODE_1);
     let one = Material::load(paths.clone()).unwrap();
     let end = one.not_after_ms();
     let certificate = &paths.pair.as_ref().unwrap().certificate;
     // The certificate is replaced before its key.
-    let issued = authority.issue(NODE_1, days(90));
+    let issued = authority.issue(NODE_1, HOSTS, days(90));
     std::fs::write(certificate, &issued.certificate_pem).unwrap();
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })));
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })), "a failed reload is retried");
@@ -405,7 +390,7 @@ fn a_failed_reload_changes_nothing_and_is_retried() {
     replace(&paths, &issued);
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
     assert_ne!(one.not_after_ms(), end);
-    replace(&paths, &authority.issue(NODE_2, days(90)));
+    replace(&paths, &authority.issue(NODE_2, HOSTS, days(90)));
     assert!(matches!(one.poll(), Err(Error::IdentityChanged { .. })));
     assert_eq!(one.identity().unwrap().to_string(), NODE_1);
 }
@@ -413,12 +398,12 @@ fn a_failed_reload_changes_nothing_and_is_retried() {
 #[test]
 fn unusable_certificates_and_keys_are_refused_at_load() {
     use std::os::unix::fs::PermissionsExt;
-    let (authority, other) = (Authority::new(), Authority::new());
-    let good = authority.paths("good", NODE_1);
+    let (authority, other) = (Authority::of("prod"), Authority::of("prod"));
+    let good = paths_of(&authority, NODE_1);
     let pair = good.pair.clone().unwrap();
     let refusal = |paths: Paths| Material::load(paths).expect_err("must be refused");
     let with_pair = |pair: Pair| Paths { ca: good.ca.clone(), pair: Some(pair) };
-    let foreign = other.issue(NODE_1, days(1)).write(authority.dir.path(), "strange").unwrap();
+    let foreign = write(&authority, &other.issue(NODE_1, HOSTS, days(1)));
     assert!(matches!(refusal(with_pair(foreign.clone())), Error::NotOfCa { .. }));
     let mixed = Pair { key: foreign.key, ..pair.clone() };
     assert!(matches!(refusal(with_pair(mixed)), Error::KeyMismatch { .. }));
@@ -429,24 +414,24 @@ fn unusable_certificates_and_keys_are_refused_at_load() {
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };
-    let expired = authority.issue(NODE_1, past).write(authority.dir.path(), "expired").unwrap();
+    let expired = write(&authority, &authority.issue(NODE_1, HOSTS, past));
     assert!(matches!(refusal(with_pair(expired)), Error::Expired(_, 59..=120)));
     let future = Validity { not_before: now + minute, not_after: now + 2 * minute };
-    let early = authority.issue(NODE_1, future).write(authority.dir.path(), "early").unwrap();
+    let early = write(&authority, &authority.issue(NODE_1, HOSTS, future));
     assert!(matches!(refusal(with_pair(early)), Error::NotYetValid { .. }));
     std::fs::set_permissions(&pair.key, PermissionsExt::from_mode(0o644)).unwrap();
     let open = refusal(good.clone());
     assert!(matches!(open, Error::File(files::Error::Mode(_, 0o644))));
-    assert!(open.to_string().contains("good.key"), "{open}");
+    assert!(open.to_string().contains(pair.key.to_str().unwrap()), "{open}");
 }
 
 #[test]
 fn a_configuration_without_a_required_file_is_refused() {
-    let authority = Authority::new();
-    let user = authority.user();
+    let authority = Authority::of("prod");
+    let user = user_of(&authority);
     assert!(matches!(server_config(&user, ClientAuth::None), Err(Error::NotConfigured { .. })));
     assert!(matches!(client_config(&user, ServerAuth::Peer(node(1))), Err(Error::NotConfigured { .. })));
-    let pair = authority.issue(GATEWAY, days(1)).write(authority.dir.path(), "gateway").unwrap();
+    let pair = write(&authority, &authority.issue(GATEWAY, HOSTS, days(1)));
     let without_ca = Material::load(Paths { ca: None, pair: Some(pair) }).unwrap();
     assert!(server_config(&without_ca, ClientAuth::None).is_ok());
     assert!(matches!(
@@ -460,8 +445,8 @@ fn a_configuration_without_a_required_file_is_refused() {
 
 #[test]
 fn configurations_print_no_keys() {
-    let authority = Authority::new();
-    let one = authority.peer("one", NODE_1);
+    let authority = Authority::of("prod");
+    let one = peer_of(&authority, NODE_1);
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     let client = client_config(&one, ServerAuth::Peer(node(1))).unwrap();
     let printed = format!("{server:?}{client:?}");
@@ -471,35 +456,35 @@ fn configurations_print_no_keys() {
 
 #[tokio::test]
 async fn a_user_who_dials_a_node_by_a_wrong_name_learns_that_it_is_no_gateway() {
-    let authority = Authority::new();
-    let server = server_config(&authority.peer("one", NODE_1), ClientAuth::None).unwrap();
+    let authority = Authority::of("prod");
+    let server = server_config(&peer_of(&authority, NODE_1), ClientAuth::None).unwrap();
     let dial = |trusted: &Authority| {
         let material = Material::from_authorities(&std::fs::read(trusted.ca.certificate_path()).unwrap());
         let client = client_config(&material.unwrap(), ServerAuth::Name).unwrap();
         handshake_as(server.clone(), client, ServerName::try_from("gateway.example").unwrap())
     };
     dial(&authority).await.client_refuses(&format!("expected a gateway, but the peer is {NODE_1}"));
-    dial(&Authority::new()).await.client_refuses("UnknownIssuer");
+    dial(&Authority::of("prod")).await.client_refuses("UnknownIssuer");
 }
 
 #[test]
 fn the_cause_of_a_failed_reload_is_kept_until_one_succeeds() {
-    let authority = Authority::new();
-    let paths = authority.paths("one", NODE_1);
+    let authority = Authority::of("prod");
+    let paths = paths_of(&authority, NODE_1);
     let one = Material::load(paths.clone()).unwrap();
 
     std::fs::write(&paths.pair.as_ref().unwrap().certificate, "nonsense").unwrap();
     let error = one.poll().unwrap_err();
     assert_eq!(one.failure(), Some(error.to_string()));
 
-    replace(&paths, &authority.issue(NODE_1, days(1)));
+    replace(&paths, &authority.issue(NODE_1, HOSTS, days(1)));
     assert_eq!((one.poll().unwrap(), one.failure()), (Reload::Reloaded, None));
 }
 
 #[test]
 fn a_bundle_skips_cas_that_are_not_valid_now_unless_it_has_no_other() {
-    let (authority, now, hour) = (Authority::new(), SystemTime::now(), Duration::from_secs(3_600));
-    let key = std::fs::read_to_string(authority.dir.path().join(pki::CA_KEY_FILE)).unwrap();
+    let (authority, now, hour) = (Authority::of("prod"), SystemTime::now(), Duration::from_secs(3_600));
+    let key = std::fs::read_to_string(authority.dir().join(pki::CA_KEY_FILE)).unwrap();
     let valid = |not_before, not_after| {
         pki::ca_certificate(authority.ca.cluster(), &key, Validity { not_before, not_after }).unwrap()
     };

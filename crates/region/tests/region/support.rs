@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_auth::Token;
 use pi_client::admin::{BootstrapRequest, Member};
 use pi_client::secrets::{CreateRequest, Secret};
 use pi_client::{CallOptions, Client};
+use pi_test_support::retry;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -117,9 +118,9 @@ impl Node {
             acme: client(address, "insecure:acme"),
         };
 
-        retry("listen", async || {
+        retry("listen", || {
             assert!(node.child.try_wait().unwrap().is_none(), "the node has exited: {}", node.log());
-            std::net::TcpStream::connect(address)
+            std::future::ready(std::net::TcpStream::connect(address))
         })
         .await;
         node
@@ -128,7 +129,7 @@ impl Node {
     /// Creates a secret of tenant acme, as soon as the node serves.
     pub async fn create(&self, name: &str) -> Secret {
         let request = CreateRequest { name: name.into(), payload: payload("pw"), ..Default::default() };
-        let create = async || self.acme.create(request.clone(), CallOptions::default()).await;
+        let create = || self.acme.create(request.clone(), CallOptions::default());
         retry("create a secret", create).await.secret.unwrap()
     }
 
@@ -165,15 +166,4 @@ pub fn payload(password: &str) -> Vec<u8> {
 
 pub fn free_address() -> String {
     pi_dev::reserve_address().unwrap()
-}
-
-pub async fn retry<T, E: std::fmt::Debug>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
-    let give_up = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < give_up, "the node did not {what}: {error:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }

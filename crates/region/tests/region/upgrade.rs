@@ -12,9 +12,10 @@ use pi_client::secrets::{
     AccessImageRequest, AccessRequest, GetRequest, RollbackRequest, Secret, UpdateRequest,
 };
 use pi_client::{CallOptions, Client, Credential, Error};
+use pi_test_support::retry;
 use tonic::Code;
 
-use crate::support::{Machine, Node, REGION, payload, retry};
+use crate::support::{Machine, Node, REGION, payload};
 
 /// Forms a region in the command format `format`, creates the secret `old`, and upgrades the node.
 /// A downgrade must remain possible.
@@ -89,7 +90,7 @@ async fn the_pull_role_and_payload_summaries_need_a_finalized_upgrade() {
         let request = GetRequest { name: "old".into(), ..Default::default() };
         node.acme.get(request, CallOptions::default()).await.unwrap().secret.unwrap()
     };
-    let summarized = retry("add the registries", async || {
+    let summarized = retry("add the registries", || async {
         let secret = get_old(&node).await;
         if secret.registries.is_empty() { Err(secret) } else { Ok(secret) }
     })

@@ -2,45 +2,17 @@
 //! and plaintext mode.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use pi_auth::pki::{self, Ca, Validity};
 use pi_dev::{Cluster, Role};
 use pi_e2e::process::log_of;
 use pi_e2e::{
     Load, Pi, TestCluster, US, await_caught_up, await_equal_replicas, connector, one_region,
     replace_certificates, shared, tenant,
 };
-use pi_net::{Pair, Paths, PeerIdentity, Security, ServerAuth};
-use tempfile::TempDir;
+use pi_net::{Pair, Paths, Security, ServerAuth};
+use pi_test_support::certificates::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-/// A certificate authority in a directory of its own.
-struct Authority {
-    dir: TempDir,
-    ca: Ca,
-}
-
-impl Authority {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ca = pki::create_ca(dir.path(), &"pi-dev".parse().unwrap(), SystemTime::now()).unwrap();
-        Self { dir, ca }
-    }
-
-    /// Opens a cluster's authority. Issued certificates are written to a temporary directory.
-    fn of(cluster: &Cluster) -> Self {
-        let ca = Ca::open(&cluster.spec().dir.join("pki")).unwrap();
-        Self { dir: tempfile::tempdir().unwrap(), ca }
-    }
-
-    fn issue(&self, stem: &str, uri: &str) -> Pair {
-        let identity: PeerIdentity = uri.parse().unwrap();
-        let names = ["127.0.0.1".to_owned()];
-        let validity = Validity::days(SystemTime::now(), 60);
-        pki::issue(&self.ca, &identity, &names, validity).unwrap().write(self.dir.path(), stem).unwrap()
-    }
-}
 
 /// Whether the server accepts this certificate, in which case it sends HTTP/2 SETTINGS immediately.
 async fn is_accepted(pair: Option<Pair>, trusted: &Path, address: &str) -> bool {
@@ -60,18 +32,18 @@ async fn is_accepted(pair: Option<Pair>, trusted: &Path, address: &str) -> bool 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_listener_accepts_only_its_own_kind_of_certificate() {
     let cluster = shared().await.unwrap();
-    let (ours, foreign) = (Authority::of(&cluster), Authority::new());
+    let (ours, foreign) = (Authority::open(&cluster.spec().dir.join("pki")), Authority::of("pi-dev"));
     let (node, gateway) = ("pi://pi-dev/region/us-central1/node/2", "pi://pi-dev/gateway/gateway-1");
     let bearers = [
-        ("a node", Some(ours.issue("node", node))),
-        ("a gateway", Some(ours.issue("gateway", gateway))),
-        ("a node of another region", Some(ours.issue("other", "pi://pi-dev/region/eu-west1/node/2"))),
-        ("a node by another authority", Some(foreign.issue("node", node))),
-        ("a gateway by another authority", Some(foreign.issue("gateway", gateway))),
+        ("a node", Some(ours.pair(node, &["127.0.0.1"]))),
+        ("a gateway", Some(ours.pair(gateway, &["127.0.0.1"]))),
+        ("a node of another region", Some(ours.pair("pi://pi-dev/region/eu-west1/node/2", &["127.0.0.1"]))),
+        ("a node by another authority", Some(foreign.pair(node, &["127.0.0.1"]))),
+        ("a gateway by another authority", Some(foreign.pair(gateway, &["127.0.0.1"]))),
         ("no certificate", None),
     ];
     // Every client trusts the cluster, so that only the server can refuse.
-    let both = foreign.dir.path().join("both.crt");
+    let both = foreign.dir().join("both.crt");
     let pem = |path: &Path| std::fs::read_to_string(path).unwrap();
     let trusted = format!("{}{}", pem(&cluster.ca().unwrap()), pem(foreign.ca.certificate_path()));
     std::fs::write(&both, trusted).unwrap();
@@ -106,7 +78,7 @@ async fn each_listener_accepts_only_its_own_kind_of_certificate() {
 #[tokio::test]
 async fn pi_explains_why_it_does_not_trust_a_server() {
     let cluster = shared().await.unwrap();
-    let foreign = Authority::new();
+    let foreign = Authority::of("pi-dev");
     let pi = Pi::of(&cluster, &tenant("trust")).await.unwrap();
     let other = format!("--certificate-authority={}", foreign.ca.certificate_path().display());
     let ran = pi.ends(&["get", "secrets", &other], 1).await;

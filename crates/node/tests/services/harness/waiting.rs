@@ -4,34 +4,11 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use pi_proto::status::{Details, decode};
+pub use pi_test_support::{retry, wait_for};
 use tonic::Status;
 
 /// Ends a test whose event never comes. It outlasts a request that waits for its whole deadline.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Repeats `get` until its value is wanted, and returns that value.
-pub async fn wait_for<T: Debug, F: Future<Output = T>>(
-    what: &str,
-    mut get: impl FnMut() -> F,
-    is_wanted: impl Fn(&T) -> bool,
-) -> T {
-    for _ in 0..1_200 {
-        let value = get().await;
-        if is_wanted(&value) {
-            return value;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("the node did not {what} within 60 s: {:?}", get().await);
-}
-
-/// Repeats `attempt` until it succeeds.
-pub async fn retry<T: Debug, E: Debug, F: Future<Output = Result<T, E>>>(
-    what: &str,
-    attempt: impl FnMut() -> F,
-) -> T {
-    wait_for(what, attempt, Result::is_ok).await.unwrap()
-}
 
 /// Repeats `call` until it is refused with this reason.
 pub async fn wait_for_refusal<T: Debug, F: Future<Output = Result<T, Status>>>(
