@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use pi_types::DEFAULT_SERVER;
-use pi_types::docker_config::{IDENTITY_TOKEN_USER, Login, registry, same_registry};
+use pi_types::docker_config::{IDENTITY_TOKEN_USER, Login, is_account_token, registry, same_registry};
 use zeroize::Zeroizing;
 
 use crate::context::{Context, read_file};
@@ -29,8 +29,6 @@ const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
 const CONFIG_FILE: &str = "config.json";
 /// Maximum size of `config.json`, which also holds aliases and plugin settings.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
-/// Docker Hub's name after normalization by [`registry`].
-const HUB: &str = "index.docker.io";
 /// The domains of Azure Container Registry.
 const ACR_DOMAINS: [&str; 3] = [".azurecr.io", ".azurecr.cn", ".azurecr.us"];
 /// ACR accepts an identity token as this user's password.
@@ -168,7 +166,8 @@ impl Sources {
             part = above;
         }
         // Kubelets find Docker Hub's credential under one key, however the user spelled it.
-        let server = if name == HUB { DEFAULT_SERVER.to_owned() } else { server.to_owned() };
+        let server =
+            if same_registry(server, DEFAULT_SERVER) { DEFAULT_SERVER.to_owned() } else { server.to_owned() };
         Lookup { server, levels }
     }
 
@@ -322,7 +321,9 @@ impl Sources {
     fn single_path_entry(&mut self, lookup: &Lookup) -> Result<Login, String> {
         let prefix = format!("{}/", registry(&lookup.server).unwrap_or_default());
         let is_path = |(key, auth): &&(String, Auth)| {
-            registry(key).is_some_and(|name| name.starts_with(&prefix)) && !auth.is_empty()
+            registry(key).is_some_and(|name| name.starts_with(&prefix))
+                && !auth.is_empty()
+                && !is_account_token(key)
         };
 
         let entries: Vec<_> = self.variable.iter().chain(&self.config.auths).filter(is_path).collect();
@@ -364,12 +365,7 @@ impl Sources {
 
 /// The key under which Docker stores a registry's credential.
 fn canonical_key(name: &str) -> String {
-    if name == HUB { DEFAULT_SERVER.to_owned() } else { name.to_owned() }
-}
-
-/// Whether the key holds Docker's own account token instead of a registry login.
-fn is_account_token(key: &str) -> bool {
-    key.strip_prefix(DEFAULT_SERVER).is_some_and(|rest| matches!(rest, "access-token" | "refresh-token"))
+    if same_registry(name, DEFAULT_SERVER) { DEFAULT_SERVER.to_owned() } else { name.to_owned() }
 }
 
 /// Returns the first non-empty entry in the order of `spellings`, or else the first empty one.

@@ -8,6 +8,7 @@
 //! - [`Catalog`], [`Offer`] and [`Rank`] choose one credential for an image by Pi's rule.
 //! - [`Address`] defines which spellings name the same registry, and [`ImageName`] normalizes the
 //!   names of images.
+//! - [`is_account_token`] recognizes the entries that are stored, but never used as logins.
 //! - [`Logins`] edits the entries of a payload, and [`OpaqueLogin`] compares them.
 //! - [`drop_revealing`] removes annotations that contain a credential.
 //! - [`Summary`] is the non-secret metadata of a payload.
@@ -31,11 +32,11 @@ mod shorten;
 mod summary;
 mod write;
 
-pub use address::{Address, registry, same_registry};
+pub use address::{Address, is_account_token, is_docker_hub, registry, same_registry};
 pub use catalog::Catalog;
 pub use choice::{Age, Offer, Rank};
 pub use compare::OpaqueLogin;
-pub use image::ImageName;
+pub use image::{HUB, ImageName};
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};
 pub use leak::drop_revealing;
 pub(crate) use lint::check_and_summarize;

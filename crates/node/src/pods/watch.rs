@@ -21,7 +21,6 @@ use pi_raft::Touched;
 use pi_state::query::BoundPod;
 use pi_state::{SecretMeta, query};
 use pi_types::credential::NodeName;
-use pi_types::docker_config::Summary;
 use pi_types::{Namespace, SecretName, TenantId, Uid};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
@@ -174,7 +173,8 @@ fn secret_event((tenant, namespace, name): &Secret, meta: Option<SecretMeta>) ->
         return Event::AbsentSecret(wire::AbsentSecret { tenant, namespace, name });
     };
     let uid = uid.to_string();
-    let expire_time_ms = summary.as_ref().and_then(Summary::expire_time_ms).unwrap_or_default();
-    let registries = summary.map(|summary| summary.registries().to_vec()).unwrap_or_default();
+    let summary = summary.unwrap_or_default().without_account_tokens();
+    let expire_time_ms = summary.expire_time_ms().unwrap_or_default();
+    let registries = summary.registries().to_vec();
     Event::Secret(wire::PullSecret { tenant, namespace, name, uid, generation, registries, expire_time_ms })
 }

@@ -2,7 +2,6 @@
 
 use pi_proto::secrets::v1::{Secret, WatchResponse};
 use pi_state::{Read, SecretMeta, query};
-use pi_types::docker_config::Summary;
 use pi_types::{RegionName, SECRET_TYPE, SecretName, TenantId};
 
 use crate::Result;
@@ -34,6 +33,7 @@ impl Object for SecretMeta {
     }
 
     fn into_wire(self, region: &RegionName) -> Secret {
+        let summary = self.summary.unwrap_or_default().without_account_tokens();
         Secret {
             name: self.name.into(),
             namespace: self.namespace.into(),
@@ -47,8 +47,8 @@ impl Object for SecretMeta {
             create_time_ms: self.create_time_ms,
             update_time_ms: self.update_time_ms,
             payload_bytes: self.payload_bytes,
-            expire_time_ms: self.summary.as_ref().and_then(Summary::expire_time_ms).unwrap_or_default(),
-            registries: self.summary.map(|summary| summary.registries().to_vec()).unwrap_or_default(),
+            expire_time_ms: summary.expire_time_ms().unwrap_or_default(),
+            registries: summary.registries().to_vec(),
         }
     }
 

@@ -37,7 +37,8 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
         let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
             let secret = secret::decode_meta(key, value)?;
-            let expire_time_ms = secret.summary.and_then(|summary| summary.expire_time_ms());
+            let expire_time_ms =
+                secret.summary.and_then(|summary| summary.without_account_tokens().expire_time_ms());
             Ok(expire_time_ms
                 .map(|expire_time_ms| SecretExpiry { since_ms: secret.update_time_ms, expire_time_ms }))
         })?;

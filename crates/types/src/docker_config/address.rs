@@ -4,7 +4,7 @@
 //! stricter about spellings: see [`super::keyring`].
 
 use super::go_url;
-use super::image::{HUB_ALIASES, HUB_KEY, ImageName};
+use super::image::{HUB, HUB_ALIASES, HUB_KEY, ImageName};
 
 /// The characters that make a host a pattern.
 const WILDCARDS: [char; 3] = ['*', '[', ']'];
@@ -72,7 +72,7 @@ impl Address {
     }
 
     fn new(host: String, path: &str) -> Self {
-        let is_hub = host == "docker.io" || HUB_ALIASES.contains(&host.as_str());
+        let is_hub = host == HUB || HUB_ALIASES.contains(&host.as_str());
         let is_ipv6 = host.starts_with('[') && host.matches(':').count() > 1;
         Self {
             is_pattern: host.contains(WILDCARDS) && !is_ipv6,
@@ -163,6 +163,25 @@ pub fn registry(address: &str) -> Option<String> {
 /// Whether two keys name the same registry, or the same path in it.
 pub fn same_registry(a: &str, b: &str) -> bool {
     a == b || Address::parse(a).is_some_and(|a| Some(a) == Address::parse(b))
+}
+
+/// Whether a key names Docker Hub or a path in it, by any of its names.
+pub fn is_docker_hub(key: &str) -> bool {
+    Address::parse(key).is_some_and(|address| address.host == HUB_KEY)
+}
+
+/// Whether a key holds a token of a Docker account instead of a registry's login.
+///
+/// After a login in the browser, Docker saves the account's session beside the login, under
+/// `https://index.docker.io/v1/access-token` and `…/refresh-token`. These tokens act for the whole
+/// account, so no pull may get them.
+pub fn is_account_token(key: &str) -> bool {
+    let is_token = |address: Address| {
+        address.host == HUB_KEY
+            && matches!(address.path.trim_start_matches('/'), "access-token" | "refresh-token")
+    };
+    // Every list and lookup calls this function, so ordinary keys are not parsed.
+    key.contains("-token") && Address::parse(key).is_some_and(is_token)
 }
 
 /// Normalizes an address for matching. Drops scheme, user and query, and also `/v1` or `/v2` if a

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::address::{Address, Closeness, ParsedImage};
+use super::address::{Address, Closeness, ParsedImage, is_account_token};
 use super::choice::{Age, Rank};
 use super::image::ImageName;
 use super::summary::{self, Summary};
@@ -40,7 +40,10 @@ impl Catalog {
         if registries.is_empty() || registries.len() == SECRET_REGISTRIES_MAX {
             self.incomplete.insert(age.clone());
         }
-        let addresses: Vec<Address> = registries.iter().filter_map(|key| Address::parse(key)).collect();
+
+        // A summary of 0.6.0 or earlier can list account tokens.
+        let registries = registries.iter().filter(|key| !is_account_token(key));
+        let addresses: Vec<Address> = registries.filter_map(|key| Address::parse(key)).collect();
         for address in &addresses {
             self.by_address.entry(address.clone()).or_default().insert(age.clone());
         }

@@ -109,7 +109,7 @@ impl Offer {
     /// payload is malformed.
     pub fn of(payload: &[u8], age: &Age, image: &ImageName, now_ms: i64) -> Option<Self> {
         let target = ParsedImage::of(image);
-        let entries = read::read(payload).ok()?.entries?;
+        let entries = read::registry_entries(payload).ok()?;
         let offer = |entry: &RawEntry| {
             let closeness = Address::parse(&entry.key)?.closeness(&target)?;
             // As in a kubelet, a final slash keeps `team/` from matching `team-b`.

@@ -1,7 +1,7 @@
 //! Compares the logins of payloads, whatever their spelling, without revealing them.
 
 use super::address::registry;
-use super::read::{RawEntry, read};
+use super::read::{RawEntry, registry_entries};
 use super::summary;
 use crate::Invalid;
 
@@ -11,7 +11,7 @@ pub struct OpaqueLogin(RawEntry);
 impl OpaqueLogin {
     /// The entries of a payload that have a user, a password or a token.
     pub fn all_of(payload: &[u8]) -> Result<Vec<Self>, Invalid> {
-        let entries = read(payload)?.entries.unwrap_or_default();
+        let entries = registry_entries(payload)?;
         Ok(entries.into_iter().filter(|entry| !entry.is_empty() || entry.has_token()).map(Self).collect())
     }
 

@@ -11,7 +11,7 @@ use super::go_url::without_scheme;
 use crate::{Invalid, limits};
 
 /// Docker Hub's host in the names of images.
-const HUB: &str = "docker.io";
+pub const HUB: &str = "docker.io";
 /// The host in Docker Hub's default address.
 pub(super) const HUB_KEY: &str = "index.docker.io";
 /// Docker Hub's API and website hosts, which image names do not use.
@@ -52,7 +52,8 @@ impl ImageName {
         self.text[self.host_bytes..].len() <= "/".len()
     }
 
-    /// Whether it is on Docker Hub.
+    /// Whether Docker and Podman treat it as a name on Docker Hub. They treat the Hub's other hosts
+    /// ([`super::is_docker_hub`]) as separate registries.
     pub fn is_on_hub(&self) -> bool {
         self.host() == HUB
     }

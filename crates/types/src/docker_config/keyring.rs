@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use super::address::index_key;
-use super::image::HUB_KEY;
+use super::image::{HUB, HUB_KEY};
 use super::{expiry, go_url, read, summary};
 use crate::Invalid;
 
@@ -65,7 +65,7 @@ impl Entry {
 
 impl Keyring {
     /// Reads payloads in order. As in Kubernetes, one malformed payload fails the whole keyring.
-    /// Entries without a valid address or without a credential are skipped.
+    /// Account tokens are skipped, as are entries without a valid address or without a login.
     pub fn parse<'a>(payloads: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, Invalid> {
         let mut keyring = Self::default();
         payloads.into_iter().try_for_each(|payload| keyring.add(payload))?;
@@ -76,9 +76,7 @@ impl Keyring {
     pub fn add(&mut self, payload: &[u8]) -> Result<(), Invalid> {
         let number = self.payloads;
         self.payloads += 1;
-        for raw in
-            read::read(payload)?.entries.unwrap_or_default().into_iter().filter(|entry| !entry.is_empty())
-        {
+        for raw in read::registry_entries(payload)?.into_iter().filter(|entry| !entry.is_empty()) {
             let Some(index_key) = index_key(&raw.key) else { continue };
             let entry = Entry {
                 registry_key: raw.key,
@@ -115,7 +113,7 @@ impl Keyring {
 /// The registries whose entries a [`Keyring`] skips or keeps without their token: tokens without a
 /// password, and logins under an invalid address. Such logins cannot be tested. Safe to show.
 pub fn untestable(payload: &[u8]) -> Vec<String> {
-    let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
+    let entries = read::registry_entries(payload).unwrap_or_default();
     let untestable = entries.iter().filter(|entry| {
         let has_only_a_token = entry.password.is_empty() && entry.has_token();
         has_only_a_token || (!entry.is_empty() && index_key(&entry.key).is_none())
@@ -125,8 +123,7 @@ pub fn untestable(payload: &[u8]) -> Vec<String> {
 
 /// Whether a kubelet uses two keys for the same images.
 pub(super) fn same_for_kubelets(a: &str, b: &str) -> bool {
-    let key =
-        |address| index_key(address).map(|key| if key == "docker.io" { HUB_KEY.to_owned() } else { key });
+    let key = |address| index_key(address).map(|key| if key == HUB { HUB_KEY.to_owned() } else { key });
     a == b || key(a).is_some_and(|a| Some(a) == key(b))
 }
 
@@ -146,7 +143,7 @@ pub fn matches_image_pattern(index_key: &str, image: &str) -> bool {
 fn is_hub(image: &str) -> bool {
     match image.split_once('/') {
         None => !image.is_empty(),
-        Some(("docker.io" | HUB_KEY, _)) => true,
+        Some((HUB | HUB_KEY, _)) => true,
         Some((first, _)) => !first.is_empty() && !first.contains(['.', ':']),
     }
 }

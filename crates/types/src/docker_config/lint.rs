@@ -5,8 +5,9 @@
 
 use std::num::NonZeroU16;
 
+use super::address::is_account_token;
 use super::go_url::{self, GoUrl};
-use super::image::{HUB_ALIASES, ImageName};
+use super::image::{HUB, HUB_ALIASES, HUB_KEY, ImageName};
 use super::read::{self, RawEntry};
 use super::{FIELD, IDENTITY_TOKEN_USER, Summary};
 use crate::{DEFAULT_SERVER, Invalid};
@@ -32,7 +33,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
         ""
     };
 
-    let Some(entries) = document.entries else {
+    let Some(mut entries) = document.entries else {
         let older = if document.has_bare_entries {
             ". The JSON is in the legacy .dockercfg format. To convert it, wrap it in {\"auths\": …}"
         } else {
@@ -59,9 +60,20 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
             warnings.push(format!("{}: {reason}", entry.path));
             continue;
         }
+        if is_account_token(&entry.key) {
+            warnings.push(format!(
+                "{}: is a token of a Docker account, not a registry login. Pi uses it for no image, but \
+                 every reader of the payload gets it. Remove the entry, or use --from-docker-config, which \
+                 leaves it out",
+                entry.path
+            ));
+            continue;
+        }
         warnings.extend(credential_warnings(entry));
         warnings.extend(key_warning(entry));
     }
+
+    entries.retain(|entry| !is_account_token(&entry.key));
     Ok((warnings, Summary::from_entries(&entries)))
 }
 
@@ -231,7 +243,7 @@ fn misspelled(scheme: &str, url: &GoUrl) -> Option<Misspelled> {
     // Build the key that the user probably meant.
     let host = if is_default_port { name } else { &host };
     let slash = if has_api_path { "/" } else { "" };
-    let is_hub = matches!(host, "docker.io" | "index.docker.io") && (has_api_path || repository.is_empty());
+    let is_hub = matches!(host, HUB | HUB_KEY) && (has_api_path || repository.is_empty());
     let right = if is_hub { DEFAULT_SERVER.to_owned() } else { format!("{scheme}{host}{repository}{slash}") };
     Some(Misspelled { why: why.join("; "), right })
 }

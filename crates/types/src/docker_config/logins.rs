@@ -5,13 +5,13 @@
 
 use zeroize::Zeroizing;
 
-use super::address::same_registry;
+use super::address::{is_account_token, same_registry};
 use super::keyring::same_for_kubelets;
 use super::read::decode_auth;
 use super::{FIELD, IDENTITY_TOKEN_USER, shorten, summary};
-use crate::Invalid;
 use crate::document::{Node, Text};
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::{DEFAULT_SERVER, Invalid};
 
 const AUTHS: &str = "auths";
 
@@ -66,9 +66,9 @@ impl Logins {
         Ok(Self { entries, other_fields, position })
     }
 
-    /// The entries in the payload's order.
+    /// The entries in the payload's order, without account tokens.
     pub fn iter(&self) -> impl Iterator<Item = LoginInfo<'_>> {
-        self.entries.iter().map(LoginInfo::of)
+        self.entries.iter().filter(|(key, _)| !is_account_token(key)).map(LoginInfo::of)
     }
 
     /// Whether there are no entries.
@@ -118,10 +118,14 @@ impl Logins {
         self.entries.extend(added.map(|((key, entry), _)| (key.clone(), in_dockers_form(entry))));
     }
 
-    /// Removes every spelling of a registry. Returns whether there was one.
+    /// Removes every spelling of a registry, and with Docker Hub also the account's tokens. Returns
+    /// whether there was such an entry.
     pub fn remove(&mut self, address: &str) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(key, _)| !same_registry(key, address));
+        if same_registry(address, DEFAULT_SERVER) {
+            self.entries.retain(|(key, _)| !is_account_token(key));
+        }
         self.entries.len() < before
     }
 

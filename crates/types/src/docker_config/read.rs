@@ -9,6 +9,7 @@ use base64::alphabet::{Alphabet, STANDARD};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use zeroize::Zeroizing;
 
+use super::address::is_account_token;
 use super::go_url::{HOST_LABEL_BYTES_MAX, without_scheme};
 use super::{FIELD, IDENTITY_TOKEN_USER};
 use crate::document::{self, Node, Text};
@@ -78,6 +79,13 @@ pub(super) fn read(bytes: &[u8]) -> Result<Document, Invalid> {
     let has_bare_entries =
         fields.fields.iter().any(|(key, node)| is_address(key) && matches!(node, Node::Map(_)));
     Ok(Document { entries, has_helpers, has_bare_entries })
+}
+
+/// Parses a payload, and returns the entries for registries: all but a Docker account's tokens.
+pub(super) fn registry_entries(bytes: &[u8]) -> Result<Vec<RawEntry>, Invalid> {
+    let mut entries = read(bytes)?.entries.unwrap_or_default();
+    entries.retain(|entry| !is_account_token(&entry.key));
+    Ok(entries)
 }
 
 fn read_auths(auths: &[(Text, Node)]) -> Result<Vec<RawEntry>, Invalid> {

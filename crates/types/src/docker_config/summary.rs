@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use minicbor::{Decode, Decoder, Encode, decode};
 
-use super::address::{Address, registry};
+use super::address::{Address, is_account_token, registry};
 use super::expiry;
 use super::go_url::without_scheme;
 use super::image::ImageName;
@@ -53,9 +53,7 @@ impl Summary {
 
     /// Summarizes a validated payload. A malformed one gives an empty summary.
     pub fn of(payload: &[u8]) -> Self {
-        Self::from_entries(
-            &read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default(),
-        )
+        Self::from_entries(&read::registry_entries(payload).unwrap_or_default())
     }
 
     pub(super) fn from_entries(entries: &[RawEntry]) -> Self {
@@ -67,6 +65,20 @@ impl Summary {
             }
         }
         Self { registries, expire_time_ms: entries().filter_map(|(_, secret)| expiry::of(secret)).min() }
+    }
+
+    /// Corrects a stored summary for its readers. Up to 0.6.0, a Docker account's tokens counted as
+    /// logins. The expiry of such a summary may be a token's, so it becomes unknown.
+    ///
+    /// Never store or replicate the result: replicas of all versions must keep the same bytes.
+    #[must_use]
+    pub fn without_account_tokens(mut self) -> Self {
+        let listed = self.registries.len();
+        self.registries.retain(|key| !is_account_token(key));
+        if self.registries.len() < listed {
+            self.expire_time_ms = None;
+        }
+        self
     }
 
     /// The registries that have credentials, in the payload's order and spelling. Keys that do not

@@ -1,5 +1,6 @@
 //! Tests of the public API of `pi-types`, with one module per topic.
 
+mod account_tokens;
 mod check;
 mod choice;
 mod compare;
