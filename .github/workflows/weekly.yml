@@ -29,6 +29,10 @@ jobs:
             command: cargo xtask setup && cargo xtask package --tuned && deploy/systemd/check.sh target/packages
           - name: New seeds
             command: cargo xtask search --minutes 60
+          - name: README on Debian sid with the latest Rust
+            command: >-
+              apt-get install --yes mmdebstrap && rustup toolchain install stable --profile minimal &&
+              .ci/newcomer --rust "$(rustc +stable --print sysroot)" --root /var/lib/docker/sid sid
     uses: ./.github/workflows/debian.yml
     with:
       command: ${{ matrix.command }}

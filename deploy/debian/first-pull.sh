@@ -1,8 +1,9 @@
 #!/bin/bash
-# Goes from a release's files to the README's pull, in a bare Debian 12 without Rust, and prints how
+# Goes from a release's files to the README's pull, in a bare Debian without Rust, and prints how
 # long that takes. The time includes apt's download of Skopeo and the registry.
 #
-# Usage: first-pull.sh DIRECTORY_OF_PACKAGES     (as root; needs mmdebstrap and Debian's mirror)
+# Usage: first-pull.sh DIRECTORY_OF_PACKAGES [SUITE]     (default: bookworm, which is Debian 12)
+# It needs root, mmdebstrap and Debian's mirror.
 set -euo pipefail
 
 install_packages() {
@@ -17,12 +18,10 @@ install_packages() {
         ./pi_*_"$architecture".deb ./pi-secrets_*_"$architecture".deb docker-registry skopeo >/dev/null
 }
 
-pull_image() {
-    cd
-    pi-dev up --detach >/dev/null
-
+# Needs a running cluster. `.ci/newcomer` calls this too.
+pull_image() { # README
     # The README's first block builds the programs, and its second one defines `pull`.
-    eval "$(awk '/^```/ { inside = $0 == "```sh" && ++blocks == 2; next } inside' /README.md)"
+    eval "$(awk '/^```/ { inside = $0 == "```sh" && ++blocks == 2; next } inside' "$1")"
     for _ in {1..30}; do
         pull && break
         sleep 1
@@ -37,13 +36,14 @@ run_steps() { # ROOT
     "${inside[@]}" --install
     local installed=$SECONDS
     unshare --net --pid --fork --kill-child --mount-proc="$1/proc" \
-        sh -c 'ip link set lo up && "$@"' sh "${inside[@]}" --pull
+        sh -c 'ip link set lo up && "$@"' sh "${inside[@]}" --start-and-pull
     echo "ok: pulled after $SECONDS s, of which the installation took $installed s"
 }
 
-case ${1:?usage: first-pull.sh DIRECTORY_OF_PACKAGES} in
+case ${1:?usage: first-pull.sh DIRECTORY_OF_PACKAGES [SUITE]} in
 --install) install_packages ;;
---pull) pull_image ;;
+--start-and-pull) cd && pi-dev up --detach >/dev/null && pull_image /README.md ;;
+--pull) pull_image "$2" ;;
 --root) run_steps "$2" ;;
 *)
     PACKAGES=$(cd "$1" && pwd) HERE=$(cd "$(dirname "$0")" && pwd)
@@ -51,6 +51,6 @@ case ${1:?usage: first-pull.sh DIRECTORY_OF_PACKAGES} in
     # shellcheck disable=SC2016 # The hook's shell expands the variables.
     mmdebstrap --variant=minbase --format=null --customize-hook='
         cp -r "$PACKAGES" "$1/release" && cp "$HERE/first-pull.sh" "$HERE/../../README.md" "$1" &&
-        "$HERE/first-pull.sh" --root "$1"' bookworm /dev/null
+        "$HERE/first-pull.sh" --root "$1"' "${2:-bookworm}" /dev/null
     ;;
 esac
