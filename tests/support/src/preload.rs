@@ -22,14 +22,19 @@ pub fn moved_ports(dir: &Path, from: u16, to: u16) -> Result<PathBuf> {
     compile(dir, "ports", include_str!("preload/ports.c"), &[format!("-DFROM={from}"), format!("-DTO={to}")])
 }
 
-fn compile(dir: &Path, name: &str, code: &str, definitions: &[String]) -> Result<PathBuf> {
+/// Writes a library into `dir` that calls `free` before any other library starts. Returns its path.
+pub fn early_free(dir: &Path) -> Result<PathBuf> {
+    compile(dir, "early_free", include_str!("preload/early_free.c"), &["-Wl,-z,initfirst".to_owned()])
+}
+
+fn compile(dir: &Path, name: &str, code: &str, options: &[String]) -> Result<PathBuf> {
     let source = dir.join(format!("{name}.c"));
     let library = source.with_extension("so");
     fs::write(&source, code)?;
 
     let build = |compiler: &str, output: &Path| {
         let mut compiler = Command::new(compiler);
-        compiler.args(["-O2", "-shared", "-fPIC"]).args(definitions);
+        compiler.args(["-O2", "-shared", "-fPIC"]).args(options);
         run(compiler.arg("-o").arg(output).arg(&source).arg("-ldl"))
     };
     build("cc", &library)?;

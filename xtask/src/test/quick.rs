@@ -21,6 +21,8 @@ const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
             "guides::the_commands_of_the_readme_work",
             "program::pi_",
             "plugins::provider_responses_are_valid_and_never_cached_past_expiry",
+            // The servers start with this system's libraries.
+            "allocator::",
             // What released builds promise: stored data, command lines and settings.
             "released::the_data_and_the_backup_of_0_1_0_open_whole",
             "command_lines::",

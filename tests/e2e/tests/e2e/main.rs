@@ -2,6 +2,7 @@
 
 mod access;
 mod addresses;
+mod allocator;
 mod audit;
 mod backup;
 mod bad_days;
