@@ -62,7 +62,7 @@ check_packages() {
     pi-region seal key-file /etc/pi-region/seal.keys
     sha256sum /etc/pi-region.toml /etc/pi-region/seal.keys >/tmp/configuration
     first_secret $cluster
-    shows 'which requires docker-registry' pi-dev demo --dir $cluster
+    shows 'cannot find the program docker-registry' pi-dev demo --dir $cluster
 
     # The next version: the same files with a higher number.
     for package in pi pi-secrets; do

@@ -16,7 +16,7 @@ pub mod tools;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use self::Purpose::{Build, Cluster, Demo, Test};
 use crate::step;
@@ -27,6 +27,14 @@ const PROMETHEUS: &str = "prometheus";
 const SERVICES: [&str; 2] = [REGISTRY, PROMETHEUS];
 /// Not in [`SERVICES`], because its service is idle unless it is used.
 const RUNTIME: &str = "containerd";
+
+/// How to get the packages of [`Demo`] without apt.
+const OTHER_SYSTEMS: &str = "\
+These commands install everything for `cargo xtask dev` and the quick tests:
+  Fedora: sudo dnf install gcc-c++ ccache clang-devel skopeo docker-distribution
+  Arch:   sudo pacman -S --needed gcc ccache clang skopeo
+If your system has no package of the registry, put the program `registry` on PATH:
+  https://github.com/distribution/distribution/releases";
 
 /// What a task does. Each purpose also needs the packages of the earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +60,12 @@ const NEEDS: &[Need] = &[
     Need { purpose: Build, what: "a C++ compiler (g++)", package: "g++", present: || step::on_path("g++") },
     Need { purpose: Build, what: "ccache", package: "ccache", present: || step::on_path("ccache") },
     Need { purpose: Build, what: "libclang", package: "libclang-dev", present: libclang },
-    Need { purpose: Demo, what: "docker-registry", package: REGISTRY, present: || step::on_path(REGISTRY) },
+    Need {
+        purpose: Demo,
+        what: "a registry (docker-registry or registry)",
+        package: REGISTRY,
+        present: || step::on_path(REGISTRY) || step::on_path("registry"),
+    },
     Need { purpose: Demo, what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
     Need { purpose: Test, what: "podman", package: "podman", present: || step::on_path("podman") },
     Need {
@@ -119,6 +132,12 @@ pub fn run(purpose: Purpose) -> Result<()> {
     }
     let packages: Vec<&str> = missing.iter().map(|need| need.package).collect();
     let names: Vec<&str> = missing.iter().map(|need| need.what).collect();
+    ensure!(
+        step::on_path("apt-get"),
+        "missing: {}. Install that with your package manager, and try again.\n{OTHER_SYSTEMS}",
+        names.join(", ")
+    );
+
     let runs_services = Path::new("/run/systemd/system").exists();
     let services: Vec<_> = SERVICES.into_iter().filter(|it| runs_services && packages.contains(it)).collect();
     // Recommended packages would add unwanted services and timers.
@@ -128,12 +147,8 @@ pub fn run(purpose: Purpose) -> Result<()> {
     if !services.is_empty() {
         line += &format!(" && systemctl disable --now {}", services.join(" "));
     }
-    if !(step::on_path("apt-get") && is_root()) {
-        bail!(
-            "missing: {}. Run this and try again:\n  sudo sh -c '{line}'\n\
-             (not Debian or Ubuntu: install the same with your package manager)",
-            names.join(", ")
-        );
+    if !is_root() {
+        bail!("missing: {}. Run this and try again:\n  sudo sh -c '{line}'", names.join(", "));
     }
     eprintln!("missing: {}", names.join(", "));
     let apt = |args: &[&str]| {

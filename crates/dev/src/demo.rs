@@ -131,11 +131,8 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
 
     if cluster.spec().kubelets == 0 {
         println!("\nSkipping the private image pull, which requires a kubelet: `pi-dev up --kubelets 1`");
-    } else if !Registry::is_installed() {
-        println!(
-            "\nSkipping the private image pull, which requires docker-registry. On Debian:\n  \
-             sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry"
-        );
+    } else if let Err(missing) = Registry::program() {
+        println!("\nSkipping the private image pull: {missing}");
     } else {
         demo.pull(cluster).await?;
         demo.run(&["delete", "pods/app", "secrets/regcred"], 0)?;

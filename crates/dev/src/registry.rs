@@ -1,4 +1,4 @@
-//! Runs Debian's `docker-registry` on 127.0.0.1 with TLS and passwords, for tests and the demo.
+//! Runs the registry Distribution on 127.0.0.1 with TLS and passwords, for tests and the demo.
 //! `registry/image.rs` generates images to push, and `registry/requests.rs` parses the log.
 //!
 //! The registry runs under a small shell script that kills it on request, or when this process dies
@@ -45,6 +45,8 @@ wait $!
 [ "$keep" ] || rm -rf "$2"
 "#;
 
+/// The names of the program: that of Debian, and that of its makers and Fedora.
+const PROGRAMS: [&str; 2] = ["docker-registry", "registry"];
 /// The user and user agent of pushes. [`Registry::requests`] omits its requests.
 const PUSHER: &str = "pi-dev-pusher";
 /// bcrypt's minimum cost. Every request pays it, and test passwords need no protection.
@@ -95,14 +97,20 @@ pub struct Answer {
 }
 
 impl Registry {
-    /// Whether `docker-registry` is on the PATH.
-    pub(crate) fn is_installed() -> bool {
+    /// The name of the registry's program on the PATH. The error explains how to install it.
+    pub(crate) fn program() -> Result<&'static str> {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        std::env::split_paths(&path).any(|dir| dir.join("docker-registry").is_file())
+        let is_installed = |name: &&str| std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
+        PROGRAMS.into_iter().find(is_installed).context(
+            "cannot find the program docker-registry or registry. To install it:\n  \
+             Debian, Ubuntu: sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry\n  \
+             Fedora:         sudo dnf install docker-distribution\n  \
+             others:         https://github.com/distribution/distribution/releases",
+        )
     }
 
-    /// Starts a registry in which these users may pull and push everything. Needs the program
-    /// `docker-registry`. Passwords may have at most 71 bytes, which is bcrypt's limit.
+    /// Starts a registry in which these users may pull and push everything. Passwords may have at
+    /// most 71 bytes, which is bcrypt's limit.
     pub async fn start(users: &[(&str, &str)]) -> Result<Self> {
         Self::start_with(None, users).await
     }
@@ -309,10 +317,7 @@ impl Registry {
                 return Ok(());
             }
             let may_start = !has_ended(pid) && pause(until).await;
-            ensure!(
-                may_start,
-                "docker-registry did not start (is the Debian package docker-registry installed?): {new}"
-            );
+            ensure!(may_start, "the registry did not start: {new}");
         }
     }
 
@@ -392,11 +397,13 @@ fn write_users(dir: &Path, users: &BTreeMap<String, String>) -> Result<()> {
 
 fn spawn(dir: &Path) -> Result<Process> {
     let mut shell = Command::new("sh")
-        .args(["-c", SHELL, "sh", "docker-registry"])
+        .args(["-c", SHELL, "sh", Registry::program()?])
         .arg(dir)
         // Environment variables would override the registry's configuration.
         .env_clear()
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+        // By default, version 3 sends traces to a port of this machine.
+        .env("OTEL_TRACES_EXPORTER", "none")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

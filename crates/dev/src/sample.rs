@@ -35,11 +35,7 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
         "the cluster is not running. To start it: `pi-dev up --detach --dir {}`",
         dir.display()
     );
-    ensure!(
-        Registry::is_installed(),
-        "cannot find the docker-registry executable. To install it on Debian: \
-         `sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry`"
-    );
+    Registry::program()?;
 
     // With its own process group and pipes, the child survives Ctrl-C and does not block `$(…)`.
     let mut command = Command::new(std::env::current_exe()?);
