@@ -29,6 +29,19 @@ pub fn skip(reason: &str) {
     report(SKIPPED, reason);
 }
 
+/// Whether one of `programs` is not on `PATH`. If so, this reports a [`skip`].
+#[must_use]
+pub fn lacks(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = |name: &str| std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
+
+    let missing = programs.iter().find(|name| !is_installed(name));
+    if let Some(name) = missing {
+        skip(&format!("the program {name} is not installed"));
+    }
+    missing.is_some()
+}
+
 /// Reports each skip in `output`, which a program or script of the calling test has printed.
 pub fn forward_skips(output: &str) {
     output.lines().filter_map(|line| line.strip_prefix(SKIPPED)).for_each(skip);

@@ -10,7 +10,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::metadata::{array, metadata, our_packages, text};
-use crate::repository::{read, report, root, rows};
+use crate::repository::{files, read, report, root, rows};
 
 /// The version every package of openraft is locked to.
 const OPENRAFT: &str = "0.10.2";
@@ -168,13 +168,11 @@ fn every_dependency_is_explained() {
 /// cargo-deny checks the licences and sources of dependencies, but does not see copied source.
 #[test]
 fn no_source_of_another_project_is_in_the_repository() {
-    let tracked = Command::new("git").arg("ls-files").current_dir(root()).output().expect("git runs");
-    let is_licence = |path: &&str| {
+    let is_licence = |path: &String| {
         let name = path.rsplit_once('/').unwrap_or_default().1.to_uppercase();
         ["LICENSE", "LICENCE.", "COPYING", "NOTICE"].iter().any(|start| name.starts_with(start))
     };
-    let mut wrong: Vec<_> =
-        String::from_utf8_lossy(&tracked.stdout).lines().filter(is_licence).map(str::to_owned).collect();
+    let mut wrong: Vec<_> = files("").into_iter().map(|(path, _)| path).filter(is_licence).collect();
 
     let local = array(metadata(), "packages").iter().filter(|package| package["source"].is_null());
     wrong.extend(local.filter(|it| !our_packages().contains(it)).map(|it| text(it, "name").to_owned()));

@@ -89,6 +89,9 @@ fn history_off_shows_the_count_and_does_not_ask_a_script() {
 
 #[test]
 fn history_off_asks_once_on_a_terminal_for_all_regions() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
     let fake = Fake::start(&["us-central1", "older"], &[]);
     let home = home_of(&fake).var("PI_TOKEN", "insecure-operator:ops");
     let on_terminal = |options: &str, answer: &str| {

@@ -96,7 +96,7 @@ fn editing_another_users_configuration_does_not_accept_its_command() {
     let home = home();
     // Only root can give a file away, or read another user's private file.
     if std::os::unix::fs::chown(home.file("shared", &text, 0o600), Some(1234), None).is_err() {
-        return;
+        return pi_test_report::skip("changing a file's owner needs root");
     }
 
     home.run("--config shared config use-context c").fails(1, "belongs to another user");
@@ -106,6 +106,9 @@ fn editing_another_users_configuration_does_not_accept_its_command() {
 
 #[test]
 fn a_terminal_shows_the_whole_command_before_it_is_accepted() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
     let fake = Fake::start(&["eu"], &[]);
     let [text, _] = shared_files(&fake);
 
@@ -133,7 +136,7 @@ fn a_login_command_that_uses_itself_is_stopped() {
     let [_, text] = shared_files(&fake);
     let home = home();
     home.file(".pi/config", &text, 0o600);
-    home.file("login.sh", &format!("{} get secrets", env!("CARGO_BIN_EXE_pi")), 0o600);
+    home.file("login.sh", &format!("'{}' get secrets", env!("CARGO_BIN_EXE_pi")), 0o600);
 
     home.pi(&["get", "secrets"]).fails(1, "calls itself");
 }

@@ -9,6 +9,9 @@ use crate::home::home_of;
 
 #[test]
 fn password_stdin_on_a_terminal_prompts_and_does_not_echo() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
     let line = "tty; \"$PI\" secret create typed -r us-central1 --insecure-plaintext \

@@ -148,6 +148,9 @@ async fn cluster_with_names() -> TestCluster {
 
 #[tokio::test]
 async fn static_clients_get_a_login_directly_and_through_a_proxy() {
+    if pi_test_report::lacks(&["tinyproxy"]) {
+        return;
+    }
     let cluster = shared().await.unwrap();
     let Some(mut root) = Root::create(&cluster).await else { return };
     root.assert_all_clients_get_the_login().await;
@@ -166,6 +169,9 @@ async fn static_clients_get_a_login_directly_and_through_a_proxy() {
 
 #[tokio::test]
 async fn static_clients_resolve_names_from_hosts_and_dns_and_ignore_nsswitch_conf() {
+    if pi_test_report::lacks(&["dnsmasq"]) {
+        return;
+    }
     let cluster = cluster_with_names().await;
     let Some(mut root) = Root::create(&cluster).await else { return };
 
@@ -194,6 +200,9 @@ async fn static_clients_resolve_names_from_hosts_and_dns_and_ignore_nsswitch_con
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
 async fn static_clients_run_on_a_cpu_without_sse_4_2() {
+    if pi_test_report::lacks(&["qemu-x86_64-static"]) {
+        return;
+    }
     let cluster = shared().await.unwrap();
     let Some(mut root) = Root::create(&cluster).await else { return };
 

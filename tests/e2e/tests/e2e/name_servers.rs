@@ -104,6 +104,9 @@ async fn restart(cluster: &mut Generated, machine: u8) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_first_name_server_stops_neither_pulls_nor_restarted_servers() {
+    if pi_test_report::lacks(&["dnsmasq"]) {
+        return;
+    }
     in_sandbox(async |sandbox| {
         let mut cluster = Generated::empty().unwrap();
         let dns = NameServers::start(sandbox, &cluster.path(""), |machine| cluster.host(machine)).await;
@@ -127,6 +130,9 @@ async fn a_dead_first_name_server_stops_neither_pulls_nor_restarted_servers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
+    if pi_test_report::lacks(&["dnsmasq"]) {
+        return;
+    }
     in_sandbox(async |sandbox| {
         let mut cluster = Generated::empty().unwrap();
         let dns = NameServers::start(sandbox, &cluster.path(""), |machine| cluster.host(machine)).await;
@@ -167,6 +173,9 @@ async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_with_only_ipv6_addresses_work_for_nodes_and_gateways() {
+    if pi_test_report::lacks(&["dnsmasq"]) {
+        return;
+    }
     in_sandbox(async |sandbox| {
         let mut cluster = Generated::empty().unwrap();
         let _dns = NameServers::start(sandbox, &cluster.path(""), |_| "::1".to_owned()).await;

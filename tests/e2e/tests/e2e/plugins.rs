@@ -194,6 +194,9 @@ fn has_engine() -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn skopeo_podman_and_docker_pull_with_the_current_password() {
+    if pi_test_report::lacks(&["podman"]) {
+        return;
+    }
     let (first, second) = (password("first"), password("second"));
     let registry = Registry::start(&[(USER, &first)]).await.unwrap();
     registry.push("team/app", "v1", 10_000).await.unwrap();

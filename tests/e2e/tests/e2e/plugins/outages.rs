@@ -25,6 +25,9 @@ async fn work_without_pi(machine: &Machine, public: &str, daemon: &str) -> Strin
 /// The setup of 0.2.0, which asks Pi about every registry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn public_pulls_login_and_logout_work_without_pi() {
+    if pi_test_report::lacks(&["podman"]) {
+        return;
+    }
     let cluster = TestCluster::start("without-pi", one_node).await.unwrap();
     let tenant = tenant("public");
     store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
