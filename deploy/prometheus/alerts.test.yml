@@ -223,7 +223,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the certificate or CA certificate of pi-region on 1 expires in 9d 23h 59m 0s"
-              action: &renew "renew it with `pi-region generate` and `pi-region install`; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+              action: &renew "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - eval_time: 1m
         alertname: PiCertificateEndsThisWeek
   - name: long-lived certificates get a ticket when their servers warn

@@ -320,7 +320,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the certificate or CA certificate of {{ $labels.job }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          action: "renew it with `pi-region generate` and `pi-region install`; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+          action: "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - alert: PiCertificateEndsThisWeek
         expr: >-
           (pi_region_certificate_end_timestamp_seconds > 0) - time() < 7 * 86400
@@ -328,7 +328,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the certificate or CA certificate of {{ $labels.job }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}; new connections then fail"
-          action: "renew it with `pi-region generate` and `pi-region install`; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+          action: "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - alert: PiCertificateUnreadable
         expr: pi_region_certificate_files_failing > 0 or pi_gateway_certificate_files_failing > 0
         for: 5m

@@ -36,12 +36,13 @@ pub(crate) fn check_gateways(seen: &Inspection) -> Vec<Alarm> {
     let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
     let of_gateway = |(name, end_ms): (&String, &i64)| {
         let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms));
-        alarm(
-            Name::CertificateEnds,
-            0,
-            text,
-            remedy(seen.setup, &format!("`pi-region cert gateway --name {name} …`")),
-        )
+        // A gateway reports only its earliest expiry, so the advice covers both its certificates.
+        let of_cluster = remedy(seen.setup, &format!("`pi-region cert gateway --name {name} …`"));
+        let advice = format!(
+            "{of_cluster}. If `tls.user_certificate` expires, first replace that file and `tls.user_key` with \
+             new ones from their own CA"
+        );
+        alarm(Name::CertificateEnds, 0, text, advice)
     };
     reports.collect::<BTreeMap<_, _>>().into_iter().map(of_gateway).collect()
 }
