@@ -33,6 +33,7 @@ async fn thirty_secrets_move_in_and_out_without_being_deleted_or_changed() {
     let (config, kubeconfig, tools) =
         (cluster.dir().join("config"), kube.kubeconfig(), ControlPlane::bin_dir());
     shell.must_run(&format!("export PI_CONFIG={config:?} KUBECONFIG={kubeconfig:?} PATH={tools:?}:$PATH"));
+    shell.substitute("/usr/share/pi-secrets/helm", "deploy/helm");
     // Only the garbage collector, which does not run here, completes a deletion in the foreground.
     shell.substitute("--cascade foreground", "--cascade background");
 
