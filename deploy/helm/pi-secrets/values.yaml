@@ -14,10 +14,10 @@ generated: {}
 # While a node is held, no Job changes the region.
 hold: []
 
-# From the first step of replacing the CA, a ValidatingAdmissionPolicy refuses an outdated
-# secrets.yaml. It needs Kubernetes 1.30. Set this to false if you may not create cluster-wide
-# objects. The policy and its binding stay until you delete them, like the Secrets.
-protectCa: true
+# Creates a cluster-wide ValidatingAdmissionPolicy, which refuses a secrets.yaml that would bring a
+# replaced CA back. Recommended after a leak. It needs Kubernetes 1.30. The policy and its binding
+# stay until you delete them, like the Secrets: see "Uninstall" in the guide.
+protectCa: false
 
 # For a parent chart's `condition`. This chart does not read it.
 enabled: true
@@ -92,7 +92,7 @@ gateway:
   podAnnotations: {}
   podLabels: {}
   env: []
-  # For a certificate of a public CA (tls.user_certificate and tls.user_key).
+  # For a certificate of a public CA in a Secret of its own: docs/operating/kubernetes-keys.md.
   volumes: []
   volumeMounts: []
 

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::Grant;
+use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Kubernetes, Region};
@@ -94,6 +95,7 @@ impl<'a> Release<'a> {
         let id = |node: &Server| Some(node.config.get("node_id")?.as_integer()?.cast_unsigned());
         let nodes: BTreeMap<u64, &Server> = servers().filter_map(|it| Some((id(it)?, it))).collect();
         let seal = nodes.values().find_map(|node| node.files.get(SEAL_FILE)).map(|keys| seal_secret(keys));
+        self.warn_if_jobs_are_locked_out(gateway);
 
         let mut secrets: Vec<_> = nodes.iter().map(|(id, node)| node_secret(*id, node)).collect();
         secrets.extend(seal.clone());
@@ -124,9 +126,25 @@ impl<'a> Release<'a> {
         )?;
         output.write(
             &format!("{name}/values.yaml"),
-            &self.values(gateway, &nodes, seal.as_ref(), &cas)?,
+            &self.values(gateway, &nodes, seal.as_ref())?,
             Content::Public,
         )
+    }
+
+    /// The Jobs trust only the cluster's CA, and a gateway prefers the certificate for users.
+    fn warn_if_jobs_are_locked_out(&self, gateway: &Server) {
+        let pem = gateway.files.get("tls.user_certificate");
+        let Some(certificate) = pem.and_then(|pem| Description::first(pem)) else { return };
+
+        let host = self.kubernetes.gateway_host();
+        let wildcard = format!("*.{}.svc", self.kubernetes.namespace());
+        if certificate.names.contains(host.as_str()) || certificate.names.contains(&wildcard) {
+            eprintln!(
+                "warning: tls.user_certificate is valid for {host}, which the chart's Jobs dial. Unless the \
+                 cluster's CA signed it, no upgrade reaches a node. Get a certificate without that name \
+                 (/usr/share/doc/pi-secrets/operating/kubernetes-keys.md)"
+            );
+        }
     }
 
     /// The commands that follow `generate`, which wrote below `dir`.
@@ -144,7 +162,6 @@ impl<'a> Release<'a> {
         gateway: &Server,
         nodes: &BTreeMap<u64, &Server>,
         seal: Option<&Secret>,
-        cas: &Stages,
     ) -> Result<String> {
         let config = |server: &Server| toml::to_string(&server.config_below(Path::new("/")));
 
@@ -157,9 +174,6 @@ impl<'a> Release<'a> {
         if let Some(node) = nodes.values().find(|node| node.files.contains_key(SEAL_FILE)) {
             let stages = Rotated::SealKeys.in_files(&node.files, Path::new(""))?;
             writeln!(text, "  sealStages: {}", serde_json::to_string(&stages)?)?;
-        }
-        if cas.0.len() > 1 {
-            text += "  hasRotatedCa: true\n";
         }
         writeln!(text, "  gatewayPort: {}", self.cluster.gateways[0].port)?;
         text += &text_block("  ", "clusterFile", &self.cluster_file()?);

@@ -5,9 +5,7 @@ Secret with the stages of its CAs.
 
 Helm keeps both objects, because outdated values and a rollback would otherwise delete them.
 */}}
-{{- $isServed := .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy" }}
-{{- /* `helm upgrade --reuse-values` from an earlier chart does not have the value. */}}
-{{- if and .Values.generated.hasRotatedCa (ne (toString .Values.protectCa) "false") $isServed }}
+{{- if .Values.protectCa }}
 {{- $name := printf "pi-ca.%s.%s" .Release.Namespace .Release.Name }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -41,14 +39,16 @@ spec:
         variables.cas.map(ca, (ca in variables.present ? variables.present[ca] : '') + '>' +
         (ca in variables.wanted ? variables.wanted[ca] : ''))
   validations:
-    # A file without annotations is from 0.5.0, and so from before this replacement.
+    # A file without annotations is from 0.5.0, and so older than the Secret that has them.
     - expression: >-
         'active>replaced' in variables.steps || 'active>retired' in variables.steps ||
         variables.wanted.exists(key, key in variables.cas) &&
         !variables.steps.exists(step, step in {{ include "pi.stepsBack" . }})
       message: >-
         this secrets.yaml is outdated, and would undo a step of replacing the CA. Get the latest
-        cluster file and `keys`, run `pi-region generate FILE`, and apply its secrets.yaml
+        cluster file and `keys`, run `pi-region generate FILE`, and apply its secrets.yaml. If there
+        is no later copy, or this file is the right one, see
+        /usr/share/doc/pi-secrets/operating/kubernetes-keys.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -19,7 +19,7 @@
 {{- end }}
 
 {{- /* Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. */}}
-{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values" }}
+{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md" }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $annotations := .metadata.annotations | default dict }}
 {{- $secret := get $annotations "secrets.pi/seal-secret" }}

@@ -34,12 +34,7 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
         ),
         Step::Add => format!(
             "Once every machine has accepted its file, give {trusted} to all clients and to Prometheus. No command \
-             can check that they have it, and after the next step they cannot connect without it.\n{}",
-            if rotation.directory.cluster.in_kubernetes().is_some() {
-                "If you may not create cluster-wide objects in Kubernetes, set the chart's `protectCa: false`.\n"
-            } else {
-                ""
-            }
+             can check that they have it, and after the next step they cannot connect without it.\n"
         ),
         Step::Activate => format!("Save a new copy of {keys}, and give Prometheus its new certificate.\n"),
         Step::Retire => format!(

@@ -2,9 +2,10 @@
 
 use anyhow::{Context as _, Result};
 
-const PAGES: [&str; 2] = [
+const PAGES: [&str; 3] = [
     include_str!("../../../../../docs/operating/kubernetes.md"),
     include_str!("../../../../../docs/operating/kubernetes-backups.md"),
+    include_str!("../../../../../docs/operating/kubernetes-keys.md"),
 ];
 
 /// The command block with this index, below a heading.

@@ -33,6 +33,8 @@ pub struct Site<'a> {
     pub sections: String,
     /// The content of `values.yaml`.
     pub values: Value,
+    /// The file with the CAs that a new writer trusts.
+    pub trusted: &'static str,
     /// Everything that the region has acknowledged.
     histories: Vec<History>,
 }
@@ -48,7 +50,8 @@ impl<'a> Site<'a> {
         });
         let dir = tempfile::Builder::new().prefix("pi-chart-").tempdir()?;
         let (removed, sections, histories) = Default::default();
-        let mut this = Self { cluster, dir, nodes: vec![1, 2, 3], removed, sections, values, histories };
+        let (nodes, trusted) = (vec![1, 2, 3], "keys/ca/ca.crt");
+        let mut this = Self { cluster, dir, nodes, removed, sections, values, trusted, histories };
 
         let (script, programs) = (deploy()?.join("image/pack.sh"), pi_dev::bin_dir()?);
         this.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
@@ -188,8 +191,7 @@ impl<'a> Site<'a> {
 
         let key = KeyFile::read(&self.dir.path().join(format!("{tenant}.yaml")))?;
         let client = Client::builder().endpoints(vec!["pi.example.com:7100".to_owned()]).region(US.parse()?);
-        let client =
-            client.ca(self.dir.path().join("keys/ca/ca.crt")).credential(key.credential("pi".parse()?));
+        let client = client.ca(self.dir.path().join(self.trusted)).credential(key.credential("pi".parse()?));
         let mut load = Load::without_writers(US);
         load.add_writer(client.connect_lazy()?, tenant, WRITER_PAUSE);
         load.progress(3).await?;

@@ -10,10 +10,11 @@ use crate::site::Site;
 use crate::{failures, guide};
 
 /// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 16] = [
+pub const STAGES: [&str; 17] = [
     "install",
     "trial",
     "upgrade",
+    "public",
     "broken",
     "scale",
     "abandoned",
@@ -35,6 +36,8 @@ pub const INSTALLATIONS: [&str; 2] = ["install", "trial"];
 /// The heading of the ordinary upgrade.
 pub const CHANGE: &str = "Change the region";
 const RESTORE: &str = "Restore a region";
+const RECOVER: &str = "A majority is lost for good";
+const PUBLIC: &str = "Use a public certificate";
 const ROLLED_OUT: &str = "is rolled out";
 /// Where a pod has its unique id.
 pub const UID: &str = "/metadata/uid";
@@ -46,6 +49,9 @@ const OBSERVE_FOR: Duration = Duration::from_secs(20);
 pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
     if INSTALLATIONS.contains(&name) {
         return install(name, site).await;
+    }
+    if name == "public" {
+        trust_a_public_ca(site).await?;
     }
 
     let load = site.start_load().await?;
@@ -65,6 +71,7 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
 async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
     match name {
         "upgrade" => upgrade_and_roll_back(site).await,
+        "public" => upgrade_with_a_public_certificate(site).await,
         "broken" => roll_back_a_broken_release(site).await,
         "scale" => grow_and_shrink(site).await,
         "abandoned" => failures::abandon_a_new_node(site).await,
@@ -130,6 +137,38 @@ async fn upgrade_and_roll_back(site: &mut Site<'_>) -> Result<()> {
     let images = site.pods(IMAGE).await?;
     ensure!(images.values().all(|it| *it == old), "expected {old}: {images:?}");
     Ok(())
+}
+
+/// Gets a certificate from another CA, which `pi` and all later loads trust.
+async fn trust_a_public_ca(site: &mut Site<'_>) -> Result<()> {
+    let issue = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90'
+        $new -keyout public-ca.key -out public-ca.crt -subj /CN=public
+        $new -keyout user.key -out user.crt -subj /CN=pi -CA public-ca.crt -CAkey public-ca.key \
+            -addext subjectAltName=DNS:pi.example.com -addext basicConstraints=CA:FALSE";
+    site.run(issue).await?;
+    site.trusted = "trusted.crt";
+    site.follow(PUBLIC, 0).await.map(drop)
+}
+
+async fn upgrade_with_a_public_certificate(site: &mut Site<'_>) -> Result<()> {
+    let sections = site.sections.clone();
+    site.sections += &guide::block(PUBLIC, "toml", 0)?;
+    change_gateways(site).await?;
+
+    let image = site.use_new_image()?.into();
+    change_gateways(site).await?;
+    check_rolled(site, &image).await?;
+    site.follow(PUBLIC, 1).await?;
+
+    // The writers of earlier stages trust only the cluster's CA.
+    site.sections = sections;
+    change_gateways(site).await
+}
+
+/// Changes the region, and waits until the earlier gateway has stopped.
+async fn change_gateways(site: &Site<'_>) -> Result<()> {
+    site.follow(CHANGE, 0).await?;
+    site.await_output("kubectl get pods -n pi -l app=pi-gateway -o name | wc -l", "1").await.map(drop)
 }
 
 async fn current_revision(site: &Site<'_>) -> Result<String> {
@@ -286,27 +325,30 @@ async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     site.await_rollout("restore a backup").await?;
     let refusal = site.run("! pi cluster form -f cluster.toml").await?;
     ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
-    uninstall(site).await?;
 
+    for block in 0..3 {
+        site.follow(RESTORE, block).await?;
+    }
     let first = site.change_nodes(&site.nodes.clone(), 3);
-    hold(site, first).await?;
-    let restore = guide::commands(RESTORE, 1)?.replace("pi-node-4", &format!("pi-node-{first}"));
+    hold(site, &guide::commands(RESTORE, 3)?, 4, first).await?;
+    let restore = guide::commands(RESTORE, 4)?.replace("pi-node-4", &format!("pi-node-{first}"));
     site.run(&restore).await?;
-    site.follow(RESTORE, 2).await?;
+    site.follow(RESTORE, 5).await?;
     site.await_rollout(ROLLED_OUT).await?;
     check_repetition_is_refused(site, &restore, "it holds a node's data").await
 }
 
 async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
-    uninstall(site).await?;
+    site.follow(RECOVER, 0).await?;
+    site.follow(RECOVER, 1).await?;
     let (survivor, lost) = (site.nodes[0], site.nodes[1..].to_vec());
     site.change_nodes(&lost, 2);
-    hold(site, survivor).await?;
+    hold(site, &guide::commands(RECOVER, 2)?, 1, survivor).await?;
 
-    let recover = guide::commands("A majority is lost for good", 0)?;
+    let recover = guide::commands(RECOVER, 3)?;
     let recover = recover.replace("pi-node-1", &format!("pi-node-{survivor}"));
     site.run(&recover).await?;
-    site.follow(RESTORE, 2).await?;
+    site.follow(RECOVER, 4).await?;
     site.await_rollout(ROLLED_OUT).await?;
     check_repetition_is_refused(site, &recover, "is locked").await
 }
@@ -339,11 +381,11 @@ async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
     site.stop_load(load).await
 }
 
-/// Installs the release with a held node.
-async fn hold(site: &Site<'_>, id: u64) -> Result<()> {
+/// Installs the release with the node `id` held. The guide's `commands` hold the node `example`.
+async fn hold(site: &Site<'_>, commands: &str, example: u64, id: u64) -> Result<()> {
     site.save()?;
-    let commands = guide::commands(RESTORE, 0)?.replace("{4}", &format!("{{{id}}}"));
-    site.run(&commands.replace("pi-node-4", &format!("pi-node-{id}"))).await.map(drop)
+    let commands = commands.replace(&format!("{{{example}}}"), &format!("{{{id}}}"));
+    site.run(&commands.replace(&format!("pi-node-{example}"), &format!("pi-node-{id}"))).await.map(drop)
 }
 
 async fn uninstall(site: &Site<'_>) -> Result<()> {

@@ -20,6 +20,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/kubernetes-moving.md", "Kubernetes: see `moving.rs`"),
     ("operating/kubernetes.md", "Kubernetes: see `cargo xtask chart`"),
     ("operating/kubernetes-backups.md", "Kubernetes: see `cargo xtask chart`"),
+    ("operating/kubernetes-keys.md", "Kubernetes: see `cargo xtask chart`"),
     ("../deploy/README.md", "Docker or Kubernetes"),
     ("renewing.md", "a cloud's credential helper"),
     ("operating/oidc.md", "an issuer: see `keyless.rs`"),

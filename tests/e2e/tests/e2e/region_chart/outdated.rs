@@ -17,7 +17,7 @@ impl Release {
 
         succeed(program("pi-region").args(["rotate", kind, step, &self.path("cluster.toml"), "--force"]));
         self.generate(&[]).await;
-        self.helm("upgrade", &["--no-hooks"]).await.succeeded();
+        self.helm("upgrade", &["--no-hooks", &format!("--set=protectCa={}", kind == "ca")]).await.succeeded();
         copy
     }
 }
@@ -80,4 +80,25 @@ async fn no_earlier_secrets_take_a_ca_back() {
     assert!(apply(&earlier[5], "--dry-run=none").await.err.contains("secrets.yaml is outdated"));
 
     assert!(release.generate(&["--renew"]).await.contains("Issued"));
+
+    // The guide's way back.
+    let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
+    let policy = format!("pi-ca.{}.pi", release.namespace);
+    release.kube.kubectl(&["delete", kinds, &policy]).await.unwrap().succeeded();
+    let is_applied = || async { (apply(&earlier[0], "--dry-run=none").await.code == 0).then_some(()) };
+    eventually("the API server has dropped the policy", is_applied).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_protect_ca_creates_the_admission_policy() {
+    let Some(release) = Release::new().await else { return };
+    let served = "--api-versions=admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy";
+
+    // 0.6.0 generated `hasRotatedCa`.
+    for (options, expected) in
+        [(&["--set=generated.hasRotatedCa=true", served][..], 0), (&["--set=protectCa=true"], 2)]
+    {
+        let rendered = release.helm("template", options).await.succeeded();
+        assert_eq!(rendered.matches("kind: ValidatingAdmissionPolicy").count(), expected, "{options:?}");
+    }
 }

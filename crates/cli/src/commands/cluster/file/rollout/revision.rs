@@ -19,6 +19,7 @@ use crate::failure::{Failure, Result};
 const OF_CHART: &str = "app.kubernetes.io/name%3Dpi-secrets";
 const ROLLOUT_PREFIX: &str = "pi-rollout-";
 const CHECK_PREFIX: &str = "pi-check-";
+const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 
 /// The revision whose Job runs this command.
 pub(super) struct Revision<'a> {
@@ -106,7 +107,8 @@ pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Resu
         if let Some(undone) = undone {
             return Err(Failure::local(format!(
                 "the release {undone}, so nothing was changed. Get the latest cluster file and `keys`, run \
-                 `pi-region generate FILE`, and upgrade with its values"
+                 `pi-region generate FILE`, and upgrade with its values. If the release was installed with \
+                 the wrong keys, uninstall it first. For that, or if there is no later copy, see {KEYS_GUIDE}"
             )));
         }
     }
