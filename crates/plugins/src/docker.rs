@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use pi_client::Hidden;
 use pi_client::settings::Settings;
 use pi_runtime::errln;
-use pi_types::docker_config::{self, ImageName};
+use pi_types::docker_config::{self, ImageName, is_account_token, is_docker_hub};
 use pi_types::terminal::escaped;
 use pi_types::{DEFAULT_SERVER, SecretName};
 use serde::{Deserialize, Serialize};
@@ -103,8 +103,12 @@ fn report(problem: &str) {
 async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
     let input = input(EXAMPLE).await?;
     let (server, image) = server(&input)?;
-    let settings = arguments.settings()?;
+    // `docker logout` asks for the refresh token, and would take Docker Hub's password for it.
+    if is_account_token(server) {
+        return Err(Fault::NoCredential("Pi does not keep the tokens of a Docker account".to_owned()));
+    }
 
+    let settings = arguments.settings()?;
     let hint = Hint::load(&settings, image.as_str());
     let outcome = async { Regions::of(&settings, hint.wait).await?.find(&image).await }.await;
     hint.record(&outcome);
@@ -120,6 +124,11 @@ async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
 
 async fn store(arguments: &Arguments) -> Result<(), Fault> {
     let login = login_of(&input("`docker login registry.example.com`").await?)?;
+    // Pulls do not need the account's tokens, but an error would abort the login in the browser.
+    if is_account_token(&login.server) {
+        return Ok(());
+    }
+
     let (_, registry) = server(login.server.as_bytes())?;
     let server = escaped(&login.server);
     let elsewhere = format!(
@@ -233,9 +242,12 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
 
     // Skips wildcard hosts.
     let images = registries.iter().filter_map(|registry| ImageName::from_server(registry).ok());
-    let names: BTreeSet<String> = images
+    let mut names: BTreeSet<String> = images
         .map(|image| if image.is_on_hub() { DEFAULT_SERVER } else { image.host() }.to_owned())
         .collect();
+    if names.iter().any(|name| is_docker_hub(name)) {
+        names.insert(DEFAULT_SERVER.to_owned());
+    }
 
     let mut found = BTreeMap::new();
     let mut left_out = Vec::new();

@@ -4,6 +4,8 @@
 //!
 //! The login secret is an ordinary secret of the namespace. If another secret already serves a
 //! registry, the login is marked as personal, so that other users and nodes keep their credential.
+//! A login that the user already gets from another secret is not stored: `docker login` without a
+//! username stores back what the helper returned, and that copy would miss the next rotation.
 //!
 //! A logout also erases the secret's earlier payloads, or any writer could roll back to the login.
 //! It does so only in a secret that `docker login` created: any other may be shared with a team.
@@ -14,7 +16,7 @@ use pi_client::secrets::{
 };
 use pi_client::{Error, reason};
 use pi_types::SecretName;
-use pi_types::docker_config::{ImageName, Login, Logins, PERSONAL_LOGINS, same_registry, write};
+use pi_types::docker_config::{Address, ImageName, Login, Logins, PERSONAL_LOGINS, same_registry, write};
 use zeroize::Zeroizing;
 
 use crate::region::Region;
@@ -34,6 +36,27 @@ struct Content {
     personal: Vec<String>,
 }
 
+impl Content {
+    /// Removes a registry's login. Returns whether there was one.
+    fn remove(&mut self, server: &str) -> bool {
+        let is_removed = self.logins.remove(server);
+        self.personal.retain(|registry| self.logins.find(registry).is_some());
+        is_removed
+    }
+
+    /// Whether removing the login for `server` is safe, and lets another secret serve `registry`.
+    /// A secret that `docker login` did not create keeps its entries, because pods may name it.
+    fn can_defer(&self, secret: Option<&Secret>, registry: &ImageName, server: &str) -> bool {
+        let covers = |key: &str| Address::parse(key).is_some_and(|address| address.covers(registry));
+        let mut covering = self.logins.iter().filter(|login| covers(login.address));
+        covering.all(|login| secret.is_some_and(is_created_by_login) && same_registry(login.address, server))
+    }
+}
+
+fn is_created_by_login(secret: &Secret) -> bool {
+    secret.annotations.contains_key(CREATED_BY_LOGIN)
+}
+
 /// What a change does with the earlier payloads of the login secret.
 #[derive(Clone, Copy)]
 enum Earlier {
@@ -50,7 +73,8 @@ struct Changed {
     earlier: Earlier,
 }
 
-/// Adds a login, replacing any for the same registry.
+/// Adds a login, replacing any for the same registry. If another secret provides the same login,
+/// only removes the user's earlier one.
 pub(crate) async fn store(
     region: &Region,
     secret: &SecretName,
@@ -58,9 +82,21 @@ pub(crate) async fn store(
     login: &Login,
 ) -> Result<(), Fault> {
     let is_personal = is_served_by_another(region, secret, registry).await?;
+    let original = secret_with(region, secret, registry, login).await?;
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
-    let changed = change(region, secret, |_, content| {
+    let changed = change(region, secret, |current, content| {
+        // If the namespace gets the registry's login from this secret, its entry must stay.
+        if is_personal
+            && let Some(original) = &original
+            && content.can_defer(current, registry, &login.server)
+        {
+            warn(format_args!(
+                "secret {original} already has this login, so it is not copied to secret {secret}"
+            ));
+            return content.remove(&login.server).then_some(Earlier::Keep);
+        }
+
         content.logins.merge(&new);
         if is_personal && !content.personal.iter().any(|registry| same_registry(registry, &login.server)) {
             content.personal.push(login.server.clone());
@@ -74,6 +110,23 @@ pub(crate) async fn store(
         changed.into_iter().flat_map(|it| it.warnings).for_each(warn);
     }
     Ok(())
+}
+
+/// The other secret from which the user gets exactly this login, if there is one.
+async fn secret_with(
+    region: &Region,
+    own: &SecretName,
+    registry: &ImageName,
+    login: &Login,
+) -> Result<Option<String>, Fault> {
+    let shared = match region.shared_login(registry).await {
+        Ok(shared) => shared,
+        Err(fault @ Fault::Unavailable(_)) => return Err(fault),
+        Err(_) => return Ok(None),
+    };
+
+    let is_equal = shared.username == login.username && shared.password.expose() == login.password.as_str();
+    Ok((is_equal && shared.secret != own.as_str()).then_some(shared.secret))
 }
 
 /// Whether the rest of the namespace gets this registry's credential from another secret.
@@ -106,10 +159,8 @@ pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) ->
     // After a rollback, a delete or an older helper's logout, only the history has the login.
     let is_in_history = versions().flat_map(|it| &it.registries).any(|it| same_registry(it, server));
     let removed = change(region, secret, |current, content| {
-        let is_marked = |secret: &Secret| secret.annotations.contains_key(CREATED_BY_LOGIN);
-        let is_own = versions().all(is_marked) && current.is_none_or(is_marked);
-        content.personal.retain(|registry| !same_registry(registry, server));
-        let is_changed = content.logins.remove(server) || (is_own && is_in_history);
+        let is_own = versions().all(is_created_by_login) && current.is_none_or(is_created_by_login);
+        let is_changed = content.remove(server) || (is_own && is_in_history);
         is_changed.then_some(if is_own { Earlier::Purge } else { Earlier::Keep })
     });
 

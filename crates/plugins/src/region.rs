@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use pi_client::{CallOptions, Client, Error, Hidden, reason, secrets};
 use pi_runtime::time::now_ms;
 use pi_types::SecretName;
-use pi_types::docker_config::ImageName;
+use pi_types::docker_config::{ImageName, is_account_token};
 
 use crate::Fault;
 
@@ -90,11 +90,25 @@ impl Region {
         };
         match own {
             Some(own) if !own.is_expired() => Ok(own),
-            expired => match self.search(image, &self.secrets).await.map_err(Fault::from) {
+            expired => match self.shared_login(image).await {
                 Err(none @ Fault::NoCredential(_)) => expired.ok_or(none),
                 outcome => outcome,
             },
         }
+    }
+
+    /// The login that the user gets without one of their own.
+    pub(crate) async fn shared_login(&self, image: &ImageName) -> Result<ImageLogin, Fault> {
+        let found = self.search(image, &self.secrets).await?;
+
+        // Nodes of 0.6.0 and earlier take an account's token for a login.
+        if is_account_token(&found.entry) {
+            return Err(Fault::NoCredential(format!(
+                "secret {} has a token of a Docker account, which is not a login for {image}",
+                found.secret
+            )));
+        }
+        Ok(found)
     }
 
     async fn own_login(&self, image: &ImageName, secret: &SecretName) -> Result<Option<ImageLogin>, Error> {
@@ -106,6 +120,7 @@ impl Region {
             reason::PAYLOAD_UNREADABLE,
         ];
         match self.search(image, std::slice::from_ref(secret)).await {
+            Ok(found) if is_account_token(&found.entry) => Ok(None),
             Ok(found) => Ok(Some(ImageLogin {
                 reason: "`docker login` stores its logins in this secret".to_owned(),
                 ..found

@@ -149,3 +149,57 @@ async fn a_logout_reads_the_login_secret_once() {
     alice.ok(&["docker-credential-pi", "erase"], "r.example.com").await;
     assert_eq!(reads(), 1, "{}", trail(&cluster));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_that_equals_the_teams_follows_its_rotation() {
+    const SERVER: &str = "r.example.com";
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("equal-login");
+    let admin = Pi::of(&cluster, &tenant).await.unwrap();
+    let client = cluster.client(&tenant, US).await.unwrap();
+    store(&client, "team", payload(&[(SERVER, "first")])).await;
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+
+    alice.login(SERVER, USER, "first").await;
+    admin.ends(&["secret", "get", "logins", "-r", US], 1).await;
+
+    // The team's login also replaces one of her own.
+    alice.login(SERVER, "alice", "first").await;
+    assert_eq!(alice.get(SERVER).await, ["alice", "first"]);
+    alice.login(SERVER, USER, "first").await;
+    admin
+        .ok(&["secret", "update", "team", "--docker-server", SERVER, "--docker-password=second", "-r", US])
+        .await;
+    assert_eq!(alice.get(SERVER).await, [USER, "second"]);
+
+    // Pods may name a secret that `docker login` did not create, so it keeps its entry.
+    store(&client, "pods", payload(&[(SERVER, "first")])).await;
+    alice.env.push(("PI_LOGIN_SECRET", "pods".to_owned()));
+    alice.login(SERVER, USER, "second").await;
+    alice.env.push(("PI_PULL_SECRETS", "pods".to_owned()));
+    assert_eq!(alice.get(SERVER).await, [USER, "second"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_removes_them() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("account-tokens");
+    let admin = Pi::of(&cluster, &tenant).await.unwrap();
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    let hub = pi_types::DEFAULT_SERVER;
+    let refresh = format!("{hub}refresh-token");
+
+    alice.login(&refresh, "alice", "token").await;
+    admin.ends(&["secret", "get", "logins", "-r", US], 1).await;
+
+    // A helper of 0.6.0 stored the token beside the login.
+    let stored = payload(&[(hub, "own"), (&refresh, "token")]);
+    store(&cluster.client(&tenant, US).await.unwrap(), "logins", stored).await;
+    assert_eq!(alice.ask_provider(&[], "docker.io/refresh-token/x").await.password(), Some("own"));
+    assert_eq!(alice.run(&["docker-credential-pi", "get"], &refresh).await.out, NOT_FOUND);
+
+    alice.ok(&["docker-credential-pi", "erase"], hub).await;
+    admin.ends(&["secret", "get", "logins", "-r", US], 1).await;
+}
