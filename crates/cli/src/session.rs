@@ -145,9 +145,21 @@ impl Session {
         self.targets.regions.iter().map(|name| self.region(name))
     }
 
-    /// The cluster's name, its regions and the gateway's version.
+    /// The cluster's regions. Shortens the wait for those that are down and are not targets.
+    pub(crate) async fn all_regions(&mut self) -> Result<Vec<RegionName>> {
+        let cluster = self.describe_cluster().await?;
+        let names = region_names(&cluster)?;
+        for (name, region) in names.iter().zip(cluster.regions) {
+            if !region.available && !self.targets.regions.contains(name) && !self.settings.has_timeout() {
+                self.down.push(region.name);
+            }
+        }
+        Ok(names)
+    }
+
+    /// The cluster's name, its regions and the gateway's version. The timeout includes any DNS
+    /// lookup that the session has not waited for.
     pub(crate) async fn describe_cluster(&self) -> Result<ListRegionsResponse, Error> {
-        self.client.wait_for_lookups(&self.settings).await;
         let deadline = Some(self.settings.read_timeout());
         self.client.describe_cluster(CallOptions { deadline, ..CallOptions::default() }).await
     }

@@ -44,7 +44,7 @@ pub(crate) enum Wait {
 pub(crate) struct Regions(Vec<Region>);
 
 impl Regions {
-    /// Builds the clients. Their deadline starts after the DNS lookups.
+    /// Builds the clients. A full wait starts after the DNS lookups, and a brief one includes them.
     pub(crate) async fn of(settings: &Settings, wait: Wait) -> Result<Self, Fault> {
         let names = names(settings)?;
         let time = match wait {
@@ -53,7 +53,9 @@ impl Regions {
         };
 
         let anonymous = settings.client()?.connect_lazy()?;
-        anonymous.wait_for_lookups(settings).await;
+        if wait == Wait::Full {
+            anonymous.wait_for_lookups(settings).await;
+        }
 
         let deadline = Instant::now() + time;
         let cluster = anonymous.discover_name(settings, time).await?;

@@ -145,6 +145,15 @@ async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
         assert!(refused.contains(&format!("the DNS lookup of {} failed", name(GATEWAY))), "{refused}");
         assert!(refused.contains("Check this machine's name servers"), "{refused}");
 
+        // After that failure the helper waits briefly, and ends before the resolver gives up.
+        fs::write(&dns.resolv_conf, format!("nameserver {SILENT}\noptions timeout:25 attempts:1\n")).unwrap();
+        let (helper, version) = tokio::join!(get_login(&tenant), tenant.run(&["version"]));
+        for error in [helper.err, version.unwrap().err] {
+            assert!(error.contains(&name(GATEWAY)), "{error}");
+            assert!(!error.contains(&format!("the DNS lookup of {} failed", name(GATEWAY))), "{error}");
+        }
+        dns.configure(&[STOPPED]);
+
         // From here on, only the gateway's name is known.
         let hosts = cluster.path("etc-hosts");
         fs::write(&hosts, format!("{} {}\n", cluster.host(GATEWAY), name(GATEWAY))).unwrap();
