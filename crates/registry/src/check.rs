@@ -2,8 +2,9 @@
 
 use pi_types::docker_config::Entry;
 use reqwest::Method;
+use reqwest::header::HeaderMap;
 
-use crate::{Connections, MANIFESTS, Refused, Session};
+use crate::{Connections, MANIFESTS, Peer, Refused, Session};
 
 /// The image that the login must be able to pull.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +50,13 @@ pub async fn check(
         Err(Refused::Status(404)) => Ok(Checked::NotNeeded),
         checked => checked,
     }
+}
+
+/// Whether `registry` serves its API in plain HTTP, which `connections` must allow. Sends no login.
+pub async fn uses_plain_http(connections: &Connections, registry: &str) -> bool {
+    let Ok(session) = Session::new(connections, registry, None, None) else { return false };
+    let root = session.send(Peer::Registry, Method::GET, session.base.clone(), HeaderMap::new()).await;
+    root.is_ok_and(|root| root.url().scheme() == "http" && matches!(root.status().as_u16(), 200 | 401))
 }
 
 /// Requests `wanted`, or else the root of the API, in a new session.

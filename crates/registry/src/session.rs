@@ -10,7 +10,7 @@ mod explain;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pi_runtime::proxy::Protocol;
-use pi_types::docker_config::Entry;
+use pi_types::docker_config::{Entry, HUB};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Method, Request, Response, StatusCode, Url};
 use tokio::sync::Mutex;
@@ -57,7 +57,7 @@ impl<'a> Session<'a> {
         repository: Option<&'a str>,
         credential: Option<&'a Entry>,
     ) -> Result<Self, Refused> {
-        let host = if registry == "docker.io" { HUB_API } else { registry };
+        let host = if registry == HUB { HUB_API } else { registry };
         let scheme = if connections.is_insecure(registry) { "http" } else { "https" };
         let base = Url::parse(&format!("{scheme}://{host}/v2/"))
             .map_err(|_| Refused::Failed(format!("invalid registry name {registry}")))?;

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use pi_client::secrets::Secret;
 use pi_client::settings::{Regions, Side};
-use pi_types::docker_config::{ImageName, same_registry};
+use pi_types::docker_config::{HUB, ImageName, is_docker_hub, same_registry};
 use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
 use serde_json::{Map, Value, json};
 
@@ -268,6 +268,11 @@ impl Inputs {
                 Err(_) => _ = patterns.insert(host_of(registry).to_owned()),
             }
         }
+
+        // A login for any name of Docker Hub also serves images such as `team/app`.
+        if hosts.iter().any(|host| is_docker_hub(host)) {
+            hosts.insert(HUB.to_owned());
+        }
         (hosts, patterns)
     }
 }
@@ -280,10 +285,15 @@ fn host_of(registry: &str) -> &str {
 
 /// The server name that Docker passes to a credential helper for this registry.
 fn docker_server_name(registry: &str) -> &str {
-    match host_of(registry) {
-        "docker.io" | "index.docker.io" => DEFAULT_SERVER,
+    match image_host(host_of(registry)) {
+        HUB => DEFAULT_SERVER,
         host => host,
     }
+}
+
+/// A registry's host as Docker and Podman write it in the names of images.
+fn image_host(host: &str) -> &str {
+    if ImageName::from_server(host).is_ok_and(|name| name.is_on_hub()) { HUB } else { host }
 }
 
 /// The entries of `credHelpers` that send the registries of [`Inputs`] to Pi.
@@ -493,6 +503,16 @@ mod tests {
         let configuration = per_registry(&inputs(), Puller::Podman).unwrap();
         let expected = json!({"credHelpers": {"docker.io": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
+    }
+
+    #[test]
+    fn every_name_of_docker_hub_also_configures_its_usual_one() {
+        for alias in ["registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com", "docker.io:443"] {
+            let inputs = Inputs { registries: vec![format!("https://{alias}/v2/")], ..inputs() };
+            assert_eq!(Entries::of(&inputs, Puller::Docker).keys, [DEFAULT_SERVER, alias]);
+            assert_eq!(Entries::of(&inputs, Puller::Podman).keys, [HUB, alias]);
+            assert_eq!(provider_config(&inputs, [])["providers"][0]["matchImages"], json!([HUB, alias]));
+        }
     }
 
     #[test]

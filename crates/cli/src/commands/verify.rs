@@ -357,7 +357,7 @@ fn registry_of(login: &Entry, image_option: &str) -> Result<String, Refused> {
     let host = address.as_deref().and_then(|address| address.split('/').next()).unwrap_or_default();
     match host {
         "" => Err(Refused::Failed("the registry address is invalid".to_owned())),
-        "index.docker.io" => Ok("docker.io".to_owned()),
+        hub if docker_config::is_docker_hub(hub) => Ok(docker_config::HUB.to_owned()),
         pattern if pattern.contains(['*', '?']) => Err(Refused::Failed(format!(
             "a wildcard registry such as *.example.com cannot be tested directly. Specify an \
              image with {image_option}"

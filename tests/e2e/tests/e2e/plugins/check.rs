@@ -4,6 +4,7 @@ use std::os::unix::fs::symlink;
 
 use base64::engine::general_purpose::STANDARD;
 use pi_e2e::tokens::{Job, cluster_with};
+use pi_test_support::http;
 
 use super::*;
 
@@ -129,7 +130,12 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
     );
 
     // Docker knows Docker Hub by one key only. Its daemon is the stand-in, so nothing goes there.
-    for (key, code) in [("docker.io", 1), ("index.docker.io", 1), ("https://index.docker.io/v1/", 0)] {
+    for (key, code) in [
+        ("docker.io", 1),
+        ("index.docker.io", 1),
+        ("registry-1.docker.io", 1),
+        ("https://index.docker.io/v1/", 0),
+    ] {
         machine.write(DOCKER, &NAMED.replace("HOST", key));
         let pulled = machine.run(&["docker", "pull", "team/app"], "").await;
         let checked = machine.run(&["pi", "integrate", "docker", "--check"], "").await;
@@ -239,4 +245,29 @@ async fn the_check_of_a_setup_for_pods_needs_no_token() {
     let with_key = printed.replace(file, machine.at("credential.yaml").to_str().unwrap());
     check(&with_key.replace(&pods.audience, "sts.example.com"), &["r.example.com"], 0, "from secret regcred")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_passes_for_a_plain_http_registry_and_sends_it_no_login() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("plain-http");
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("plain.test", "pw")])).await;
+    let mut machine = Machine::with(&cluster, &tenant, "pull").await;
+    machine.write(DOCKER, &NAMED.replace("HOST", "plain.test"));
+
+    for (status, code) in [(401, 0), (404, 1)] {
+        // The server is reached as a proxy, so that the registry's name is not on loopback.
+        let answer =
+            move |_: &str, _: &http::Request| http::Answer::status(status).with("www-authenticate", "Basic");
+        let server = http::Server::start(answer).await;
+        machine
+            .env
+            .extend(["HTTP_PROXY", "HTTPS_PROXY"].map(|name| (name, format!("http://{}", server.address))));
+
+        let checked = machine.run(&["pi", "integrate", "docker", "--check", "plain.test/app:v1"], "").await;
+
+        assert_eq!(checked.code, code, "{checked:#?}");
+        assert_eq!(checked.out.contains("the login was not tested"), code == 0, "{checked:#?}");
+        assert!(server.requests().iter().all(|request| request.header("authorization").is_empty()));
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use pi_client::causes::left_out_registry;
+use pi_types::docker_config::{HUB, is_docker_hub};
 
 use super::super::HELPER;
 use super::docker::Docker;
@@ -76,6 +77,11 @@ async fn configured_targets(program: &Program, helper: &Path, checks: &mut Vec<C
             // configuration names.
             Err(_) => {}
         }
+    }
+
+    // A key with another name of Docker Hub does not cover images such as `team/app`.
+    if registries.iter().any(|registry| is_docker_hub(registry)) {
+        registries.push(HUB.to_owned());
     }
 
     // Several spellings of one host get a single row.

@@ -90,6 +90,12 @@ impl Login {
             if !matches!(plain, Err(Refused::Failed(_) | Refused::Status(400))) {
                 outcome = plain;
             }
+        } else if matches!(outcome, Err(Refused::Failed(_))) && uses_plain_http(&target.host, cx).await {
+            return Ok(
+                "the login was not tested, because the registry uses plain HTTP. Pulls work only if the \
+                       container runtime treats the registry as insecure"
+                    .to_owned(),
+            );
         }
 
         // Without a tag or digest, the argument may be a path that is no repository itself.
@@ -129,20 +135,7 @@ impl Login {
         insecure: Vec<String>,
         cx: &Context,
     ) -> Result<Checked, Refused> {
-        let connections = Connections::new(Settings {
-            agent: "pi",
-            connect_timeout: REGISTRY_TIMEOUT,
-            ca: authorities(&target.host, cx),
-            insecure,
-            // The pulling programs send the login to any token server that the registry names.
-            token_servers: TokenServers::Any,
-            options: Options {
-                insecure: "your container runtime's list of insecure registries",
-                ca: "your container runtime's certs.d directory",
-            },
-        });
-
-        let connections = connections.map_err(|error| Refused::Failed(error.to_string()))?;
+        let connections = connections(&target.host, insecure, cx)?;
 
         // `pi_registry` takes its logins from a payload, so wrap this one in a payload.
         let payload = docker_config::write(&docker_config::Login {
@@ -174,6 +167,30 @@ impl Login {
              -n {namespace} -r {region}`"
         )
     }
+}
+
+/// Whether the registry answers in plain HTTP, to which a container runtime may fall back.
+async fn uses_plain_http(registry: &str, cx: &Context) -> bool {
+    let Ok(connections) = connections(registry, vec![registry.to_owned()], cx) else { return false };
+    let answered = pi_registry::uses_plain_http(&connections, registry);
+    pi_net::dns::timeout(REGISTRY_TIMEOUT, answered).await.unwrap_or(false)
+}
+
+fn connections(registry: &str, insecure: Vec<String>, cx: &Context) -> Result<Connections, Refused> {
+    let connections = Connections::new(Settings {
+        agent: "pi",
+        connect_timeout: REGISTRY_TIMEOUT,
+        ca: authorities(registry, cx),
+        insecure,
+        // The pulling programs send the login to any token server that the registry names.
+        token_servers: TokenServers::Any,
+        options: Options {
+            insecure: "your container runtime's list of insecure registries",
+            ca: "your container runtime's certs.d directory",
+        },
+    });
+
+    connections.map_err(|error| Refused::Failed(error.to_string()))
 }
 
 /// The certificates that Docker, Podman or containerd trust for this registry alone.

@@ -207,6 +207,7 @@ impl AuthFile {
     }
 }
 
+/// Whether Podman takes a key of its auth files for Docker Hub. It knows fewer names than Pi does.
 fn is_hub(host: &str) -> bool {
     matches!(host, "docker.io" | "index.docker.io" | "registry-1.docker.io")
 }

@@ -1,12 +1,9 @@
 //! A registry or an image to check, in the spelling that the pulling programs use.
 
 use pi_registry::reference;
-use pi_types::docker_config::ImageName;
+use pi_types::docker_config::{HUB, ImageName};
 
-use super::super::host_of;
-
-/// Docker Hub's host in the names of images.
-const HUB: &str = "docker.io";
+use super::super::{host_of, image_host};
 
 /// What one row of the check is about.
 #[derive(Clone, Debug)]
@@ -35,7 +32,7 @@ impl PullSource {
 
         Some(Self {
             text: text.to_owned(),
-            host: spelled_host(parsed.registry()),
+            host: image_host(parsed.registry()).to_owned(),
             path: parsed.repository().to_owned(),
             repository: Some(parsed.repository().to_owned()),
             version: reference::named_version(text),
@@ -50,7 +47,7 @@ impl PullSource {
         let path = path.trim_matches('/');
         Some(Self {
             text: address.to_owned(),
-            host: spelled_host(host),
+            host: image_host(host).to_owned(),
             path: if matches!(path, "v1" | "v2") { "" } else { path }.to_owned(),
             repository: None,
             version: None,
@@ -86,10 +83,6 @@ impl PullSource {
             None => self.name(),
         }
     }
-}
-
-fn spelled_host(host: &str) -> String {
-    if host == "index.docker.io" { HUB } else { host }.to_owned()
 }
 
 #[cfg(test)]
