@@ -192,6 +192,37 @@ tests:
             exp_annotations:
               summary: "3 secrets in us have a registry login that expires soon"
               action: "tenants can find the secrets with `pi secret list -A -r us`, and renew them with `pi secret update`"
+  # A credential, an issuer's cached keys and a certificate expire in minute 20. Each has an alert
+  # afterwards. The credential is disabled in minute 26.
+  - interval: 1m
+    input_series:
+      - { series: 'pi_region_api_credentials_expired{region="us",node="1"}', values: "0x19 1x5 0x4" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="ISSUER_UNREACHABLE"}', values: "1x19 0x10" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="ISSUER_KEYS_MISSING"}', values: "0x19 1x10" }
+      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw"}', values: "1200x30" }
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: PiApiCredentialsExpired
+      - eval_time: 20m
+        alertname: PiApiCredentialsExpired
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "ticket" }
+            exp_annotations:
+              summary: "1 API credentials in us have expired: requests with them fail"
+              action: "find the credentials with `pi credential list -r us`, replace them, and disable the old ones"
+      - eval_time: 26m
+        alertname: PiApiCredentialsExpired
+      - eval_time: 21m
+        alertname: PiRegionAlarm
+        exp_alerts:
+          - exp_labels: { region: "us", alarm: "ISSUER_UNREACHABLE", severity: "ticket" }
+            exp_annotations:
+              summary: "us has the alarm ISSUER_UNREACHABLE"
+              action: "pi cluster status -r us"
+    promql_expr_test:
+      - eval_time: 25m
+        expr: count(ALERTS{alertname=~"PiCertificateEnds.*",alertstate="firing"})
+        exp_samples: [{ labels: "{}", value: 2 }]
   # A token expires in minute 8, and is renewed in minute 69.
   - interval: 1m
     input_series:

@@ -52,6 +52,8 @@ groups:
           action: "find the two nodes with `pi cluster status -r {{ $labels.region }}`, copy their data directories, and report a bug"
       - alert: PiRegionAlarm
         # Every alarm without an alert of its own, including those of later versions.
+        # ISSUER_KEYS_MISSING replaces ISSUER_UNREACHABLE when the cached keys expire. It counts as
+        # both, so that the alert does not resolve at that moment.
         expr: >-
           max by (region, alarm) (pi_region_alarms{
           alarm!~"NO_QUORUM|NO_LEADER|NODE_SILENT|DATA_LOST|NODE_BEHIND|CHANGES_REFUSED|DRAINED",
@@ -59,6 +61,8 @@ groups:
           alarm!~"CLOCKS_DIFFER|BACKUP_FAILS|CERTIFICATE_ENDS|CERTIFICATE_UNREADABLE|SEEDS_OUTDATED",
           alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN"
           }) > 0
+          or max by (region, alarm) (label_replace(pi_region_alarms{alarm="ISSUER_KEYS_MISSING"},
+          "alarm", "ISSUER_UNREACHABLE", "", "")) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -286,6 +290,15 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} API credentials in {{ $labels.region }} expire soon"
+          action: "find the credentials with `pi credential list -r {{ $labels.region }}`, replace them, and disable the old ones"
+      - alert: PiApiCredentialsExpired
+        # It has no `for`, so that it fires when PiApiCredentialsExpire resolves.
+        expr: >-
+          max by (region) (pi_region_api_credentials_expired
+          unless on (region, node) pi_region_member == 0) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} API credentials in {{ $labels.region }} have expired: requests with them fail"
           action: "find the credentials with `pi credential list -r {{ $labels.region }}`, replace them, and disable the old ones"
       - alert: PiSecretsExpired
         # It has no `for`, so that it fires when PiSecretsExpire resolves. It is a separate alert,
