@@ -113,7 +113,7 @@ mod promised_times {
         shortest_ms
     }
 
-    /// `docs/operating/restarting.md` promises 60 ms, unless the machine is busy.
+    /// `docs/operating/restarting.md` promises less than 0.1 s. A real machine needs the margin.
     #[test]
     fn writes_wait_at_most_60_ms_for_a_killed_leader() {
         check("killed-leader", 3, ..=60);
@@ -126,7 +126,7 @@ mod promised_times {
         assert!(shortest_ms <= 600, "{shortest_ms} ms");
     }
 
-    /// `docs/operating/restarting.md` promises 30 to 80 ms when leadership is handed over.
+    /// `docs/operating/restarting.md` promises less than 0.1 s when the leader is restarted.
     #[test]
     fn writes_wait_at_most_80_ms_during_a_rolling_restart() {
         check("rolling-restart", 5, ..=80);

@@ -101,6 +101,8 @@ impl Duty for Eraser {
 
 /// Runs a pass if one is due.
 async fn step(core: &Core, last: &mut Option<Pass>) -> Result<()> {
+    // If no majority of the clocks agrees, this is the earliest one's time. A clock that runs ahead
+    // must not erase payloads early.
     let time_ms = core.clock().cautious_ms();
     let history_cleared = Header::read(&*core.replica().read_stale())?.history_cleared;
     let is_recent = |pass: &Pass| {

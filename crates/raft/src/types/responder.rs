@@ -17,6 +17,8 @@ pub(crate) type Permits = [OwnedSemaphorePermit; 2];
 pub struct Responder<T> {
     sender: oneshot::Sender<T>,
     permits: Permits,
+    /// Keeps the decoded command alive. The log entry has only a weak reference to it, through
+    /// which the proposer applies the entry without decoding it again.
     _decoded: Arc<Decoded>,
     /// If the request is traced: its context and the open child span, "replicate" and then "apply".
     trace: Option<(Context, BoxedSpan)>,

@@ -13,8 +13,9 @@
 //! - The log time moves back when fast clocks are corrected: client and proposer agree on a time
 //!   more than [`REQUEST_AHEAD_MS_MAX`] earlier, and no request from that time was evicted.
 //! - Commands that are safe to repeat ([`request::target`]) are not remembered or checked, and do
-//!   not move the log time. A node's own command is one: its two times come from one clock, so
-//!   their agreement proves nothing.
+//!   not move the log time. That includes the commands that a node proposes by itself. Their
+//!   request id and their proposer time come from the same clock, so they would pass the check
+//!   even if that clock were wrong.
 //!
 //! Until the log format (feature level) is [`CLOCKS_MAY_GO_BACK`], every command's time is checked,
 //! the log time never moves back, and requests before the window count as evicted.
@@ -26,6 +27,27 @@
 //! all tenants, so idle tenants are cleaned up too. A full table refuses nothing while expired
 //! requests, or those dated by clocks that ran ahead, await eviction: they may be what fills it,
 //! and the total shrinks with each entry.
+//!
+//! # Example
+//!
+//! At 12:00 a client creates a secret, with a request id dated 12:00. The leader's clock agrees, so
+//! the window is 11:50 to 12:01. The request runs, its answer is stored, and the log time becomes
+//! 12:00. The answer is lost in the network, and the client retries with the same id at 12:03. It
+//! gets the stored answer, and not "already exists".
+//!
+//! Another request at 12:11 moves the log time on, and evicts that answer. A further retry is then
+//! refused with [`Reject::RequestTooOld`]: the region cannot tell whether the request ran, and
+//! running it again could bring back a secret that was deleted in the meantime.
+//!
+//! At 12:20 the leader's clock jumps to 15:20, so its commands have the window 15:10 to 15:21. A
+//! request dated 12:20 is outside it. No request of that time was evicted, so this one never ran,
+//! and is refused with [`Reject::RequestLate`]. The log time stays at 12:11, and a leader with a
+//! correct clock accepts the retry.
+//!
+//! If a client's clock shows 15:20 too, its request runs, and the log time becomes 15:20. Both
+//! clocks are corrected at 12:30. A request dated 12:30 is far before the window, but its proposer
+//! agrees with it, and no request from 12:30 was evicted. So it runs, and the log time moves back
+//! to 12:30. Without that rule, the region would refuse such writes until 15:10.
 
 use pi_types::credential::AccessKeyId;
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};

@@ -1,5 +1,5 @@
 //! Runs every script in `tests/scripts`: one behaviour each, named as a sentence. The language is
-//! in `support/script.rs`; `UPDATE_GOLDENFILES=1` rewrites the answers.
+//! in `scripts/script.rs`; `UPDATE_GOLDENFILES=1` rewrites the answers.
 
 mod script;
 

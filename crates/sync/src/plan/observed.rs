@@ -13,7 +13,8 @@ use super::{
 
 /// The field manager that Kubernetes recorded for release 0.2.0, which sent no name.
 const MANAGER_OF_0_2: &str = "unknown";
-/// The *marks*: the labels and annotations by which a sync recognizes its copies.
+/// The *marks*: the labels and annotations by which a sync recognizes its copies. They name the
+/// original in Pi, its Raft group, and where in Kubernetes the sync wrote the copy ([`PLACE`]).
 const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE];
 
 /// A Secret in Kubernetes, with only a digest of its payload.

@@ -4,6 +4,22 @@
 //!
 //! **Invariant:** without `--adopt`, a payload is deleted or overwritten only if the region that
 //! answers has or had its secret. Any other copy may be the last place that has the password.
+//!
+//! # Example
+//!
+//! Region `eu` runs as the Raft group A, and has the secrets `app` and `ci`. The sync copies both,
+//! and marks each copy with its original's uid and with `eu:A`. A user then deletes `ci` in Pi. The
+//! group that answers is the one that had `ci`, so the deletion is certain: [`Step::Delete`].
+//!
+//! The operator takes a backup. Afterwards a user creates `web`, which is copied too. Then the
+//! region is lost, and is restored from the backup as group B. B has `app` under the same uid, so
+//! that copy is updated, and marked with `eu:B` and one restore. B lacks `web`, just as A lacked
+//! `ci`. But that copy is marked `eu:A`, so B may never have had the secret, and the copy may hold
+//! the only password: [`Step::Leave`], with the command that stores it in Pi again.
+//!
+//! Later the old nodes of A start again, and the sync reaches them. They have `app`, perhaps with a
+//! password that was replaced in B. They report no restore while the copy records one, so they are
+//! outdated: [`Step::Refuse`].
 
 use super::{Facts, GROUP, Observed, Original, Ownership, Plan, RESTORES};
 
@@ -53,9 +69,15 @@ impl Plan<'_> {
     /// its namespace, and notes the result in `facts`.
     ///
     /// Releases up to 0.3.0 recorded no group, and kept all their copies equal to one region. If a
-    /// group has the secret of one such copy, the others are from that group too. For release 0.2.0
-    /// this also proves the tenant. The result is remembered, because rewriting that copy adds a
-    /// group to it, after which it proves nothing about the others.
+    /// group has the secret of one such copy, the others are from that group too. For example, the
+    /// copies `app` and `ci` record no group, and the region lists only the uid of `app`. Then it
+    /// also had `ci`, whose copy may be deleted.
+    ///
+    /// Copies of release 0.2.0 do not record their tenant either. The region lists only the secrets
+    /// of the sync's tenant, so the same match shows that they belong to that tenant.
+    ///
+    /// The result is remembered, because rewriting `app` adds a group to it, after which it proves
+    /// nothing about `ci`.
     pub(crate) fn infer_group<'f>(
         &self,
         observed: &Observed,
