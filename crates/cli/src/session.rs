@@ -77,7 +77,7 @@ impl Session {
         let mut session = Session::anonymous(config::complete_settings(side, cx)?, cx)?;
 
         let several = !matches!(session.settings.regions()?, Regions::One(_));
-        fanout::wait_for(cx, "DNS", session.client.wait_for_lookups(&session.settings)).await;
+        session.wait_for_dns().await;
         let discovery = session.client.discover(&session.settings, session.settings.read_timeout());
         let cluster = fanout::wait_for(cx, "the gateway", discovery).await?.unwrap_or_default();
         let regions = region_names(&cluster)?;
@@ -94,6 +94,11 @@ impl Session {
         session.targets = Targets::resolve(&session.settings, regions)?;
         session.log_in().await?;
         Ok(session)
+    }
+
+    /// Waits for the first lookups, so that a name server that is down uses up no request's time.
+    pub(crate) async fn wait_for_dns(&self) {
+        fanout::wait_for(&self.cx, "DNS", self.client.wait_for_lookups(&self.settings)).await;
     }
 
     /// Runs the user's login command, if there is one, before a request's deadline starts.

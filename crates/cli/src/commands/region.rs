@@ -29,7 +29,7 @@ pub(crate) enum RegionCommand {
 /// Prints the regions of the cluster. Needs no credential, because new users start here.
 pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
     let session = Session::anonymous(config::settings(Side::Tenant, cx)?, cx)?;
-    session.client.wait_for_lookups(&session.settings).await;
+    session.wait_for_dns().await;
     let cluster = session.describe_cluster().await?;
     let names = region_names(&cluster)?;
     let values = cluster.regions.iter().map(|it| json!({"name": it.name, "available": it.available}));
