@@ -82,13 +82,12 @@ pub(crate) async fn store(
     login: &Login,
 ) -> Result<(), Fault> {
     let is_personal = is_served_by_another(region, secret, registry).await?;
-    let original = secret_with(region, secret, registry, login).await?;
+    // If the namespace gets the registry's login from this secret, its entry must stay.
+    let original = if is_personal { secret_with(region, secret, registry, login).await? } else { None };
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
     let changed = change(region, secret, |current, content| {
-        // If the namespace gets the registry's login from this secret, its entry must stay.
-        if is_personal
-            && let Some(original) = &original
+        if let Some(original) = &original
             && content.can_defer(current, registry, &login.server)
         {
             warn(format_args!(
