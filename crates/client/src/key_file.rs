@@ -22,11 +22,9 @@ use crate::hidden::Hidden;
 use crate::model::keyless::{Keyless, LoginCommand};
 use crate::model::syntax_error;
 use crate::model::unknown::{self, Known, Section, UnknownFields, WithUnknown};
-use crate::private_file::{PrivateFile, plain};
+use crate::private_file::{FILE_BYTES_MAX, PrivateFile, plain};
 use crate::tokens::Issued;
 
-/// Larger than any valid credential file.
-const KEY_FILE_BYTES_MAX: u64 = 16 * 1024;
 const KIND: &str = "Credential";
 const OTHER_KIND: &str = "not a credential file from `pi credential create`. Expected `kind: Credential` and \
                           the fields `access-key`, `secret-key` and `principal`. One of the fields \
@@ -298,7 +296,7 @@ impl KeyFile {
         Credential::Signer { signer: Arc::new(Signer::new(self.access_key, &self.secret_key)), cluster }
     }
 
-    /// Serializes the file, including the secret key.
+    /// Serializes the file, including the secret key. Fails if it would be too large to read.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, KeyFileError> {
         let (access_key, secret_key) = self.keys();
         let mut fields = Fields {
@@ -329,7 +327,16 @@ impl KeyFile {
         }
         let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
         let text = serde_saphyr::to_string_with_options(&fields, options);
-        text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)
+        let text = text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)?;
+
+        if text.len() as u64 > FILE_BYTES_MAX {
+            return Err(KeyFileError(format!(
+                "the credential file would have {} bytes, and the limit is {FILE_BYTES_MAX}. Use a CA file with \
+                 only the gateway's CA",
+                text.len()
+            )));
+        }
+        Ok(text)
     }
 
     /// Creates the file with mode 0600. Fails if it exists.
@@ -357,7 +364,7 @@ impl KeyFile {
 
     /// Reads a credential file and checks its mode.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
-        let file = PrivateFile::read(path, KEY_FILE_BYTES_MAX, "file")
+        let file = PrivateFile::read(path, "file")
             .map_err(KeyFileError)?
             .ok_or_else(|| KeyFileError::io("reading", path, &io::Error::from_raw_os_error(2)))?;
         let parsed = file.parse(Self::parse).map_err(KeyFileError)?;
@@ -389,10 +396,8 @@ impl KeyFile {
         let secret_key = fields.secret_key()?;
         let restrictions = fields.restrictions()?;
         let keyless = fields.keyless()?;
-        let principal = fields
-            .principal
-            .parse()
-            .map_err(|_| "principal: must be 1 to 128 printable characters without spaces")?;
+        let principal =
+            fields.principal.parse().map_err(|_| "principal: must be a lower-case RFC 1123 label")?;
         let grant = match (fields.tenant, fields.roles, fields.kubelet, fields.region, fields.operator) {
             (Some(tenant), Some(roles), None, None, false) => {
                 let tenant = tenant.parse().map_err(|_| "tenant: must be a lower-case RFC 1123 label")?;
@@ -463,6 +468,22 @@ mod tests {
             assert_eq!((read.access_key, read.public_key()), (made.access_key, made.public_key()));
             assert_eq!((read.principal, read.grant), (made.principal.clone(), grant));
             assert_eq!(read.connection, made.connection);
+        }
+    }
+
+    #[test]
+    fn a_file_with_a_ca_bundle_is_readable_or_is_not_written() {
+        let dir = tempfile::tempdir().unwrap();
+        for (bytes, is_written) in [(250_000, true), (1024 * 1024, false)] {
+            let mut made = KeyFile::generate("alice".parse().unwrap(), Grant::Operator).unwrap();
+            let certificate_authority_data = Some("x".repeat(bytes));
+            made.connection = Some(Connection { certificate_authority_data, ..Connection::default() });
+
+            let path = dir.path().join(bytes.to_string());
+            assert_eq!(
+                [made.write(&path).is_ok(), path.exists(), KeyFile::read(&path).is_ok()],
+                [is_written; 3]
+            );
         }
     }
 

@@ -18,9 +18,6 @@ use crate::model::unknown::{UnknownFields, WithUnknown};
 use crate::options::Unusable;
 use crate::private_file::PrivateFile;
 
-/// Far larger than any hand-written configuration.
-const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
-
 /// Reads the file at `path`. A missing one counts as empty. If parsing or `check` fails, `explain`
 /// gets the file's content, and may return a better message.
 pub(crate) fn file(
@@ -28,7 +25,7 @@ pub(crate) fn file(
     check: fn(&Model) -> Result<(), String>,
     explain: impl Fn(&str) -> Option<String>,
 ) -> Result<Model, Unusable> {
-    let file = PrivateFile::read(path, CONFIG_BYTES_MAX, "configuration").map_err(Unusable::Configured)?;
+    let file = PrivateFile::read(path, "configuration").map_err(Unusable::Configured)?;
     let Some(file) = file else { return Ok(Model { allows_commands: true, ..Model::default() }) };
 
     let checked = |content: &str| text(content).and_then(|model| check(&model).map(|()| model));

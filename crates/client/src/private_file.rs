@@ -9,6 +9,8 @@ use pi_runtime::files;
 use pi_types::terminal::{set_off, shell_word};
 use zeroize::Zeroizing;
 
+/// The limit of both kinds of file. It leaves space for a system's CA bundle, of about 220 kB.
+pub(crate) const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Texts that show a secret key in an unparsable file: the field's name, and its value's prefix.
 const SIGNS_OF_A_KEY: [&str; 2] = ["secret-key", "pisk_"];
 
@@ -26,7 +28,7 @@ pub(crate) struct PrivateFile<'a> {
 
 impl<'a> PrivateFile<'a> {
     /// Reads the text, or returns `None` if the file does not exist.
-    pub(crate) fn read(path: &'a Path, bytes_max: u64, what: &'static str) -> Result<Option<Self>, String> {
+    pub(crate) fn read(path: &'a Path, what: &'static str) -> Result<Option<Self>, String> {
         let shown = path.display();
         let failed = |cause| format!("error reading {shown}: {}", plain(&cause));
         let file = match std::fs::File::open(path) {
@@ -36,7 +38,7 @@ impl<'a> PrivateFile<'a> {
 
         let metadata = file.metadata().map_err(failed)?;
         let is_mounted_secret = files::is_mounted_secret(&file);
-        let bytes = files::read_bounded(file, bytes_max).map_err(failed)?;
+        let bytes = files::read_bounded(file, FILE_BYTES_MAX).map_err(failed)?;
 
         let text = pi_types::text::read(&bytes).map_err(|why| format!("{shown}: {why}"))?;
         let mode = metadata.permissions().mode() & 0o777;
