@@ -2,19 +2,19 @@
 //! Its format and the rules for merging are in `pi_client`, because the plugins share them.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use pi_auth::AccessKeyId;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{Hidden, KeyFile};
-use pi_runtime::files::{self, Existing};
+use pi_runtime::{files, git};
 use pi_types::terminal::shell_word;
 
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
+use crate::user_file::UserFile;
 
 pub use pi_client::ConfigFile;
 pub use pi_client::config::Config;
@@ -127,9 +127,47 @@ pub(crate) fn load_key_file(path: &Path, cx: &Context) -> Result<KeyFile> {
     Ok(file)
 }
 
-/// Atomically replaces the configuration with a file of mode 0600. Each secret key that this
-/// removes is first saved in a file of its own, because it may be the only copy.
-pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
+/// Reads, changes and replaces the configuration of this run. `change` gets its content and path.
+/// Other edits wait meanwhile, so `change` must not wait for input.
+///
+/// A secret key that the change removes may be the only copy, so it is saved in a file of its own.
+pub(crate) fn edit<T>(cx: &Context, change: impl FnOnce(&mut ConfigFile, &Path) -> Result<T>) -> Result<T> {
+    let path = path(cx)?;
+    let failed = |cause: std::io::Error| {
+        Failure::local(format!("error writing {}: {}", path.display(), pi_client::plain(&cause)))
+    };
+    let locked = UserFile::lock(&path).map_err(failed)?;
+
+    let mut file = load(&path, cx)?;
+    let before = file.config.clone();
+    let outcome = change(&mut file, &path)?;
+    check_not_key_file(&path)?;
+    let replacement = locked.prepare(&locked.target, file.to_yaml()?.as_bytes()).map_err(failed)?;
+
+    let kept = keys(&file.config);
+    for (secret_key, (key, user)) in keys(&before).into_iter().filter(|(it, _)| !kept.contains_key(it)) {
+        let saved = save_key(&locked, key, secret_key).map_err(failed)?.display().to_string();
+        let restore = cx.typed.complete("pi config set-credentials", Audience::User);
+        cx.warn(&format!(
+            "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file \
+             if you do not need the key. The credential stays valid until it is disabled or deleted. To \
+             undo: `cat {} | {restore} {} --access-key {key} --secret-key-stdin`",
+            path.display(),
+            shell_word(&saved),
+            shell_word(user)
+        ));
+    }
+
+    if file.config.users.iter().any(|it| it.user.secret_key.is_some() || it.user.token.is_some()) {
+        git::keep_out(&locked.target);
+    }
+    replacement.persist().map_err(failed)?;
+    cx.changes.record();
+    Ok(outcome)
+}
+
+/// Refuses to replace a credential file, whose grant a configuration cannot hold.
+fn check_not_key_file(path: &Path) -> Result {
     if std::fs::read(path)
         .is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
     {
@@ -139,55 +177,6 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, cx: &Context) -> Result {
         return Err(Failure::usage(format!(
             "cannot save settings: {path} is a credential file. To convert it to a configuration file: `mv \
              {from} {to} && PI_CONFIG={from} pi config import {to}`"
-        )));
-    }
-
-    let failed = |cause: std::io::Error| {
-        Failure::local(format!("error writing {}: {}", path.display(), pi_client::plain(&cause)))
-    };
-    let text = file.to_yaml()?;
-    let before = ConfigFile::load(path, |_| None).unwrap_or_default();
-    check_not_adopted(path, &before)?;
-
-    // Replace the target of a symlink, not the symlink.
-    let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let directory = files::parent_dir(path);
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
-
-    let kept = keys(&file.config);
-    for (secret_key, (key, user)) in keys(&before.config).into_iter().filter(|(it, _)| !kept.contains_key(it))
-    {
-        let saved = save_key(path, key, secret_key).map_err(failed)?.display().to_string();
-        let restore = cx.typed.complete("pi config set-credentials", Audience::User);
-        cx.warn(&format!(
-            "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file if \
-             you do not need the key. The credential stays valid until it is disabled or deleted. To undo: \
-             `cat {} | {restore} {} --access-key {key} --secret-key-stdin`",
-            path.display(),
-            shell_word(&saved),
-            shell_word(user)
-        ));
-    }
-
-    let has_key = file.config.users.iter().any(|it| it.user.secret_key.is_some() || it.user.token.is_some());
-    let written = if has_key {
-        files::write_key(path, text.as_bytes(), Existing::Replace)
-    } else {
-        files::replace(path, text.as_bytes(), &|_| Ok(()))
-    };
-    written.map_err(failed)?;
-    cx.changes.record();
-    Ok(())
-}
-
-/// Refuses to rewrite another user's file with a login command: as our own file, it would run.
-fn check_not_adopted(path: &Path, before: &ConfigFile) -> Result {
-    let has_command = before.config.users.iter().any(|user| before.keyless(&user.name).command.is_some());
-    if has_command && path.metadata().is_ok_and(|metadata| !files::is_own(&metadata)) {
-        return Err(Failure::local(format!(
-            "cannot save settings: {} belongs to another user, and its login command would then run with your \
-             permissions. Run this command as the file's owner",
-            path.display()
         )));
     }
     Ok(())
@@ -203,14 +192,15 @@ fn keys(config: &Config) -> BTreeMap<&str, (AccessKeyId, &str)> {
 }
 
 /// Writes a secret key to a private file next to the configuration, and overwrites no other key.
-fn save_key(config: &Path, access_key: AccessKeyId, secret_key: &str) -> std::io::Result<PathBuf> {
-    let mut path = config.as_os_str().to_owned();
+fn save_key(config: &UserFile, access_key: AccessKeyId, secret_key: &str) -> std::io::Result<PathBuf> {
+    let mut path = config.target.canonicalize()?.into_os_string();
     path.push(format!(".{access_key}"));
     loop {
         path.push(".removed");
         let path = Path::new(&path);
         if !path.exists() {
-            files::write_key(path, secret_key.as_bytes(), Existing::Refuse)?;
+            git::keep_out(path);
+            config.prepare(path, secret_key.as_bytes())?.persist()?;
             return Ok(path.to_owned());
         }
         if files::read_private(path).is_ok_and(|saved| *saved == secret_key.as_bytes()) {

@@ -31,6 +31,7 @@ mod print;
 mod root;
 mod runner;
 mod session;
+mod user_file;
 
 use std::env::ArgsOs;
 use std::ffi::OsString;

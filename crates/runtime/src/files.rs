@@ -204,7 +204,8 @@ pub enum Existing<'a> {
 
 /// Writes a file that holds a key: durably, with mode 0600, and [out of Git](git::keep_out).
 ///
-/// **Invariant:** all of Pi's programs write keys with this function.
+/// **Invariant:** all of Pi's programs write keys with this function. Only `pi config`, which keeps
+/// a file's owner, takes the same steps itself.
 pub fn write_key(path: &Path, bytes: &[u8], existing: Existing<'_>) -> io::Result<()> {
     let prepare: &dyn Fn(&Path) -> io::Result<()> = match existing {
         Existing::Refuse if path.symlink_metadata().is_ok() => return Err(Errno::EXIST.into()),

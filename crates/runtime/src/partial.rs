@@ -37,7 +37,13 @@ impl Partial {
     /// Gives the new file the owner, the mode and, on Linux, the access control list of `original`.
     pub fn copy_access(&self, original: &File) -> io::Result<()> {
         let metadata = original.metadata()?;
-        fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()))?;
+        let owned = fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()));
+
+        // After `chown USER`, a file has a group that its owner may be unable to assign. The group
+        // of a private file does not matter.
+        if metadata.mode() & 0o077 != 0 || self.file.metadata()?.uid() != metadata.uid() {
+            owned?;
+        }
 
         // With an ACL, a mode's group bits are only a mask; without one, they grant access. So copy
         // the ACL first. That also sets the mode. Avoid a second chmod: NFS may then drop the ACL.

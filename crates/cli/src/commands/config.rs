@@ -18,7 +18,7 @@ use self::keyless::Consent;
 use self::user::SetCredentialsArgs;
 use super::input;
 use crate::args::{Format, formats};
-use crate::config::{Config, ConfigFile, load, load_current, store};
+use crate::config::{Config, ConfigFile, edit, load, load_current};
 use crate::context::{Context, unreadable};
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
@@ -118,78 +118,86 @@ pub(crate) enum ConfigCommand {
 
 /// Runs `pi config …`.
 pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
-    let (mut loaded, path) = load_current(cx)?;
-    let config = &mut loaded.config;
-    let file = path.display();
+    let (loaded, _) = load_current(cx)?;
     let message = match command {
         ConfigCommand::View { output, raw } => return view(&loaded, output, raw, cx),
         ConfigCommand::GetContexts { output, no_headers } => {
-            return get_contexts(config, output, no_headers, cx);
+            return get_contexts(&loaded.config, output, no_headers, cx);
         }
-        ConfigCommand::CurrentContext => {
-            cx.line(current_context(config)?);
-            return Ok(());
-        }
-        ConfigCommand::SetCredentials(args) => user::set_credentials(&mut loaded, &args, cx)?,
+        ConfigCommand::CurrentContext => current_context(&loaded.config)?,
+        ConfigCommand::SetCredentials(args) => user::set_credentials(&args, cx)?,
         ConfigCommand::Import { file, allow_exec } => {
-            import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), cx)?
+            let source = read_import(&file, Consent::from_flag(allow_exec), cx)?;
+            edit(cx, |target, path| import(target, path, &source, cx))?
         }
-        ConfigCommand::SetCluster { name } => set_cluster(config, &name, cx)?,
+        ConfigCommand::SetCluster { name } => edit(cx, |file, _| set_cluster(&mut file.config, &name, cx))?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
-            let name = match (name, current) {
-                (Some(name), false) => name,
-                (None, true) => current_context(config)?,
-                _ => return Err(Failure::usage("specify either a context NAME or --current")),
-            };
-            let secrets =
-                pull_secrets.iter().chain(&login_secret).flat_map(|list| list.split(',')).map(str::trim);
-            for secret in secrets.filter(|secret| !secret.is_empty()) {
-                input::secret_name(secret)?;
-            }
-            let options = [&cluster, &pull_secrets, &login_secret, &cx.global.user, &cx.global.namespace];
-            let sets_nothing = options.iter().all(|it| it.is_none()) && cx.global.region.is_empty();
-            let message = set_context(config, &name, cluster, cx)?;
-            if sets_nothing && config.current_context != name {
-                cx.note(&format!(
+            edit(cx, |file, _| {
+                let config = &mut file.config;
+                let name = match (name, current) {
+                    (Some(name), false) => name,
+                    (None, true) => current_context(config)?,
+                    _ => return Err(Failure::usage("specify either a context NAME or --current")),
+                };
+                let secrets =
+                    pull_secrets.iter().chain(&login_secret).flat_map(|list| list.split(',')).map(str::trim);
+                for secret in secrets.filter(|secret| !secret.is_empty()) {
+                    input::secret_name(secret)?;
+                }
+                let options = [&cluster, &pull_secrets, &login_secret, &cx.global.user, &cx.global.namespace];
+                let sets_nothing = options.iter().all(|it| it.is_none()) && cx.global.region.is_empty();
+                let message = set_context(config, &name, cluster, cx)?;
+                if sets_nothing && config.current_context != name {
+                    cx.note(&format!(
                     "note: the current context is still {:?}. To switch, run use-context instead of set-context",
                     config.current_context
                 ));
-            }
-            if let Some(secret) = login_secret.as_ref().filter(|secret| !secret.is_empty()) {
-                cx.note(&format!(
+                }
+                if let Some(secret) = login_secret.as_ref().filter(|secret| !secret.is_empty()) {
+                    cx.note(&format!(
                     "note: docker login and docker logout replace and remove logins in secret {secret:?}, so \
                      it must not be a secret that others rely on"
                 ));
-            }
-            let context = config.context_entry(&name);
-            set(&mut context.pull_secrets, pull_secrets);
-            set(&mut context.login_secret, login_secret);
-            message
+                }
+                let context = config.context_entry(&name);
+                set(&mut context.pull_secrets, pull_secrets);
+                set(&mut context.login_secret, login_secret);
+                Ok(message)
+            })?
         }
-        ConfigCommand::UseContext { name, operator } => use_context(config, name, operator)?,
+        ConfigCommand::UseContext { name, operator } => {
+            edit(cx, |file, _| use_context(&mut file.config, name, operator))?
+        }
         ConfigCommand::DeleteCredentials { name } => {
-            if config.users.extract_if(.., |user| user.name == name).count() == 0 {
-                return Err(Failure::local(format!("cannot delete user {name}, not in {file}")));
-            }
-            format!("deleted user {name} from {file}")
+            edit(cx, |file, path| delete_user(&mut file.config, &name, path))?
         }
         ConfigCommand::DeleteContext { name } => {
-            if config.contexts.extract_if(.., |entry| entry.name == name).count() == 0 {
-                return Err(Failure::local(format!("cannot delete context {name}, not in {file}")));
-            }
-            if config.current_context == name {
-                // Same message as kubectl.
-                cx.warn(
-                    "this removed your active context, use `pi config use-context` to select a different one",
-                );
-            }
-            format!("deleted context {name} from {file}")
+            edit(cx, |file, path| delete_context(&mut file.config, &name, path, cx))?
         }
     };
 
-    store(&path, &loaded, cx)?;
     cx.line(message);
     Ok(())
+}
+
+fn delete_user(config: &mut Config, name: &str, path: &Path) -> Result<String> {
+    let file = path.display();
+    if config.users.extract_if(.., |user| user.name == name).count() == 0 {
+        return Err(Failure::local(format!("cannot delete user {name}, not in {file}")));
+    }
+    Ok(format!("deleted user {name} from {file}"))
+}
+
+fn delete_context(config: &mut Config, name: &str, path: &Path, cx: &Context) -> Result<String> {
+    let file = path.display();
+    if config.contexts.extract_if(.., |entry| entry.name == name).count() == 0 {
+        return Err(Failure::local(format!("cannot delete context {name}, not in {file}")));
+    }
+    if config.current_context == name {
+        // Same message as kubectl.
+        cx.warn("this removed your active context, use `pi config use-context` to select a different one");
+    }
+    Ok(format!("deleted context {name} from {file}"))
 }
 
 fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
@@ -229,16 +237,8 @@ fn current_context(config: &Config) -> Result<String> {
     Ok(config.current_context.clone())
 }
 
-/// Merges the clusters, users and contexts of `file` into `target`. Existing entries are kept. An
-/// imported entry whose name is taken by a different one gets a numeric suffix. Only known fields
-/// count in that comparison, and only a new entry gets the unknown fields of the imported one.
-fn import(
-    target: &mut ConfigFile,
-    path: &Path,
-    file: &Path,
-    consent: Consent,
-    cx: &Context,
-) -> Result<String> {
+/// Reads a file to import, and gets the user's consent to its login commands.
+fn read_import(file: &Path, consent: Consent, cx: &Context) -> Result<ConfigFile> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
@@ -248,7 +248,7 @@ fn import(
     // Refuse unsupported fields: merging into an equal-looking entry would drop their restriction.
     source.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
 
-    let mut other = source.config.clone();
+    let other = &source.config;
     if other.contexts.is_empty() && other.users.is_empty() && other.clusters.is_empty() {
         return Err(Failure::local(format!(
             "nothing to import: {} contains no cluster, user or context",
@@ -262,7 +262,14 @@ fn import(
         keyless.check().map_err(|why| Failure::local(format!("{}: user {name:?}: {why}", file.display())))?;
         keyless.command.iter().try_for_each(|command| consent.check(command, file, &servers, cx))?;
     }
+    Ok(source)
+}
 
+/// Merges the clusters, users and contexts of `source` into `target`. Existing entries are kept. An
+/// imported entry whose name is taken by a different one gets a numeric suffix. Only known fields
+/// count in that comparison, and only a new entry gets the unknown fields of the imported one.
+fn import(target: &mut ConfigFile, path: &Path, source: &ConfigFile, cx: &Context) -> Result<String> {
+    let mut other = source.config.clone();
     target.config.name_only_cluster();
     other.name_only_cluster();
     let before = target.config.contexts.clone();
@@ -273,11 +280,11 @@ fn import(
     let mut users = BTreeMap::new();
     let mut contexts = BTreeMap::new();
     for entry in other.clusters {
-        clusters.insert(entry.name.clone(), add_cluster(target, path, &entry, &source, cx)?);
+        clusters.insert(entry.name.clone(), add_cluster(target, path, &entry, source, cx)?);
     }
 
     for entry in other.users {
-        users.entry(entry.name.clone()).or_insert_with(|| add_user(target, entry, &source));
+        users.entry(entry.name.clone()).or_insert_with(|| add_user(target, entry, source));
     }
 
     for NamedContext { name: own, mut context } in other.contexts {
@@ -297,7 +304,7 @@ fn import(
         } else {
             let name = free_name(&own, |name| target.config.context(name).is_some());
             target.config.contexts.push(NamedContext { name: name.clone(), context });
-            target.copy_unknown_fields(EntryKind::Context, &name, &source, &own);
+            target.copy_unknown_fields(EntryKind::Context, &name, source, &own);
             name
         };
         contexts.insert(own, name);

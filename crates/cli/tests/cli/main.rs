@@ -2,6 +2,7 @@
 //! tests use the in-memory gateway in `fake`.
 
 mod changes;
+mod config_writes;
 mod credentials;
 mod docker;
 mod docker_config;

@@ -99,7 +99,7 @@ fn editing_another_users_configuration_does_not_accept_its_command() {
         return pi_test_report::skip("changing a file's owner needs root");
     }
 
-    home.run("--config shared config use-context c").fails(1, "belongs to another user");
+    home.run("--config shared config use-context c").prints("Switched to context \"c\".\n");
     home.run("--config shared get secrets").fails(1, "was not run");
     assert!(!home.path("ran").exists());
 }

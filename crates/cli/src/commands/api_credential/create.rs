@@ -360,9 +360,11 @@ fn config_for(user: &str, cx: &Context) -> Result<(ConfigFile, PathBuf)> {
 }
 
 fn write_user(user: &str, new: &KeyFile, cx: &Context) -> Result {
-    let (mut file, path) = config_for(user, cx)?;
-    file.set_user(user, new);
-    config::store(&path, &file, cx)?;
+    let (_, path) = config_for(user, cx)?;
+    config::edit(cx, |file, _| {
+        file.set_user(user, new);
+        Ok(())
+    })?;
     cx.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));
     Ok(())
 }

@@ -10,7 +10,7 @@ use pi_types::terminal::shell_word;
 
 use super::keyless::{Consent, KeylessArgs};
 use super::{check_name, regions, set};
-use crate::config::{ConfigFile, load_key_file};
+use crate::config::{edit, load_key_file};
 use crate::context::{Context, SECRET_INPUT_BYTES_MAX};
 use crate::failure::{Failure, Result};
 
@@ -38,11 +38,7 @@ pub(crate) struct SetCredentialsArgs {
     pub keyless: KeylessArgs,
 }
 
-pub(super) fn set_credentials(
-    target: &mut ConfigFile,
-    args: &SetCredentialsArgs,
-    cx: &Context,
-) -> Result<String> {
+pub(super) fn set_credentials(args: &SetCredentialsArgs, cx: &Context) -> Result<String> {
     check_name("user", &args.name)?;
     let region = regions(cx)?;
     let access_key = given(&cx.global.access_key);
@@ -71,44 +67,50 @@ pub(super) fn set_credentials(
     let file = args.from_file.as_ref().map(|file| load_key_file(file, cx)).transpose()?;
     let keys = read_keys(args, access_key, cx)?;
 
-    // A new identity replaces the old one, but keeps the user's region.
-    let mut keyless = if identities == 0 { target.keyless(&args.name) } else { Keyless::default() };
-    let user = target.config.user_entry(&args.name);
-    if let Some((file, path)) = file.zip(args.from_file.as_ref()) {
-        file.write_user(user);
-        keyless = file.keyless().clone();
-        keyless.command = keyless.command.map(|command| command.resolved(path));
-        if let (Some(command), None) = (&keyless.command, &args.keyless.exec_command) {
+    let mut of_file = Keyless::default();
+    if let Some((file, path)) = file.as_ref().zip(args.from_file.as_ref()) {
+        of_file = file.keyless().clone();
+        of_file.command = of_file.command.map(|command| command.resolved(path));
+        if let (Some(command), None) = (&of_file.command, &args.keyless.exec_command) {
             Consent::from_flag(args.keyless.allow_exec).check(command, path, &[], cx)?;
         }
-    } else if let Some((access_key, secret_key)) = keys {
-        user.set_keys(&access_key, secret_key);
-    } else if identities == 1 {
-        *user = User {
-            token: args.token.clone(),
-            insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
-            insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
-            region: user.region.take(),
-            ..User::default()
-        };
     }
 
-    set(&mut user.region, region);
-
-    if identities == 1 || args.keyless.is_given() {
-        let keyless = args.keyless.apply(keyless)?;
-        if keyless != Keyless::default() && !user.is_keyless() {
-            if identities == 1 {
-                return Err(Failure::usage(
-                    "--exec-command and --audience are for a credential that uses an OIDC issuer. They cannot \
-                     be combined with a secret key or a fixed token",
-                ));
-            }
-            *user = User { region: user.region.take(), ..User::default() };
+    edit(cx, |target, _| {
+        // A new identity replaces the old one, but keeps the user's region.
+        let keyless = if identities == 0 { target.keyless(&args.name) } else { of_file };
+        let user = target.config.user_entry(&args.name);
+        if let Some(file) = file {
+            file.write_user(user);
+        } else if let Some((access_key, secret_key)) = keys {
+            user.set_keys(&access_key, secret_key);
+        } else if identities == 1 {
+            *user = User {
+                token: args.token.clone(),
+                insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
+                insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
+                region: user.region.take(),
+                ..User::default()
+            };
         }
-        target.set_keyless(&args.name, keyless);
-    }
-    Ok(format!("User {:?} set.", args.name))
+
+        set(&mut user.region, region);
+
+        if identities == 1 || args.keyless.is_given() {
+            let keyless = args.keyless.apply(keyless)?;
+            if keyless != Keyless::default() && !user.is_keyless() {
+                if identities == 1 {
+                    return Err(Failure::usage(
+                        "--exec-command and --audience are for a credential that uses an OIDC issuer. They \
+                         cannot be combined with a secret key or a fixed token",
+                    ));
+                }
+                *user = User { region: user.region.take(), ..User::default() };
+            }
+            target.set_keyless(&args.name, keyless);
+        }
+        Ok(format!("User {:?} set.", args.name))
+    })
 }
 
 /// Returns the validated access key and secret key, or `None` if no key option was given. Prompts

@@ -1,14 +1,11 @@
 //! `pi integrate docker|podman --write`: adds entries to `credHelpers` in the program's own file.
 //!
-//! **Invariant:** the file is replaced in one step or not at all. It keeps its other content, its
-//! mode, its owner and its ACL, and symbolic links to it stay links.
+//! The file keeps its other content. `user_file` replaces it.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::OpenOptions;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use pi_runtime::files::parent_dir;
 use pi_runtime::partial::Partial;
 use pi_types::docker_config::same_registry;
 use pi_types::document::Node;
@@ -23,10 +20,9 @@ use crate::context::Context;
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
 use crate::output;
+use crate::user_file::UserFile;
 
 const FIELD: &str = "credHelpers";
-/// The longest chain of symbolic links that Linux follows.
-const LINKS_MAX: usize = 40;
 
 /// Adds the entries, and reports the file.
 pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
@@ -111,33 +107,18 @@ fn warn_of_hidden_logins(keys: &[&String], file: &Path, config: &DockerConfig, c
 /// Assigns the registries `keys` to Pi's helper. Returns what the file contained before.
 fn merge(path: &Path, keys: &[String]) -> Result<DockerConfig, String> {
     let failed = |cause: io::Error| format!("cannot write {}: {}", path.display(), pi_client::plain(&cause));
-    let target = follow_links(path).map_err(failed)?;
-    let directory = parent_dir(&target);
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
-
-    // Concurrent runs must not lose each other's entries. Some file systems have no locks.
-    let _lock = File::open(directory).and_then(|directory| directory.lock().map(|()| directory));
-
-    if fs::metadata(&target).is_ok_and(|metadata| !metadata.is_file()) {
-        return Err(format!("{} is not a regular file", path.display()));
-    }
-    let text = read_text(&target)?.unwrap_or_default();
+    let file = UserFile::lock(path).map_err(failed)?;
+    let text = read_text(&file.target)?.unwrap_or_default();
     let before = parse(path, &text)?;
 
     if !keys.iter().all(|key| uses_pi(&before, key)) {
-        replace(&target, &with_entries(&text, keys)).map_err(failed)?;
+        // Open for writing to fail on a write-protected file, which a rename would replace.
+        if file.target.exists() {
+            OpenOptions::new().write(true).open(&file.target).map_err(failed)?;
+        }
+        file.prepare(&file.target, &with_entries(&text, keys)).and_then(Partial::persist).map_err(failed)?;
     }
     Ok(before)
-}
-
-/// The file that `path` leads to. It need not exist.
-fn follow_links(path: &Path) -> io::Result<PathBuf> {
-    let mut path = path.to_owned();
-    for _ in 0..LINKS_MAX {
-        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
-        path = parent_dir(&path).join(target);
-    }
-    Err(io::Error::other("too many levels of symbolic links"))
 }
 
 /// `text` with the entries. It must be blank, or a configuration that Docker accepts.
@@ -179,21 +160,4 @@ fn indentation(text: &str) -> &str {
     let line = text.trim_start().lines().nth(1).unwrap_or_default();
     let width = line.len() - line.trim_start_matches([' ', '\t']).len();
     if (1..=8).contains(&width) { &line[..width] } else { "\t" }
-}
-
-/// Replaces the file at `path` with one that the same users can access.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut partial = Partial::create(path)?;
-    if path.try_exists()? {
-        // Open for writing to fail on a write-protected file, which a rename would replace.
-        let original = OpenOptions::new().write(true).open(path)?;
-        partial.copy_access(&original).map_err(|cause| {
-            io::Error::other(format!(
-                "its owner and permissions cannot be kept ({})",
-                pi_client::plain(&cause)
-            ))
-        })?;
-    }
-    partial.file.write_all(content)?;
-    partial.persist()
 }
