@@ -8,6 +8,7 @@ pub(super) mod fetch;
 pub(super) mod list;
 pub(super) mod names;
 pub(super) mod restrictions;
+mod resume;
 pub(super) mod tenants;
 mod token;
 mod whoami;
@@ -34,6 +35,9 @@ use crate::failure::{Failure, Result, Tally};
 use crate::manifest::access;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
+
+/// The name of the operator credential that a node's `[operator]` section configures.
+const CONFIGURED_OPERATOR: &str = "operator";
 
 /// `pi credential …`.
 #[derive(Debug, Subcommand)]
@@ -218,12 +222,22 @@ impl Change {
         let change = async |region: Region<'_>, (credential, old): (Resolved, Option<Roles>)| {
             let answer = self.send(region, &credential.key).await;
             let mut outcomes = outcomes.borrow_mut();
-            match answer {
+            let stored = match answer {
                 Err(failure) if failure.is(reason::CREDENTIAL_NOT_FOUND) => {
                     outcomes.missing.push((region.name.clone(), credential, failure));
                     return Ok(None);
                 }
-                stored => outcomes.in_manifests.extend(declared(&stored?).map(|it| it.name)),
+                stored => stored?,
+            };
+            outcomes.in_manifests.extend(declared(&stored).map(|it| it.name));
+
+            let is_expired = grant_of(&stored).is_some_and(|grant| grant.is_expired(session.cx.now_ms()));
+            if is_expired && matches!(self, Change::SetDisabled { disabled: false, .. }) {
+                session.cx.warn_once(&format!(
+                    "credential {} expired at {}, so it stays unusable. Create a new credential",
+                    credential.label,
+                    restrictions::expires(&stored)
+                ));
             }
 
             let changed_in = outcomes.changed.entry((credential.key, old.map(Roles::bits))).or_default();

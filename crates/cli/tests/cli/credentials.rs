@@ -121,6 +121,26 @@ fn resume_registers_in_a_recovered_region_and_is_idempotent() {
 }
 
 #[test]
+fn the_advice_to_resume_keeps_the_chosen_regions() {
+    let (home, _fake) = operator_of(Fake::start(&["a", "b", "c"], &["b"]));
+    home.run("credential create bob --operator --output=b.yaml -r a,b --request-timeout=60s")
+        .reports("`pi credential create --resume b.yaml -r a,b`");
+}
+
+#[test]
+fn enabling_an_expired_credential_warns() {
+    let (home, _fake) = operator(&[]);
+    let made =
+        home.run("credential create ci --tenant=acme --role=pull --expires=2999-01-01T00:00:00Z -r eu-west1");
+    home.file("ci.yaml", &made.out.replace("2999-01-01", "2020-01-01"), 0o600);
+    assert_eq!(home.run("credential create --resume=ci.yaml -r us-central1").code, 0);
+
+    let enable = |region| home.run(&format!("credential enable ci -r {region}"));
+    enable("us-central1").prints("credential/acme:ci enabled\n").reports("expired at 2020-01-01T00:00:00Z");
+    assert_eq!(enable("eu-west1").err, "");
+}
+
+#[test]
 fn no_keys_are_saved_if_every_region_fails() {
     let (home, _) = operator(&[]);
     let config = home.read(".pi/config");

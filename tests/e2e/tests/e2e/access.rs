@@ -198,6 +198,11 @@ async fn apply_never_enables_what_an_operator_disabled() {
         }
     }
 
+    assert_has(
+        &site.with("apply -r eu-west1 --dry-run=server", ACCESS, 0).await,
+        &["grants credential zeta:ci: tenant zeta, roles pull", "is disabled in us-central1"],
+    );
+
     site.run("credential enable ci", 0).await;
     for command in ["apply", "diff"] {
         assert_has(&site.with(command, &exported, 1).await, &["credential disable zeta:ci"]);

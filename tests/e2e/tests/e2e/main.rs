@@ -50,6 +50,7 @@ mod registry;
 mod released;
 mod replaced_files;
 mod restricted;
+mod resume;
 mod retries;
 mod rotation;
 mod scale;

@@ -4,19 +4,21 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use pi_auth::oidc;
+use pi_auth::{DeclaredName, oidc};
 use pi_client::Client;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
 use crate::args::{DryRun, Format};
+use crate::commands::api_credential::restrictions::describe;
+use crate::commands::api_credential::{declared, fetch};
 use crate::commands::verb::Verb;
 use crate::context::Context;
 use crate::failure::Result;
 use crate::manifest::access::{Declaration, Declared};
 use crate::output::timestamp;
 use crate::runner::{Done, print_unsent};
-use crate::session::Region;
+use crate::session::{Region, Session};
 
 pub(crate) async fn run(
     verb: Verb,
@@ -35,6 +37,7 @@ pub(crate) async fn run(
     // The notes at the end name each credential and tenant once, however many regions changed.
     let created = RefCell::new(BTreeSet::new());
     let changed_tenants = RefCell::new(BTreeSet::new());
+    let grants = RefCell::new(BTreeSet::new());
     let apply = async |region: Region<'_>, declaration: &Declaration| -> Result<Done> {
         let declared = &declaration.declared;
         let Plan { step, warnings, .. } = survey.plan(verb, region.name, declaration)?;
@@ -46,6 +49,7 @@ pub(crate) async fn run(
 
         if step != Step::Keep {
             changed_tenants.borrow_mut().insert(declared.tenant().clone());
+            grants.borrow_mut().insert(grant(declared));
         }
         if let (Step::Create, Declared::Credential(new)) = (step, declared) {
             created.borrow_mut().insert(new.name.clone());
@@ -58,8 +62,16 @@ pub(crate) async fn run(
     };
     let tally = session.change_each(declarations, output, change).await;
 
+    for grant in grants.take() {
+        cx.show(&format!("note: the file grants {grant}"));
+    }
+
+    let created = created.take();
+    if !created.is_empty() && !cx.global.all_regions {
+        warn_of_disabled(&created, &mut session).await;
+    }
     if let Ok(cluster) = session.cluster_name.parse() {
-        for name in created.take() {
+        for name in created {
             cx.note(&format!(
                 "note: the audience of credential {name} is {}",
                 oidc::audience(&cluster, None, &name)
@@ -70,6 +82,32 @@ pub(crate) async fn run(
         tenant.report(cx);
     }
     tally.with_failures_of(lookups).outcome()
+}
+
+/// What a manifest grants, and to whom. Its author may be another person than the operator.
+fn grant(declared: &Declared) -> String {
+    match declared {
+        Declared::Credential(it) => format!("credential {}: {}", it.name, describe(&it.grant)),
+        Declared::Quota(it) => {
+            let limits =
+                [it.secrets.map(|max| format!("{max} secrets")), it.pods.map(|max| format!("{max} pods"))];
+            format!("tenant {}: {}", it.tenant, Vec::from_iter(limits.into_iter().flatten()).join(", "))
+        }
+    }
+}
+
+/// Warns of new credentials that are disabled in a region that the plan has not read.
+async fn warn_of_disabled(created: &BTreeSet<DeclaredName>, session: &mut Session) {
+    let tenant = fetch::only_tenant(created.iter().map(|name| Some(name.tenant())));
+    for (region, record) in fetch::everywhere(session, tenant).await {
+        let name = declared(&record).map(|it| it.name);
+        if let Some(name) = name.filter(|name| record.disabled && created.contains(name)) {
+            session.cx.warn(&format!(
+                "credential {name} is disabled in {region}, but the file creates it enabled. To disable it \
+                 everywhere: `pi credential disable {name} --all-regions`"
+            ));
+        }
+    }
 }
 
 async fn send(region: Region<'_>, declared: &Declared, step: Step) -> Result {

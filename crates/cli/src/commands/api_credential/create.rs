@@ -15,7 +15,7 @@ use pi_types::{PrincipalName, TenantId};
 
 use super::restrictions::RestrictionArgs;
 use super::tenants::NewTenant;
-use super::{keep_own_regions, open, restrictions, wire_roles};
+use super::{CONFIGURED_OPERATOR, keep_own_regions, open, restrictions, resume, wire_roles};
 use crate::args::output_file;
 use crate::commands::input;
 use crate::config::{self, ConfigFile};
@@ -24,9 +24,6 @@ use crate::failure::{Failure, OLDER_REGION, Result, Tally};
 use crate::output::labelled;
 use crate::runner::Done;
 use crate::session::{Completion, Region, Session, required};
-
-/// The name of the operator credential that a node's `[operator]` section configures.
-const CONFIGURED_OPERATOR: &str = "operator";
 
 /// `pi credential create`.
 #[derive(Debug, Default, Args)]
@@ -88,7 +85,9 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     // `--resume` must register the credential everywhere. So it keeps even the regions that do not
     // know the caller, and reports them as failures.
     let mut session = open_for(&new, args.set_credentials.as_deref(), cx).await?;
-    if args.resume.is_none() {
+    if args.resume.is_some() {
+        resume::check(&new, &mut session).await?;
+    } else {
         keep_own_regions(&mut session, cx).await;
     }
     let new_tenant = OptionFuture::from(new.grant.tenant().map(|tenant| NewTenant::find(&session, tenant)));
@@ -104,6 +103,9 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
             );
         }
         new.connection = Some(connection);
+
+        // A file that is too large must fail before its key is registered.
+        new.to_yaml()?;
     }
 
     // Write the file first, so that a registered key is not lost if this process dies.
@@ -139,7 +141,10 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     hand_out(&new, args, cx)?;
     if tally.failed > 0 {
         let file = file.unwrap_or(Path::new("FILE")).display().to_string();
-        let command = format!("pi credential create --resume {}", shell_word(&file));
+        let mut command = format!("pi credential create --resume {}", shell_word(&file));
+        if !cx.global.region.is_empty() {
+            command += &format!(" -r {}", session.targets.join(","));
+        }
         let saved =
             if is_printed { ". FILE must contain the printed credential and have mode 0600" } else { "" };
         cx.note(&format!("note: to retry in the regions that failed, run `{command}`{saved}"));

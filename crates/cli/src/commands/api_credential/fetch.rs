@@ -1,11 +1,12 @@
 //! Reads the credentials that a region stores, for the commands that list or compare them.
 
+use futures::future::join_all;
 use pi_client::Client;
 use pi_client::admin::{Credential, ListCredentialsRequest};
-use pi_types::TenantId;
+use pi_types::{RegionName, TenantId};
 
 use crate::failure::Result;
-use crate::session::{PAGE_SIZE, Region, all_pages};
+use crate::session::{PAGE_SIZE, Region, Session, all_pages, fanout};
 
 /// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
 pub(crate) async fn stored(region: Region<'_>, tenant: Option<&TenantId>) -> Result<Vec<Credential>> {
@@ -17,6 +18,32 @@ pub(crate) async fn stored(region: Region<'_>, tenant: Option<&TenantId>) -> Res
         Ok((page.credentials, page.next_page_token))
     })
     .await
+}
+
+/// Like [`stored`] for all regions of the cluster, also those that the command does not act in.
+/// Only warns of a region that fails, because its outage must not stop the work in the others.
+pub(crate) async fn everywhere(
+    session: &mut Session,
+    tenant: Option<&TenantId>,
+) -> Vec<(RegionName, Credential)> {
+    let cx = &session.cx.clone();
+    let warn = |regions: &str, failure| {
+        cx.warn(&format!("could not ask {regions} for disabled or reduced credentials: {failure}"));
+    };
+    let regions = session.all_regions().await.unwrap_or_else(|failure| {
+        warn("the other regions", failure);
+        session.targets.regions.clone()
+    });
+
+    let answers = join_all(regions.iter().map(|name| stored(session.region(name), tenant)));
+    let mut records = Vec::new();
+    for (region, answer) in regions.iter().zip(fanout::wait_for(cx, "all regions", answers).await) {
+        match answer {
+            Ok(credentials) => records.extend(credentials.into_iter().map(|it| (region.clone(), it))),
+            Err(failure) => warn(region.as_str(), failure),
+        }
+    }
+    records
 }
 
 /// The tenant whose credentials a command needs, if there is only one. [`stored`] then reads less.

@@ -3,9 +3,10 @@
 
 use clap::Args;
 use pi_client::admin::credential::Grant;
-use pi_client::admin::{Credential, Restrictions};
+use pi_client::admin::{Credential, RestrictedGrant, Restrictions};
 use pi_types::Namespace;
 use pi_types::credential::{IssuerName, RawRestrictions};
+use pi_types::terminal::escaped;
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
@@ -74,6 +75,29 @@ fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
              2027-03-01T12:00:00Z"
         ))),
     }
+}
+
+/// All that a grant allows, for the operator who registers it from a file.
+pub(crate) fn describe(grant: &pi_auth::Grant) -> String {
+    use pi_auth::Grant::{Kubelet, Operator, Restricted, Tenant};
+
+    let holder = match grant {
+        Operator => return "operator".to_owned(),
+        Kubelet { node_name, region } => return format!("kubelet of machine {node_name} in {region}"),
+        Tenant { tenant, roles } | Restricted { tenant, roles, .. } => {
+            format!("tenant {tenant}, roles {roles}")
+        }
+    };
+
+    let limits = RestrictedGrant { tenant: None, restrictions: grant.restrictions().map(Into::into) };
+    let record = Credential { grant: Some(Grant::Restricted(limits)), ..Credential::default() };
+    let login = login(&record);
+    format!(
+        "{holder}, namespaces {}, expires {}, login {}",
+        namespaces(&record),
+        expires(&record),
+        escaped(&login)
+    )
 }
 
 /// The restrictions of a stored credential.
