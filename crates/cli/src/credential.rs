@@ -29,7 +29,7 @@ const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
 /// Where a payload comes from: options, a file, or Docker's own configuration.
 #[derive(Debug, Default, Clone, Args)]
 #[command(next_help_heading = "Credential")]
-pub(crate) struct CredentialArgs {
+pub(crate) struct PayloadArgs {
     /// Registry address. Default: https://index.docker.io/v1/ (an update uses the secret's
     /// registry)
     #[arg(long, value_name = "SERVER")]
@@ -61,7 +61,7 @@ pub(crate) struct CredentialArgs {
 }
 
 /// Whether any credential option was given.
-pub(crate) fn is_given(args: &CredentialArgs) -> bool {
+pub(crate) fn is_given(args: &PayloadArgs) -> bool {
     args.docker_server.is_some()
         || args.docker_username.is_some()
         || args.docker_password.is_some()
@@ -73,7 +73,7 @@ pub(crate) fn is_given(args: &CredentialArgs) -> bool {
 }
 
 /// Refuses several registries in `--docker-server`, which would become one unusable address.
-pub(crate) fn check_one_server(args: &CredentialArgs) -> Result {
+pub(crate) fn check_one_server(args: &PayloadArgs) -> Result {
     // Check only the text after `@`, and do not quote the value: it may contain a password.
     let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
     if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
@@ -86,7 +86,7 @@ pub(crate) fn check_one_server(args: &CredentialArgs) -> Result {
 }
 
 /// Builds the payload that the options describe.
-pub(crate) async fn prepare(args: &CredentialArgs, cx: &Context) -> Result<Accepted> {
+pub(crate) async fn prepare(args: &PayloadArgs, cx: &Context) -> Result<Accepted> {
     check_one_server(args)?;
     if let Some(from) = &args.from_file {
         if args.docker_server.is_some() {
@@ -156,7 +156,7 @@ fn read_payload_file(from: &str, cx: &Context) -> Result<(String, Zeroizing<Vec<
     Ok((path.to_owned(), read_file(std::path::Path::new(path), SECRET_INPUT_BYTES_MAX)?))
 }
 
-fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Login> {
+fn read_options(args: &PayloadArgs, cx: &Context) -> Result<Login> {
     let server = args.docker_server.clone().unwrap_or_else(|| DEFAULT_SERVER.to_owned());
     let username = args.docker_username.clone().unwrap_or_default();
     if !is_given(args) {
@@ -199,7 +199,7 @@ fn read_options(args: &CredentialArgs, cx: &Context) -> Result<Login> {
 }
 
 /// The error for an empty password, which names the option that supplied it.
-fn empty_password(args: &CredentialArgs) -> String {
+fn empty_password(args: &PayloadArgs) -> String {
     if args.docker_password.is_some() {
         "--docker-password is empty. To read the password from standard input, use --docker-password-stdin"
             .to_owned()
@@ -215,7 +215,7 @@ fn empty_password(args: &CredentialArgs) -> String {
 }
 
 fn read_password(
-    args: &CredentialArgs,
+    args: &PayloadArgs,
     server: &str,
     username: &str,
     cx: &Context,
@@ -280,7 +280,7 @@ mod tests {
     }
 
     /// Runs `prepare` and returns the payload and stderr.
-    fn prepared(args: CredentialArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
+    fn prepared(args: PayloadArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
         let err = Captured::default();
         let cx = Context::with(Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -289,13 +289,13 @@ mod tests {
         (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), stderr)
     }
 
-    fn named(username: &str) -> CredentialArgs {
-        CredentialArgs { docker_username: Some(username.to_owned()), ..CredentialArgs::default() }
+    fn named(username: &str) -> PayloadArgs {
+        PayloadArgs { docker_username: Some(username.to_owned()), ..PayloadArgs::default() }
     }
 
     #[test]
     fn options_produce_the_same_payload_as_kubectl() {
-        let args = CredentialArgs { docker_password: Some("pw".parse().unwrap()), ..named("bob") };
+        let args = PayloadArgs { docker_password: Some("pw".parse().unwrap()), ..named("bob") };
         let (payload, stderr) = prepared(args, "");
         let expected =
             br#"{"auths":{"https://index.docker.io/v1/":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
@@ -306,26 +306,26 @@ mod tests {
 
     #[test]
     fn missing_options_are_reported() {
-        assert_eq!(prepared(CredentialArgs::default(), "").0.unwrap_err(), NO_CREDENTIAL);
+        assert_eq!(prepared(PayloadArgs::default(), "").0.unwrap_err(), NO_CREDENTIAL);
         let no_password = prepared(named("bob"), "").0.unwrap_err();
         assert!(no_password.starts_with("the password is missing"), "{no_password}");
-        let no_server = CredentialArgs { docker_server: Some(String::new()), ..named("bob") };
+        let no_server = PayloadArgs { docker_server: Some(String::new()), ..named("bob") };
         assert!(prepared(no_server, "").0.unwrap_err().starts_with("--docker-server must not be empty"));
     }
 
     #[test]
     fn each_empty_option_is_named() {
         let error = |args| prepared(args, "\n").0.unwrap_err();
-        let no_user = error(CredentialArgs { docker_password_stdin: true, ..CredentialArgs::default() });
+        let no_user = error(PayloadArgs { docker_password_stdin: true, ..PayloadArgs::default() });
         assert!(no_user.starts_with("--docker-username is missing or empty"), "{no_user}");
-        let stdin = error(CredentialArgs { docker_password_stdin: true, ..named("bob") });
+        let stdin = error(PayloadArgs { docker_password_stdin: true, ..named("bob") });
         assert!(
             stdin.starts_with("--docker-password-stdin: the password on standard input is empty"),
             "{stdin}"
         );
-        let option = error(CredentialArgs { docker_password: Some("".parse().unwrap()), ..named("bob") });
+        let option = error(PayloadArgs { docker_password: Some("".parse().unwrap()), ..named("bob") });
         assert!(option.starts_with("--docker-password is empty"), "{option}");
-        let file = error(CredentialArgs { docker_password_file: Some("/dev/null".into()), ..named("bob") });
+        let file = error(PayloadArgs { docker_password_file: Some("/dev/null".into()), ..named("bob") });
         assert_eq!(file, "--docker-password-file: /dev/null is empty");
     }
 
@@ -333,7 +333,7 @@ mod tests {
     fn long_tokens_are_shortened_or_rejected() {
         let of_length = |length: usize| {
             let args =
-                CredentialArgs { docker_password: Some("x".repeat(length).parse().unwrap()), ..named("AWS") };
+                PayloadArgs { docker_password: Some("x".repeat(length).parse().unwrap()), ..named("AWS") };
             prepared(args, "")
         };
         let (payload, stderr) = of_length(2_293);
@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn passwords_lose_bom_and_newline_and_reject_control_characters() {
         let read = |stdin| {
-            let args = CredentialArgs { docker_password_stdin: true, ..named("bob") };
+            let args = PayloadArgs { docker_password_stdin: true, ..named("bob") };
             let payload: serde_json::Value = serde_json::from_slice(&prepared(args, stdin).0?).unwrap();
             Ok::<_, String>(payload["auths"][DEFAULT_SERVER]["password"].as_str().unwrap().to_owned())
         };
@@ -374,7 +374,7 @@ mod tests {
         let refused =
             "the password from standard input: line 1 contains the control character NUL: remove it";
         assert_eq!(read("p\0w").unwrap_err(), refused);
-        let args = CredentialArgs { docker_password: Some("p\u{7}w".parse().unwrap()), ..named("bob") };
+        let args = PayloadArgs { docker_password: Some("p\u{7}w".parse().unwrap()), ..named("bob") };
         let refused =
             "the password from --docker-password: line 1 contains the control character U+0007: remove it";
         assert_eq!(prepared(args, "").0.unwrap_err(), refused);
@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_user_name_with_a_colon_is_refused() {
-        let args = CredentialArgs { docker_password: Some("pw".parse().unwrap()), ..named("a:b") };
+        let args = PayloadArgs { docker_password: Some("pw".parse().unwrap()), ..named("a:b") };
         assert!(prepared(args, "").0.unwrap_err().contains("must not contain ':'"));
     }
 }

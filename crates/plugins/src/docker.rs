@@ -50,10 +50,10 @@ Usage: docker-credential-pi [OPTIONS] get|list|store|erase|version
 Options:
 ";
 
-/// A credential in the helper protocol.
+/// A login in the helper protocol.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Credential {
+struct HelperLogin {
     #[serde(rename = "ServerURL")]
     server_url: String,
     username: String,
@@ -119,7 +119,7 @@ async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
         warn(format_args!("the password for {} in secret {} has expired", found.entry, found.secret));
     }
 
-    json(&Credential { server_url: server.to_owned(), username: found.username, secret: found.password })
+    json(&HelperLogin { server_url: server.to_owned(), username: found.username, secret: found.password })
 }
 
 async fn store(arguments: &Arguments) -> Result<(), Fault> {
@@ -208,7 +208,7 @@ fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
 
 fn login_of(input: &[u8]) -> Result<docker_config::Login, Fault> {
     // serde's error could quote the password.
-    let given: Credential = serde_json::from_slice(input).map_err(|_| {
+    let given: HelperLogin = serde_json::from_slice(input).map_err(|_| {
         Fault::other(
             "invalid input: expected a JSON object with the string fields ServerURL, Username and Secret",
         )

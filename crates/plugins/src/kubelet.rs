@@ -57,11 +57,11 @@ struct Response {
     cache_duration: String,
     /// Keyed by registry. Empty if there is no credential.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    auth: BTreeMap<String, Credential>,
+    auth: BTreeMap<String, ProviderLogin>,
 }
 
 #[derive(Serialize)]
-struct Credential {
+struct ProviderLogin {
     username: String,
     password: Hidden,
 }
@@ -157,7 +157,7 @@ fn response(
     let cache = left.map_or(cache_max, |left| left.min(cache_max));
 
     // Key the login by the image's host: the kubelet may not match the address in the secret.
-    let credential = |found: ImageLogin| Credential { username: found.username, password: found.password };
+    let credential = |found: ImageLogin| ProviderLogin { username: found.username, password: found.password };
     let auth = found.map(|found| (image.host().to_owned(), credential(found)));
     Response {
         api_version,

@@ -15,7 +15,7 @@ use super::{apply, input, pod, send};
 use crate::args::{ChangeOptions, ChangeOutput, DryRun, IgnoredInChanges};
 use crate::context::Context;
 use crate::credential;
-use crate::credential::CredentialArgs;
+use crate::credential::PayloadArgs;
 use crate::failure::{Failure, Result};
 use crate::manifest::NewSecret;
 use crate::object::Kind;
@@ -100,7 +100,7 @@ pub(crate) struct SecretCreateArgs {
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     #[command(flatten)]
-    pub credential: CredentialArgs,
+    pub credential: PayloadArgs,
     #[command(flatten)]
     pub metadata: MetadataArgs,
     #[command(flatten)]
@@ -217,7 +217,7 @@ fn from_generic(mut args: GenericArgs) -> Result<SecretCreateArgs> {
         )));
     }
 
-    let credential = CredentialArgs { from_file: args.from_file.pop(), ..CredentialArgs::default() };
+    let credential = PayloadArgs { from_file: args.from_file.pop(), ..PayloadArgs::default() };
     let GenericArgs { names, change, verify, .. } = args;
     Ok(SecretCreateArgs { names, credential, change, verify, ..SecretCreateArgs::default() })
 }

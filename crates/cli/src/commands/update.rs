@@ -24,7 +24,7 @@ use super::precheck::{Precheck, VerifyArgs};
 use super::{history, input};
 use crate::args::{ChangeOutput, DryRun, ServerDryRun};
 use crate::context::Context;
-use crate::credential::{self, CredentialArgs, refusal};
+use crate::credential::{self, PayloadArgs, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind};
@@ -41,7 +41,7 @@ pub(crate) struct SecretUpdateArgs {
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     #[command(flatten)]
-    pub credential: CredentialArgs,
+    pub credential: PayloadArgs,
     #[command(flatten)]
     pub metadata: MetadataArgs,
     /// Keep any logins, labels and annotations you do not specify

@@ -17,7 +17,7 @@ use pi_types::terminal::escaped;
 use super::{Stored, Update};
 use crate::commands::history::{self, registries};
 use crate::context::Context;
-use crate::credential::CredentialArgs;
+use crate::credential::PayloadArgs;
 use crate::failure::{Failure, Result};
 use crate::object::Id;
 use crate::session::{Region, required};
@@ -25,14 +25,14 @@ use crate::session::{Region, required};
 /// The login that gets the new password.
 struct ChosenLogin {
     /// The user's options, completed from the stored login.
-    options: CredentialArgs,
+    options: PayloadArgs,
     /// The registry's address for messages.
     shown: String,
 }
 
 impl Update<'_> {
     /// Takes registry, username and email from the stored secret if the options leave them out.
-    pub(super) async fn fill_in(&mut self, options: &mut CredentialArgs, cx: &Context) -> Result {
+    pub(super) async fn fill_in(&mut self, options: &mut PayloadArgs, cx: &Context) -> Result {
         let mut agreed: Option<ChosenLogin> = None;
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
@@ -213,7 +213,7 @@ fn last_change_of_registries(versions: &[Version]) -> Option<(&Version, &Version
     pairs.rfind(|(before, after)| !is_within(before, after) || !is_within(after, before))
 }
 
-fn is_same_login(a: &CredentialArgs, b: &CredentialArgs) -> bool {
+fn is_same_login(a: &PayloadArgs, b: &PayloadArgs) -> bool {
     let is_same_server = match (&a.docker_server, &b.docker_server) {
         (Some(a), Some(b)) => same_registry(a, b),
         (a, b) => a == b,

@@ -208,10 +208,10 @@ impl Installed {
         struct Body {
             api_version: String,
             #[serde(default)]
-            auth: BTreeMap<String, Credential>,
+            auth: BTreeMap<String, ProviderLogin>,
         }
         #[derive(Deserialize)]
-        struct Credential {
+        struct ProviderLogin {
             username: String,
             password: Hidden,
         }
@@ -227,7 +227,7 @@ impl Installed {
         let explanation = answer.explanation;
         let warnings = answer.warnings;
         Ok(match body.auth.into_iter().find(|(key, _)| matches_image_pattern(key, &image)) {
-            Some((_, Credential { username, password })) => {
+            Some((_, ProviderLogin { username, password })) => {
                 Response::Login(Login { username, password, explanation, warnings })
             }
             None => Response::NoLogin(explanation),
