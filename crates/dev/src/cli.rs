@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
+use pi_runtime::{errln, outln};
 use pi_types::RegionName;
 
 use crate::cluster::Cluster;
@@ -181,19 +182,19 @@ async fn run(task: Task) -> Result<()> {
         Task::Down { dir } => {
             let mut cluster = Cluster::open(&dir.path()?)?;
             down(&mut cluster).await?;
-            println!("Stopped. The data is kept in {}.", cluster.spec().dir.display());
+            outln!("Stopped. The data is kept in {}.", cluster.spec().dir.display());
         }
         Task::AddNode { dir, region } => {
             let mut cluster = Cluster::open(&dir.path()?)?;
             let progress = Progress::new(&format!("waiting for a new node of {region} to start"));
             let node = progress.during(cluster.new_node(region.as_str())).await?;
             let address = &cluster.process(Role::Region, region.as_str(), node).raft_address;
-            println!("Node {node} is running. To add it to the region:");
-            println!("  pi cluster add-node {node} --address {address} -r {region}");
+            outln!("Node {node} is running. To add it to the region:");
+            outln!("  pi cluster add-node {node} --address {address} -r {region}");
         }
         Task::DropNode { dir, region, node } => {
             Cluster::open(&dir.path()?)?.drop_node(region.as_str(), node).await?;
-            println!("Node {node} of {region} and its data were deleted.");
+            outln!("Node {node} of {region} and its data were deleted.");
         }
         Task::Demo { dir } => {
             let cluster = Cluster::open(&dir.path()?)?;
@@ -220,9 +221,9 @@ async fn up(spec: Spec, detach: bool) -> Result<()> {
     print_usage(&cluster)?;
     if !detach && was_running {
         // Another terminal started the cluster and may be using it, so Ctrl-C must not stop it.
-        println!("The cluster was already running. Closing this terminal does not stop it.");
+        outln!("The cluster was already running. Closing this terminal does not stop it.");
     } else if !detach {
-        println!("Ctrl-C stops the cluster and keeps its data.");
+        outln!("Ctrl-C stops the cluster and keeps its data.");
         pi_runtime::shutdown::on_signals()?.requested().await;
         down(&mut cluster).await?;
     }
@@ -237,15 +238,15 @@ async fn down(cluster: &mut Cluster) -> Result<()> {
 fn print_usage(cluster: &Cluster) -> Result<()> {
     let dir = quoted(&cluster.spec().dir);
     let programs = quoted(&std::path::absolute(bin_dir()?)?);
-    println!("\nThe cluster is listening on {}. To use it:\n", cluster.gateways().join(", "));
-    println!("  export PATH={programs}:\"$PATH\" PI_CONFIG={dir}/config");
-    println!("  echo not-a-real-password | pi secret create my-secret \\");
-    println!("    --docker-server=registry.example.com --docker-username=bob --docker-password-stdin");
-    println!("  pi secret list\n  pi info\n");
-    println!("You are tenant {}.", files::TENANT);
-    println!("Status: pi-dev status --dir {dir}\nStop:   pi-dev down --dir {dir}");
+    outln!("\nThe cluster is listening on {}. To use it:\n", cluster.gateways().join(", "));
+    outln!("  export PATH={programs}:\"$PATH\" PI_CONFIG={dir}/config");
+    outln!("  echo not-a-real-password | pi secret create my-secret \\");
+    outln!("    --docker-server=registry.example.com --docker-username=bob --docker-password-stdin");
+    outln!("  pi secret list\n  pi info\n");
+    outln!("You are tenant {}.", files::TENANT);
+    outln!("Status: pi-dev status --dir {dir}\nStop:   pi-dev down --dir {dir}");
     if let Err(missing) = require(&["pi"]) {
-        eprintln!("warning: {missing}");
+        errln!("warning: {missing}");
     }
     Ok(())
 }
@@ -260,15 +261,15 @@ async fn status(cluster: &Cluster, output: Output) -> Result<()> {
     let is_running = processes.iter().any(|process| process.pid.is_some());
     match output {
         Output::Json => {
-            println!("{}", serde_json::to_string_pretty(&serde_json::json!({"processes": processes}))?)
+            outln!("{}", serde_json::to_string_pretty(&serde_json::json!({"processes": processes}))?)
         }
         Output::Table => {
-            println!("{:<10} {:<16} {:>4} {:>8}  {:<22} LEADER", "ROLE", "REGION", "NODE", "PID", "ADDRESS");
+            outln!("{:<10} {:<16} {:>4} {:>8}  {:<22} LEADER", "ROLE", "REGION", "NODE", "PID", "ADDRESS");
             for p in processes {
                 let role = format!("{:?}", p.role).to_lowercase();
                 let pid = p.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
                 let leader = if p.leader { "yes" } else { "" };
-                println!("{role:<10} {:<16} {:>4} {pid:>8}  {:<22} {leader}", p.region, p.node, p.address);
+                outln!("{role:<10} {:<16} {:>4} {pid:>8}  {:<22} {leader}", p.region, p.node, p.address);
             }
         }
     }

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use pi_runtime::outln;
 
 use crate::cluster::Cluster;
 use crate::credentials::Keys;
@@ -49,9 +50,9 @@ impl Demo<'_> {
 
     /// Runs and prints a command whose output must contain `expect`.
     fn show(&self, args: &[&str], code: i32, expect: &str) -> Result<()> {
-        println!("\n$ {}", self.line(args));
+        outln!("\n$ {}", self.line(args));
         let text = self.run(args, code)?;
-        println!("{}", text.trim_end_matches('\n'));
+        outln!("{}", text.trim_end_matches('\n'));
         ensure!(text.contains(expect), "expected `{expect}` in the output of `{}`", self.line(args));
         Ok(())
     }
@@ -81,7 +82,7 @@ impl Demo<'_> {
         let progress = Progress::new("waiting for docker-registry to start");
         let registry = progress.during(Registry::start_for(cluster, &[("bob", &password)])).await?;
         registry.push("demo/app", "v1", 100_000).await?;
-        println!(
+        outln!(
             "\n\
              Create a pod before its image pull secret exists. The pod waits, and its image is pulled as \
              soon as the secret is created:"
@@ -95,10 +96,7 @@ impl Demo<'_> {
         self.show(&["secret", "create", "regcred", &server, USER, &password], 0, "secret/regcred created")?;
         let created = Instant::now();
         self.await_status("ImagesPulled").await?;
-        println!(
-            "\n(the image was pulled {} ms after the secret was created)",
-            created.elapsed().as_millis()
-        );
+        outln!("\n(the image was pulled {} ms after the secret was created)", created.elapsed().as_millis());
         self.show(&["pod", "describe", "app"], 0, "Successfully pulled image")
     }
 }
@@ -120,8 +118,8 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
         Demo { region, ..demo }.run(&["pod", "delete", "--all"], 0)?;
     }
 
-    println!("\nThe demo runs as tenant {TENANT}, and deletes the secrets and pods it creates.");
-    println!("\nCreate a secret in every region, then read it back from one region:");
+    outln!("\nThe demo runs as tenant {TENANT}, and deletes the secrets and pods it creates.");
+    outln!("\nCreate a secret in every region, then read it back from one region:");
     let server = "--docker-server=registry.example.com";
     let password = "--docker-password=not-a-real-password";
     let create = ["secret", "create", "my-secret", server, USER, password, "--docker-email=bob@example.com"];
@@ -130,15 +128,15 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     demo.show(&["secret", "get", "my-secret", "--reveal", "-o", "yaml"], 0, ".dockerconfigjson")?;
 
     if cluster.spec().kubelets == 0 {
-        println!("\nSkipping the private image pull, which requires a kubelet: `pi-dev up --kubelets 1`");
+        outln!("\nSkipping the private image pull, which requires a kubelet: `pi-dev up --kubelets 1`");
     } else if let Err(missing) = Registry::program() {
-        println!("\nSkipping the private image pull: {missing}");
+        outln!("\nSkipping the private image pull: {missing}");
     } else {
         demo.pull(cluster).await?;
         demo.run(&["delete", "pods/app", "secrets/regcred"], 0)?;
     }
 
-    println!(
+    outln!(
         "\n\
          A tenant can have at most eight secrets per region. The demo fills this quota, then shows that \
          a ninth secret is rejected:"
@@ -150,7 +148,7 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     demo.show(&["info"], 0, "8/8")?;
     demo.show(&["secret", "create", "my-secret-9", USER, "--docker-password=x"], 1, "8 of 8")?;
 
-    println!("\nA secret can hold at most 4,096 bytes. A secret of 4,097 bytes is rejected:");
+    outln!("\nA secret can hold at most 4,096 bytes. A secret of 4,097 bytes is rejected:");
     for (bytes, code, expect) in [(4_096_usize, 0, "updated"), (4_097, 1, "4096")] {
         let path = dir.join(format!("{bytes}-bytes.json"));
         std::fs::write(&path, payload_of(bytes))?;
@@ -162,7 +160,7 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     for region in &regions {
         Demo { region, ..demo }.run(&["secret", "delete", "--all"], 0)?;
     }
-    println!("\nThe demo passed. The errors above were expected.");
+    outln!("\nThe demo passed. The errors above were expected.");
     Ok(())
 }
 

@@ -6,14 +6,6 @@
 
 #![warn(unreachable_pub)]
 
-/// A `println!` that ignores a closed pipe, so that `pi-dev up | head` does not panic.
-macro_rules! println {
-    ($($text:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stdout(), $($text)*);
-    }};
-}
-
 pub mod cli;
 mod cluster;
 mod credentials;

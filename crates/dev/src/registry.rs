@@ -23,6 +23,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use pi_auth::pki::CA_CERTIFICATE_FILE;
 use pi_net::https::{Outbound, Policy, Trust};
+use pi_runtime::errln;
 use pi_runtime::proxy::Rules;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -371,7 +372,7 @@ impl Drop for Registry {
     fn drop(&mut self) {
         self.stop();
         if std::thread::panicking() {
-            eprintln!("keeping the registry's directory for debugging: {}", self.dir.display());
+            errln!("keeping the registry's directory for debugging: {}", self.dir.display());
         } else {
             _ = fs::remove_dir_all(&self.dir);
         }

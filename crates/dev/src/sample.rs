@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use pi_runtime::{errln, outln};
 
 use crate::cluster::Cluster;
 use crate::process::Process;
@@ -53,8 +54,8 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
         bail!("cannot start the registry: {}", cause.trim().trim_start_matches("error: "));
     }
 
-    eprintln!("The registry runs until the cluster stops. User: {USER}, password: {PASSWORD}");
-    println!("{}", image.trim_end());
+    errln!("The registry runs until the cluster stops. User: {USER}, password: {PASSWORD}");
+    outln!("{}", image.trim_end());
     Ok(())
 }
 
@@ -69,7 +70,7 @@ pub(crate) async fn serve(cluster: &Cluster) -> Result<()> {
     }
     std::os::unix::fs::symlink(registry.dir(), &link)
         .with_context(|| format!("cannot create the link {}", link.display()))?;
-    println!("{}", registry.reference(REPOSITORY, TAG));
+    outln!("{}", registry.reference(REPOSITORY, TAG));
 
     while is_running(&cluster.spec().dir) {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -89,7 +90,7 @@ pub(crate) fn new_password(cluster: &Cluster) -> Result<()> {
 
     let password = uuid::Uuid::new_v4().to_string();
     registry::replace_logins(&link, USER, &password)?;
-    println!("{password}");
+    outln!("{password}");
     Ok(())
 }
 

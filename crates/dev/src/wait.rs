@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use pi_runtime::errln;
 use tokio::sync::watch;
 
 /// How long a test waits for a condition. Generous, because the suite must pass on two busy cores.
@@ -44,7 +45,7 @@ impl Progress {
 
     /// Prints the next step.
     pub(crate) fn begin(&self, step: &str) {
-        eprintln!("  {step}");
+        errln!("  {step}");
         self.0.send_replace((step.to_owned(), Instant::now()));
     }
 
@@ -57,7 +58,7 @@ impl Progress {
             }
             let (step, begun) = self.0.borrow().clone();
             if let seconds @ 2.. = begun.elapsed().as_secs() {
-                eprintln!("  still {step} ({seconds} s)");
+                errln!("  still {step} ({seconds} s)");
             }
         }
     }

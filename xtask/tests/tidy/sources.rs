@@ -83,6 +83,17 @@ fn no_thread_sleeps_outside_tests() {
 }
 
 #[test]
+fn no_program_prints_with_a_macro_that_panics() {
+    let is_product = |path: &str| path.starts_with("crates/") && path.contains("/src/") && !is_test(path);
+    let product = sources().into_iter().filter(|(path, _)| is_product(path));
+    let product: Vec<_> = product.map(|(path, text)| (path, without_tests(&text))).collect();
+    report(
+        "`println!` and its like panic if the output is closed: use `pi_runtime::console`",
+        matches(&product, |line| line.contains("println!(") || line.contains("print!(")),
+    );
+}
+
+#[test]
 fn types_and_state_know_no_clock_environment_or_unordered_map() {
     let pure =
         |path: &str| ["crates/types/src", "crates/state/src"].iter().any(|root| path.starts_with(root));
