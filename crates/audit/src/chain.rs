@@ -81,14 +81,20 @@ impl Head {
     /// error, the head is unchanged.
     pub fn follow(&mut self, line: &[u8]) -> Result<(), BadLine> {
         let link = Link::read(line)?;
-        let expected = self.sequence + 1;
+        self.check_next(link)?;
+        *self = link.head();
+        Ok(())
+    }
+
+    /// Checks that `link` directly follows this head.
+    pub(crate) fn check_next(self, link: Link) -> Result<(), BadLine> {
+        let expected = self.sequence.saturating_add(1);
         if link.sequence != expected {
             return Err(BadLine::Sequence { found: link.sequence, expected });
         }
         if link.prev != self.hash {
             return Err(BadLine::Prev(link.sequence));
         }
-        *self = link.head();
         Ok(())
     }
 }
@@ -118,7 +124,10 @@ pub enum BadLine {
     #[error("record {0} was modified: its hash does not match its content")]
     Hash(u64),
     /// The record's number is out of order.
-    #[error("audit record out of sequence: expected record {expected}, found record {found}")]
+    #[error(
+        "audit record out of sequence: expected record {expected}, found record {found}{}",
+        if found > expected { ". The trail has a gap" } else { "" }
+    )]
     Sequence {
         /// The number in the line.
         found: u64,

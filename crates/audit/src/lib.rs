@@ -37,5 +37,5 @@ pub use names::{NameKey, Names};
 pub use options::{Forward, Options};
 pub use record::{Body, Event, Resource};
 pub use refusals::Refusal;
-pub use verify::{Anchor, Broken, Fault, Report, verify};
+pub use verify::{Anchor, Broken, Damage, Fault, Report, verify};
 pub use writer::{Audit, Gap, Origin, State, Status, Unavailable};

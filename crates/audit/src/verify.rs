@@ -5,7 +5,10 @@
 //!   An attacker who controls the node can remove or rewrite records after the last anchor, so the
 //!   report gives their number and the time of the first.
 //! - **The start** must be record 1, or a retention record must account for the missing ones.
+//!
+//! Verification continues after a fault, so that one lost file does not hide later changes.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -14,6 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::chain::{BadLine, Hash, Head, LINE_BYTES_MAX, Link};
 use crate::files::segments;
+
+/// Further faults are only counted, because every line of a trail may have one.
+const FAULTS_LISTED_MAX: usize = 100;
 
 /// A head of a node's trail that was committed in the region's Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +60,7 @@ impl Anchor {
     }
 }
 
-/// The summary of an intact trail.
+/// The summary of a trail's valid records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// The node that owns the trail; 0 if there are no records.
@@ -84,7 +90,49 @@ impl Report {
     }
 }
 
-/// The first place at which a trail is broken.
+/// Why a trail failed verification. Displays one line for each fault.
+#[derive(Debug, Default, thiserror::Error)]
+pub struct Damage {
+    /// The first faults that were found.
+    pub faults: Vec<Broken>,
+    /// The number of further faults.
+    pub unlisted: u64,
+    /// What was verified around the faults.
+    pub rest: Box<Report>,
+}
+
+impl Damage {
+    fn add(&mut self, broken: Broken) {
+        if self.faults.len() < FAULTS_LISTED_MAX {
+            self.faults.push(broken);
+        } else {
+            self.unlisted += 1;
+        }
+    }
+}
+
+impl From<Broken> for Damage {
+    fn from(broken: Broken) -> Self {
+        Self { faults: vec![broken], ..Self::default() }
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { records, head, notes, .. } = &*self.rest;
+        let mut lines: Vec<_> = self.faults.iter().map(Broken::to_string).collect();
+
+        if self.unlisted > 0 {
+            lines.push(format!("{} more fault(s) are not listed", self.unlisted));
+        } else if *records > 0 {
+            lines.push(format!("no other fault in {records} record(s), up to record {}", head.sequence));
+        }
+        lines.extend(notes.iter().map(|note| format!("note: {note}")));
+        f.write_str(&lines.join("\n"))
+    }
+}
+
+/// A place at which a trail is broken.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {}{fault}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
 pub struct Broken {
@@ -152,6 +200,9 @@ struct Record {
 struct Walk<'a> {
     anchors: &'a [Anchor],
     report: Report,
+    damage: Damage,
+    /// The number of invalid lines since the last valid one. Each may have been a record.
+    invalid_lines: u64,
     /// One entry for each record of retention.
     deleted: Vec<Deletion>,
     /// The head before the first record that is present.
@@ -161,34 +212,39 @@ struct Walk<'a> {
 }
 
 /// Verifies the trail in `dir`. Anchors of other nodes are ignored.
-pub fn verify(dir: &Path, anchors: &[Anchor]) -> Result<Report, Broken> {
+pub fn verify(dir: &Path, anchors: &[Anchor]) -> Result<Report, Damage> {
     let all = segments(dir).map_err(|error| Fault::Io(error).at(dir, None))?;
     if all.is_empty() && anchors.is_empty() {
-        return Err(Fault::NoTrail.at(dir, None));
+        return Err(Fault::NoTrail.at(dir, None).into());
     }
 
     let mut walk = Walk { anchors, ..Walk::default() };
     for (at, segment) in all.iter().enumerate() {
-        walk.segment(&segment.path, segment.first, at + 1 == all.len())?;
+        if let Err(error) = walk.segment(&segment.path, segment.first, at + 1 == all.len()) {
+            walk.damage.add(Fault::Io(error).at(&segment.path, None));
+        }
     }
-    let Walk { report, deleted, start, last, .. } = walk;
+    let Walk { report, mut damage, invalid_lines, deleted, start, last, .. } = walk;
 
     // After a crash, records that retention meant to delete may still be present.
     let explained = start == Head::GENESIS
         || deleted.contains(&Deletion { through: start.sequence, hash: Some(start.hash) })
         || deleted.iter().any(|deletion| deletion.through > start.sequence);
     if !explained {
-        return Err(Fault::Beginning(report.first).at(all.first().map_or(dir, |first| &first.path), Some(1)));
+        damage.add(Fault::Beginning(report.first).at(all.first().map_or(dir, |first| &first.path), Some(1)));
     }
 
     // A truncated chain is still valid. Only an anchor beyond its end reveals the loss.
     let of_node = anchors.iter().filter(|anchor| report.node == 0 || anchor.node == report.node);
     let latest = of_node.max_by_key(|anchor| anchor.head.sequence);
-    if let Some(anchor) = latest.filter(|anchor| anchor.head.sequence > report.head.sequence) {
+    let end = report.head.sequence.saturating_add(invalid_lines).max(report.anchored);
+    if let Some(anchor) = latest.filter(|anchor| anchor.head.sequence > end) {
         let (path, line) = last.unzip();
-        return Err(Fault::End(report.head.sequence, *anchor).at(path.unwrap_or(dir), line));
+        damage.add(Fault::End(report.head.sequence, *anchor).at(path.unwrap_or(dir), line));
     }
-    Ok(Report { segments: all.len() as u64, ..report })
+
+    let report = Report { segments: all.len() as u64, ..report };
+    if damage.faults.is_empty() { Ok(report) } else { Err(Damage { rest: Box::new(report), ..damage }) }
 }
 
 /// The last record that one run of retention deleted.
@@ -199,40 +255,70 @@ struct Deletion {
 }
 
 impl<'a> Walk<'a> {
-    fn segment(&mut self, path: &'a Path, named: u64, is_last: bool) -> Result<(), Broken> {
-        let io = |error| Fault::Io(error).at(path, None);
-        let mut reader = BufReader::with_capacity(256 * 1024, File::open(path).map_err(io)?);
+    fn segment(&mut self, path: &'a Path, named: u64, is_last: bool) -> io::Result<()> {
+        let mut reader = BufReader::with_capacity(256 * 1024, File::open(path)?);
         let mut line = Vec::new();
         for at in 1.. {
             line.clear();
-            reader.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).map_err(io)?;
-            let Some(content) = line.strip_suffix(b"\n") else {
+            reader.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line)?;
+            let link = match line.strip_suffix(b"\n") {
+                Some(content) => Link::read(content),
                 // Only the last segment may end within a line.
-                if line.is_empty() || is_last && line.len() < LINE_BYTES_MAX {
+                None if line.is_empty() || is_last && line.len() < LINE_BYTES_MAX => {
                     self.report.torn_bytes = line.len() as u64;
                     break;
                 }
-                return Err(Fault::Line(BadLine::Malformed).at(path, Some(at)));
+                None => {
+                    reader.skip_until(b'\n')?;
+                    Err(BadLine::Malformed)
+                }
             };
-            if at == 1 {
-                let link = Link::read(content).map_err(|bad| Fault::Line(bad).at(path, Some(at)))?;
-                if link.sequence != named {
-                    return Err(Fault::Name(link.sequence, named).at(path, None));
+
+            let link = match link {
+                Ok(link) => link,
+                Err(bad) => {
+                    self.damage.add(Fault::Line(bad).at(path, Some(at)));
+                    self.invalid_lines += 1;
+                    continue;
                 }
-                if self.last.is_none() {
-                    self.start = link.before();
-                    (self.report.first, self.report.head) = (named, self.start);
-                }
+            };
+
+            if at == 1 && link.sequence != named {
+                self.damage.add(Fault::Name(link.sequence, named).at(path, None));
             }
-            self.line(content).map_err(|fault| fault.at(path, Some(at)))?;
+            if let Err(bad) = self.advance(link) {
+                self.damage.add(Fault::Line(bad).at(path, Some(at)));
+            }
+            if let Err(fault) = self.record(&line) {
+                self.damage.add(fault.at(path, Some(at)));
+            }
             self.last = Some((path, at));
         }
         Ok(())
     }
 
-    fn line(&mut self, content: &[u8]) -> Result<(), Fault> {
+    /// Checks that a valid line continues the chain. In any case, the chain continues from it.
+    fn advance(&mut self, link: Link) -> Result<(), BadLine> {
+        let before = std::mem::replace(&mut self.report.head, link.head());
+        let invalid_lines = std::mem::take(&mut self.invalid_lines);
+
+        if self.last.is_none() {
+            self.report.first = link.sequence;
+            // If the first line is invalid, the trail's start is unknown.
+            if invalid_lines == 0 {
+                self.start = link.before();
+            }
+            return Ok(());
+        }
+
+        // Records that were already reported as invalid lines are no gap.
+        let skipped = link.before().sequence.saturating_sub(before.sequence);
+        if (1..=invalid_lines).contains(&skipped) { Ok(()) } else { before.check_next(link) }
+    }
+
+    /// Checks the content of the record at the head.
+    fn record(&mut self, content: &[u8]) -> Result<(), Fault> {
         let report = &mut self.report;
-        report.head.follow(content)?;
         report.records += 1;
         let Head { sequence, hash } = report.head;
 

@@ -41,7 +41,7 @@ fn verify_with_tails(tails: &[usize], anchors: &[Anchor]) -> Result<Report, Faul
         bytes.extend(vec![b'x'; *tail]);
         std::fs::write(segment_path(dir.path(), head.sequence), bytes).unwrap();
     }
-    verify(dir.path(), anchors).map_err(|broken| broken.fault)
+    verify(dir.path(), anchors).map_err(|mut damage| damage.faults.remove(0).fault)
 }
 
 #[test]

@@ -40,8 +40,9 @@ impl Trail {
         segments(self.dir.path()).unwrap().into_iter().map(|segment| segment.path).collect()
     }
 
+    /// Fails with the first fault.
     fn verify(&self) -> Result<Report, Broken> {
-        verify(self.dir.path(), &self.anchors)
+        verify(self.dir.path(), &self.anchors).map_err(|mut damage| damage.faults.remove(0))
     }
 
     /// Replaces the lines of a segment.
@@ -252,6 +253,35 @@ async fn every_kind_of_tampering_is_detected_and_located() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn the_records_after_a_gap_are_verified_too() {
+    let mut trail = Trail::new().await;
+    let damage = |trail: &Trail| verify(trail.dir.path(), &trail.anchors).unwrap_err();
+
+    std::fs::remove_file(&trail.segments()[1]).unwrap();
+    let gap = damage(&trail);
+    assert_eq!((gap.faults.len(), gap.rest.head), (1, trail.end));
+    assert!(gap.to_string().contains("The trail has a gap\nno other fault"), "{gap}");
+
+    // Each change is reported once.
+    trail.edit(1, |lines| {
+        lines[3] = lines[3].replace("acme", "evil");
+        lines[5] = "x".repeat(40_000);
+        lines.remove(8);
+    });
+    let lines: Vec<_> = damage(&trail).faults.iter().filter_map(|broken| broken.line).collect();
+    assert_eq!(lines, [1, 4, 6, 9]);
+
+    for sequence in [trail.end.sequence, trail.end.sequence + 1] {
+        trail.anchors.push(Anchor { node: 1, head: Head { sequence, ..Head::GENESIS }, time_ms: 0 });
+    }
+    let faults: Vec<_> = damage(&trail).faults.into_iter().map(|broken| broken.fault).collect();
+    assert!(matches!(faults[4..], [Fault::Anchor(_), Fault::End(..)]), "{faults:?}");
+
+    trail.edit(0, |lines| lines[1..=100].fill(String::new()));
+    assert!(damage(&trail).to_string().contains("6 more fault(s) are not listed"));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use pi_types::{Namespace, SecretName, TenantId};
 pub(super) enum Command {
     /// Checks that no audit record was changed, removed or inserted.
     ///
-    /// If the check fails, prints the location of the first bad record and exits with 1.
+    /// If the check fails, prints the location of each gap and bad record, and exits with 1.
     Verify {
         /// The node's configuration file.
         #[arg(long, value_name = "FILE", required_unless_present = "dir")]
