@@ -25,8 +25,7 @@ use std::path::{Path, PathBuf};
 
 use batch::Batch;
 pub(crate) use batch::put_synced;
-use manifest::Manifest;
-pub(crate) use manifest::{check_manifest, manifest_path};
+pub(crate) use manifest::{Manifest, check_manifest, manifest_path};
 use records::{NextRecord, Records};
 use uuid::Uuid;
 
@@ -34,9 +33,9 @@ use crate::error::{Error, Result};
 use crate::files::{at, list};
 
 #[derive(Debug)]
-struct Wal {
-    number: u64,
-    path: PathBuf,
+pub(super) struct Wal {
+    pub(super) number: u64,
+    pub(super) path: PathBuf,
 }
 
 /// The first hole in the logs that RocksDB would replay.
@@ -153,7 +152,7 @@ fn find(db: &Path) -> Result<Option<Hole>> {
 }
 
 /// The write-ahead logs, in order.
-fn logs(db: &Path) -> Result<Vec<Wal>> {
+pub(super) fn logs(db: &Path) -> Result<Vec<Wal>> {
     let mut logs = Vec::new();
     for path in list(db)? {
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());

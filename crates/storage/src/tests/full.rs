@@ -50,6 +50,28 @@ fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
 }
 
 #[test]
+fn a_lost_write_ahead_log_on_a_full_disk_is_reported_until_there_is_space_to_save_it() {
+    let Some(disk) = Tmpfs::of(96) else {
+        pi_test_report::skip("mounting a small disk needs root");
+        return;
+    };
+    RocksStore::format(disk.path(), &marker()).unwrap();
+    let store = try_open(disk.path()).unwrap();
+    append(&store, 1, 0..=9);
+
+    let mut files = crate::files::list(&disk.path().join("db")).unwrap();
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    std::fs::remove_file(&files[0]).unwrap();
+    disk.leave_free(0);
+    assert_eq!(store.check_files().unwrap().as_ref(), Some(&files[0]));
+
+    std::fs::remove_file(disk.path().join("filler")).unwrap();
+    assert_eq!(store.check_files().unwrap(), None);
+    drop(store);
+    assert_eq!(read(&try_open(disk.path()).unwrap(), 0, 10).len(), 10);
+}
+
+#[test]
 fn a_log_of_an_earlier_release_is_rewritten_only_if_the_space_suffices() {
     let Some(disk) = Tmpfs::of(128) else {
         pi_test_report::skip("mounting a small disk needs root");

@@ -330,6 +330,91 @@ fn a_deleted_or_rotated_write_ahead_log_is_saved_from_memory() {
     }
 }
 
+/// A store with three write-ahead logs. The state has unflushed changes in each.
+fn store_with_three_logs(dir: &Dir) -> RocksStore {
+    let store = dir.open();
+    for (index, key) in (0..).zip(["a", "b", "c"]) {
+        store.settle();
+        append(&store, 1, index..=index);
+        commit(&store, index, &puts(&[key], "1"));
+    }
+    assert_eq!(dir.files("log").len(), 3);
+    store
+}
+
+#[test]
+fn each_write_ahead_log_that_the_next_start_needs_is_saved() {
+    // The log's position, the damage, and whether a check has seen the log before.
+    for (position, change, was_seen) in [
+        (0, "rm", true),
+        (0, "truncate -s 0", true),
+        (1, "truncate -s -20", true),
+        (2, "truncate -s -20", true),
+        (1, "rm", false),
+        (2, "rm", false),
+        (2, "truncate -s 0", false),
+    ] {
+        let dir = Dir::formatted();
+        let store = store_with_three_logs(&dir);
+        if was_seen {
+            assert_eq!(store.check_files().unwrap(), None);
+        }
+
+        shell(&dir, &format!("{change} db/{}", dir.files("log")[position].file_name().unwrap().display()));
+        append(&store, 1, 3..=3);
+        assert_eq!(store.check_files().unwrap(), None, "{change} {position}");
+        drop(store);
+
+        let store = dir.open();
+        assert_eq!((read(&store, 0, 4).len(), live(&store).len()), (4, 3), "{change} {position}");
+    }
+}
+
+#[test]
+fn an_empty_write_ahead_log_is_replaced_before_the_next_write() {
+    let dir = Dir::formatted();
+    let store = dir.open();
+    for _ in 0..2 {
+        shell(&dir, "rm db/*.log");
+        assert_eq!(store.check_files().unwrap(), None);
+    }
+
+    append(&store, 1, 0..=0);
+    drop(store);
+    assert_eq!(read(&dir.open(), 0, 1).len(), 1);
+}
+
+#[test]
+fn a_lost_write_ahead_log_is_reported_while_it_cannot_be_saved() {
+    let dir = Dir::formatted();
+    let store = store_with_three_logs(&dir);
+    let oldest = dir.files("log").remove(0);
+
+    store.fail_next_writes();
+    fs::remove_file(&oldest).unwrap();
+    for _ in 0..2 {
+        assert_eq!(store.check_files().unwrap().as_ref(), Some(&oldest));
+    }
+}
+
+#[test]
+fn a_write_ahead_log_that_rocksdb_deletes_is_no_loss() {
+    let dir = Dir::formatted();
+    let store = dir.open();
+    append(&store, 1, 0..=0);
+    drop(store);
+
+    let store = dir.open();
+    let first = dir.files("log").pop().unwrap();
+    append(&store, 1, 1..=1);
+    store.settle();
+    assert!(!first.exists());
+
+    // A repair would fail, and so be reported.
+    store.fail_next_writes();
+    assert_eq!(store.check_files().unwrap(), None);
+}
+
 #[test]
 fn a_file_that_the_next_start_would_lack_is_reported() {
     for (change, lost) in [

@@ -35,7 +35,7 @@ mod tag {
 
 /// The manifest's information about write-ahead logs.
 #[derive(Debug, Default)]
-pub(super) struct Manifest {
+pub(crate) struct Manifest {
     /// For each column family, the first log with unflushed changes.
     logs: BTreeMap<u64, u64>,
     first_log: u64,
@@ -66,7 +66,7 @@ pub(crate) fn manifest_path(db: &Path) -> Result<PathBuf> {
 }
 
 impl Manifest {
-    pub(super) fn read(db: &Path) -> Result<Self> {
+    pub(crate) fn read(db: &Path) -> Result<Self> {
         let path = manifest_path(db)?;
         let mut records = Records::open(&path)?;
         // The default column family exists without a record that adds it.
@@ -76,6 +76,11 @@ impl Manifest {
             manifest.apply(record).ok_or_else(|| Error::corrupt(path.display(), why))?;
         }
         Ok(manifest)
+    }
+
+    /// The numbers of the logs that a flush began or that were closed, including obsolete ones.
+    pub(crate) fn named_logs(&self) -> impl Iterator<Item = u64> {
+        self.logs.values().chain(self.synced.keys()).copied()
     }
 
     /// The first log that an open replays. Older logs are fully flushed.
