@@ -24,7 +24,7 @@ macro_rules! names {
 }
 
 names! {
-    /// Fewer than a majority of the voters answer.
+    /// Fewer than a majority of the voters answer and have their data.
     NoQuorum = "NO_QUORUM",
     /// A majority answers, but there is no leader.
     NoLeader = "NO_LEADER",

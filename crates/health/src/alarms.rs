@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_proto::admin::v1::{Alarm, StatusResponse};
-use pi_proto::reason;
+use pi_proto::{reason, restart};
 use pi_raft::NodeId;
 use pi_seal::health::State as ProviderState;
 use pi_transport::PeerError;
@@ -66,6 +66,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
             all.extend(check_disk(status.disk_free_bytes, seen.limits.room, id, region));
             all.extend(check_status(status, id, &health.nodes[&id], region));
             all.extend(certificates::check_node(status, id, region, seen.now_ms));
+            all.extend(check_drained(status, &all, region));
         }
         all.extend(slow::alarms(health, id, region));
         all.extend(check_fitness(health, id, region));
@@ -83,33 +84,9 @@ fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
     let count = voters.len();
     let is_up = |id: &NodeId| health.nodes.contains_key(id);
     let down: Vec<_> = voters.iter().filter(|id| !is_up(id)).map(u64::to_string).collect();
-    let missing = health.voters_missing();
 
-    if missing > 0 {
-        let text = format!(
-            "the region is unavailable: {} of {count} voters do not answer (nodes {}). At least {} voters \
-             must be up",
-            down.len(),
-            down.join(", "),
-            majority(count)
-        );
-        // The restored node has the only copy. If it is down, it must keep its data directory.
-        let restored_answers = health.members.voters.iter().all(is_up);
-        let remedy = if health.members.awaits_voters() && restored_answers {
-            format!(
-                "the region was just restored from a backup and needs a majority of its nodes. Start \
-                 {missing} of the missing nodes with empty data directories \
-                 (/usr/share/doc/pi-secrets/operating/backups.md)"
-            )
-        } else {
-            format!(
-                "start {missing} of the missing nodes with their existing data directories. Never run \
-                 `pi-region init` on them: that loses acknowledged writes. If their addresses changed, set \
-                 `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md). If most disks are \
-                 permanently lost, use `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)"
-            )
-        };
-        return Some(alarm(Name::NoQuorum, 0, text, remedy));
+    if health.voters_missing() > 0 {
+        return Some(no_quorum(health, &down));
     }
 
     if health.leader.is_none() && count > 0 {
@@ -135,11 +112,56 @@ fn check_majority(health: &Health, region: Region<'_>) -> Option<Alarm> {
     (down.is_empty() && (1..3).contains(&count)).then(|| alarm(Name::NoRedundancy, 0, text, remedy))
 }
 
+/// The alarm of a region that has too few voters. `down` has the ids of those that do not answer.
+fn no_quorum(health: &Health, down: &[String]) -> Alarm {
+    let voters = all_voters(health);
+    let count = voters.len();
+    let missing = health.voters_missing();
+
+    let mut causes = Vec::new();
+    if !down.is_empty() {
+        causes.push(format!("{} of {count} voters do not answer (nodes {})", down.len(), down.join(", ")));
+    }
+    for id in voters.iter().filter(|id| health.is_reverted(**id)) {
+        causes.push(format!("node {id} does not count because it has lost data"));
+    }
+    let text = format!(
+        "the region is unavailable: {}. At least {} voters must be up",
+        causes.join(", and "),
+        majority(count)
+    );
+
+    // The restored node has the only copy. If it is down, it must keep its data directory.
+    let restored_answers = health.members.voters.iter().all(|id| health.nodes.contains_key(id));
+    let remedy = if health.members.awaits_voters() && restored_answers {
+        format!(
+            "the region was just restored from a backup and needs a majority of its nodes. Start \
+             {missing} of the missing nodes with empty data directories \
+             (/usr/share/doc/pi-secrets/operating/backups.md)"
+        )
+    } else if down.len() < missing {
+        format!(
+            "no node can be replaced without a quorum. Start {missing} of these nodes with their original \
+             data directories. If those are lost, use `pi-region recover`, and count no node that has lost \
+             data as a survivor (/usr/share/doc/pi-secrets/operating/backups.md)"
+        )
+    } else {
+        format!(
+            "start {missing} of the missing nodes with their existing data directories. Never run \
+             `pi-region init` on them: that loses acknowledged writes. If their addresses changed, set \
+             `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md). If most disks are \
+             permanently lost, use `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)"
+        )
+    };
+    alarm(Name::NoQuorum, 0, text, remedy)
+}
+
 fn check_region(seen: &Inspection, health: &Health, region: Region<'_>) -> Vec<Alarm> {
     let mut all = Vec::from_iter(check_majority(health, region));
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, 0, text, remedy));
 
-    let free = seen.answering().map(|(id, status)| (id, status.disk_free_bytes)).collect();
+    let storing = seen.answering().filter(|(id, _)| !health.is_reverted(*id));
+    let free = storing.map(|(id, status)| (id, status.disk_free_bytes)).collect();
     // Without a majority, `NO_QUORUM` already explains why writes fail.
     if health.voters_missing() == 0
         && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.limits.room, None)
@@ -330,6 +352,17 @@ fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alar
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 
+/// Raises `DRAINED`. It advises a restart only if none of the `raised` alarms forbids one.
+fn check_drained(status: &StatusResponse, raised: &[Alarm], region: Region<'_>) -> Option<Alarm> {
+    let id = status.drained.then_some(status.node_id)?;
+    let undrain = format!("`pi cluster undrain {id} -r {region}`");
+    let remedy = match restart::obstacle(status, raised) {
+        Some(other) => format!("keep the node running while it has the alarm {}. Run {undrain}", other.name),
+        None => format!("restart the node ({}), or run {undrain}", region.setup.service("restart", id)),
+    };
+    Some(alarm(Name::Drained, id, format!("node {id} is drained and cannot become leader"), remedy))
+}
+
 fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: Region<'_>) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, id, text, remedy));
@@ -351,12 +384,6 @@ fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region
         let remedy = "a node normally catches up after downtime. If the lag does not shrink, check its \
              disk and network";
         raise(Name::NodeBehind, format!("node {id} lags by {behind} Raft log entries"), remedy);
-    }
-
-    if status.drained {
-        let undrain = format!("`pi cluster undrain {id} -r {region}`");
-        let remedy = format!("restart the node ({}), or run {undrain}", region.setup.service("restart", id));
-        raise(Name::Drained, format!("node {id} is drained and cannot become leader"), &remedy);
     }
 
     if !health.can.audits {

@@ -202,6 +202,12 @@ impl Health {
         !sets.is_empty() && sets.iter().all(|set| set.contains(&id))
     }
 
+    /// Whether a node answers, but has lost entries that it had acknowledged. The leader sends it
+    /// no more, so it is part of no quorum.
+    pub fn is_reverted(&self, id: NodeId) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.is_reverted)
+    }
+
     /// The nodes that were heard and meet a condition.
     pub(crate) fn select(&self, holds: impl Fn(NodeId, &NodeHealth) -> bool) -> BTreeSet<NodeId> {
         self.nodes.iter().filter(|(id, node)| holds(**id, node)).map(|(id, _)| *id).collect()

@@ -129,13 +129,17 @@ impl Health {
         checks.into_iter().filter(|(_, holds)| *holds).map(|(defect, _)| defect).collect()
     }
 
+    /// The voters that were heard and are not reverted. Only they can form a majority or lead.
+    fn intact_voters(&self) -> impl Iterator<Item = (&NodeId, &NodeHealth)> {
+        self.nodes.iter().filter(|(id, node)| self.members.voters.contains(id) && !node.is_reverted)
+    }
+
     /// The issuers of which `node` has failed to get any keys, while another voter has some.
     fn missing_keys<'a>(&self, node: &'a NodeHealth) -> Vec<&'a str> {
-        let voters = || self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
         let missing =
             node.can.issuer_keys.iter().filter(|(_, keys)| **keys == i32::from(IssuerKeys::Missing));
         let names = missing.map(|(name, _)| name.as_str());
-        names.filter(|name| voters().any(|(_, other)| other.has_keys(name))).collect()
+        names.filter(|name| self.intact_voters().any(|(_, other)| other.has_keys(name))).collect()
     }
 
     /// Whether node `id` would refuse all tokens of an issuer that the inspecting node serves.
@@ -160,7 +164,7 @@ impl Health {
     fn delay(&self, id: NodeId, node: &NodeHealth) -> Delay {
         let voters = &self.members.voters;
         let mut links_ms: Vec<_> =
-            voters.iter().filter_map(|voter| self.link(id, *voter).network_ms()).collect();
+            self.intact_voters().filter_map(|(voter, _)| self.link(id, *voter).network_ms()).collect();
         links_ms.sort_unstable();
 
         // A node must not seem close to the gateways only because none has measured it.
@@ -179,8 +183,7 @@ impl Health {
     /// The delay of the fastest voter that reaches a majority. Voters that could not serve pulls
     /// count only if there are no others.
     fn least_delay(&self) -> Option<Delay> {
-        let voters = self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
-        let delays = voters.map(|(id, node)| (!node.serves_pulls(), self.delay(*id, node)));
+        let delays = self.intact_voters().map(|(id, node)| (!node.serves_pulls(), self.delay(*id, node)));
         let connected = delays.filter(|(_, delay)| delay.majority_ms.is_some());
         connected.min_by_key(|(is_useless, delay)| (*is_useless, delay.total_ms())).map(|(_, delay)| delay)
     }
@@ -207,9 +210,8 @@ impl Health {
             defects
         };
 
-        let voters = self.select(|id, _| self.members.voters.contains(&id));
-        let least = voters.into_iter().map(lasting_defects).min().unwrap_or_default();
-        self.select(|id, _| lasting_defects(id) <= least)
+        let least = self.intact_voters().map(|(id, _)| lasting_defects(*id)).min().unwrap_or_default();
+        self.select(|id, node| !node.is_reverted && lasting_defects(id) <= least)
     }
 
     /// Whether a learner is as healthy as the inspecting leader. Missing keys are ignored, so that

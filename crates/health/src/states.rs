@@ -1,4 +1,4 @@
-//! The states that a status carries as text. No other file compares those texts.
+//! The states that a status carries as text. No other file of this crate compares those texts.
 
 use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
 use pi_raft::Role;

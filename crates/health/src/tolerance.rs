@@ -70,9 +70,9 @@ impl Health {
             && self.strongest_group(&self.voter_sets(), close, margin).strength.missing == 0
     }
 
-    /// How many voters do not answer, but would have to for a majority.
+    /// How many more voters would have to answer, with all their data, for a majority.
     pub fn voters_missing(&self) -> usize {
-        QuorumState::of(&self.voter_sets(), &self.nodes.keys().copied().collect()).missing
+        QuorumState::of(&self.voter_sets(), &self.select(|_, node| !node.is_reverted)).missing
     }
 
     /// How many more voters, in any combination, may fail.

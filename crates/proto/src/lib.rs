@@ -2,7 +2,7 @@
 //!
 //! Conversions to domain types are here only if several crates need them (`pod_status.rs`,
 //! `credential.rs`). Messages that carry a payload or a manifest print without it
-//! (`redact.rs`).
+//! (`redact.rs`). `restart.rs` has the one rule about a status that both nodes and `pi` apply.
 
 #![warn(unreachable_pub)]
 
@@ -18,6 +18,7 @@ pub mod raw;
 pub mod reason;
 mod redact;
 pub mod relay;
+pub mod restart;
 pub mod status;
 pub mod timeout;
 pub mod unary;

@@ -340,3 +340,65 @@ fn a_reverted_follower_is_no_redundancy_however_little_it_lags() {
     status(&mut seen, 2).term += 1;
     assert!(names(&seen).is_empty());
 }
+
+#[test]
+fn a_reverted_follower_is_part_of_no_quorum() {
+    let mut one_down = seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, None), (3, Some(8))]);
+    status(&mut one_down, 1).reverted_followers = vec![3];
+    assert_eq!(names(&one_down), ["NO_QUORUM 0", "NODE_SILENT 2", "DATA_LOST 3"]);
+    assert_eq!(one_down.health().voters_missing(), 1);
+    assert!(alarms(&one_down, "eu")[0].text.contains("(nodes 2), and node 3 does not count"));
+
+    let mut both = three();
+    status(&mut both, 1).reverted_followers = vec![2, 3];
+    assert!(alarms(&both, "eu")[0].remedy.contains("Start 1 of these nodes with their original"));
+
+    let mut one_full = with(|status| status.disk_free_bytes = 1 << 28);
+    status(&mut one_full, 1).reverted_followers = vec![3];
+    assert_eq!(names(&one_full)[0], "DISK_FULL 0");
+}
+
+#[test]
+fn a_reverted_follower_can_be_removed_even_if_the_others_have_defects() {
+    let mut seen = three();
+    status(&mut seen, 1).reverted_followers = vec![3];
+    for id in [1, 2] {
+        status(&mut seen, id).seal.as_mut().unwrap().seals = false;
+    }
+    assert_eq!(plan::remove(&seen, 3), Ok(Next::Demote(3)));
+}
+
+#[test]
+fn a_node_that_would_not_return_must_not_restart_but_can_be_removed() {
+    let failing_provider = |key_ids: Vec<String>| {
+        with(|status| {
+            let seal = status.seal.as_mut().unwrap();
+            seal.state = pi_seal::health::State::Failing.as_str().into();
+            seal.key_ids = key_ids;
+        })
+    };
+
+    for (mut seen, expected) in [
+        (with(|it| it.lost_file = "CURRENT".into()), Some(Name::DataLost)),
+        (with(|it| it.certificate_failure = "no key".into()), Some(Name::CertificateUnreadable)),
+        (with(|it| it.certificate_end_ms = NOW_MS - 1), Some(Name::CertificateEnds)),
+        (loaded::changed(|it| it.signing_cas = vec![8]), Some(Name::CertificateRefused)),
+        (loaded::changed(|it| it.reload_failure = "typo".into()), Some(Name::ReloadRefused)),
+        (failing_provider(vec!["in the key file".into()]), Some(Name::SealFails)),
+        (failing_provider(Vec::new()), None),
+        (with(|it| it.certificate_end_ms = NOW_MS + DAY_MS), None),
+        (with(|it| it.reverted_followers = vec![2]), None),
+        (loaded::changed(|it| it.needs_restart = vec!["listen".into()]), None),
+    ] {
+        status(&mut seen, 2).clock_ms = NOW_MS;
+        status(&mut seen, 2).drained = true;
+        let all = alarms(&seen, "eu");
+        let obstacle = |id| pi_proto::restart::obstacle(seen.status(id).unwrap(), &all);
+        assert_eq!(obstacle(2).map(|alarm| alarm.name.as_str()), expected.map(Name::as_str));
+        assert_eq!(obstacle(3), None);
+
+        let drained = all.iter().find(|alarm| alarm.name == "DRAINED").unwrap();
+        assert_eq!(drained.remedy.starts_with("restart the node"), expected.is_none());
+        assert_eq!(plan::remove(&seen, 2), Ok(Next::Demote(2)));
+    }
+}

@@ -2,6 +2,7 @@
 //! nodes' reports. The policy is in [`crate::disk`].
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,10 +35,22 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
 
         let store = Arc::clone(node.core.replica().store());
         match threads.blocking(move || store.check_files()).await {
-            Ok(lost) => *node.local.disk.lost_file.lock() = lost,
+            Ok(lost) => report_lost_file(&node.local.disk, lost),
             Err(error) => tracing::debug!(%error, "cannot check the files of data_dir"),
         }
         tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Puts the result of a file check into the status, and logs a new loss.
+fn report_lost_file(disk: &Disk, lost: Option<PathBuf>) {
+    let before = std::mem::replace(&mut *disk.lost_file.lock(), lost.clone());
+    if let (None, Some(path)) = (before, lost) {
+        tracing::error!(
+            path = %path.display(),
+            "this node cannot restart, because another program has deleted or replaced a file. Keep it \
+             running, and see `pi cluster status`"
+        );
     }
 }
 
@@ -85,8 +98,11 @@ impl Disks {
                 Err(_) => _ = self.0.entry(node.id).or_insert(Report { free_bytes: u64::MAX, at: now }),
             }
         }
+
+        let health = seen.health();
         let recent = self.0.iter().filter(|(_, report)| report.at.elapsed() < REPORT_TTL);
-        let free = recent.map(|(id, report)| (*id, report.free_bytes)).collect();
+        let storing = recent.filter(|(id, _)| !health.is_reverted(**id));
+        let free = storing.map(|(id, report)| (*id, report.free_bytes)).collect();
         disk.set_full(pi_health::disk::full_disks(
             &seen.members.voter_sets,
             &free,

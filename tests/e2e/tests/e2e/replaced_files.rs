@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use pi_client::admin::DrainNodeRequest;
+use pi_client::{CallOptions, reason};
 use pi_dev::Role;
 use pi_e2e::command::succeed;
 use pi_e2e::status::{alarm, status, status_with_alarm};
@@ -95,4 +97,11 @@ async fn a_node_survives_a_clean_up_of_its_logs_and_reports_a_deleted_table() {
     assert!(raised["text"].as_str().unwrap().ends_with(".sst"), "{raised}");
     let backup = cluster.dir().join("saved.pibackup").display().to_string();
     operator.ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
+
+    // Both `pi` and the leader refuse a drain, because the other may be older.
+    let refused = operator.ends(&["cluster", "drain", "1", "-r", US], 1).await.err;
+    assert!(refused.contains("node 1 cannot restart") && refused.contains("replace-node 1"), "{refused}");
+    let request = DrainNodeRequest { region: US.to_owned(), node_id: 1, validate_only: false };
+    let refused = cluster.operator(US).unwrap().drain_node(request, CallOptions::default()).await;
+    assert_eq!(refused.unwrap_err().reason(), Some(reason::NODE_NOT_READY));
 }

@@ -20,6 +20,7 @@ use pi_proto::admin::v1::{
     UndrainNodeResponse,
 };
 use pi_proto::problem::Kind;
+use pi_proto::restart;
 use pi_raft::{Change, ChangeError, Member, NodeId, ProposeError, Role};
 use pi_state::{CommandKind, Outcome, query};
 use pi_transport::OperationsHandler as _;
@@ -88,11 +89,14 @@ impl Operations {
         if self.core.is_pristine() {
             return Err(Kind::NotBootstrapped(()).into());
         }
-        let seen = self.inspect().await;
+        Ok(self.describe_region(self.inspect().await))
+    }
+
+    fn describe_region(&self, seen: Inspection) -> InspectRegionResponse {
         let region = self.core.region().as_str();
         let health = seen.health();
         let (leader_id, term) = health.leader.unwrap_or((0, seen.members.term));
-        Ok(InspectRegionResponse {
+        InspectRegionResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: region.to_owned(),
             answered_by: seen.me,
@@ -102,7 +106,7 @@ impl Operations {
             voters_missing: health.voters_missing() as u32,
             alarms: alarms(&seen, region),
             nodes: seen.nodes.into_iter().map(|node| report(node, &seen.members.voters, term)).collect(),
-        })
+        }
     }
 
     async fn finalize(
@@ -289,9 +293,11 @@ impl Operations {
         let id = request.node_id;
         call.detail(json!({ "node": id }));
 
-        // The region must keep its majority without the node, and a leader needs a successor.
         let seen = self.inspect().await;
         let member = self.member(&seen.members, id)?;
+        restart::check(&self.describe_region(seen.clone()), id).map_err(Refusal::NotReady)?;
+
+        // The region must keep its majority without the node, and a leader needs a successor.
         let health = seen.health();
         health.check_stop(id)?;
         let next = if id == me { Some(health.best_successor()?) } else { None };

@@ -4,6 +4,7 @@
 //! node at most.
 
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
+use pi_proto::restart;
 
 use super::pods::{Pods, pod_name};
 
@@ -56,6 +57,11 @@ pub(super) fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
     let problem = |id| problem(id, pods, region);
     if let Some(problem) = ids(false).find_map(problem) {
         return Next::Wait(problem);
+    }
+
+    // A node that cannot restart may have its data only in memory. Wait for the operator.
+    if let Err(obstacle) = ids(true).try_for_each(|id| restart::check(region, id)) {
+        return Next::Wait(obstacle);
     }
 
     // Restart unhealthy nodes first, because the release may repair them. Restart the leader last,
@@ -134,7 +140,7 @@ mod tests {
         let report = |id| NodeReport {
             member: Some(Member { id, ..Member::default() }),
             voter: true,
-            status: Some(StatusResponse::default()),
+            status: Some(StatusResponse { node_id: id, ..StatusResponse::default() }),
             ..NodeReport::default()
         };
         let alarm = |&(node_id, name): &(u64, &str)| Alarm { node_id, name: name.into(), ..Alarm::default() };
@@ -176,6 +182,23 @@ mod tests {
 
         // Node 3 might recover by itself, but not with the release that stopped node 2.
         assert_eq!(stopped(&pods("oUO")), None);
+    }
+
+    #[test]
+    fn a_rollout_waits_for_a_node_that_would_not_start_again() {
+        let mut damaged = region(&[(1, "DATA_LOST")]);
+        damaged.nodes[0].status.as_mut().unwrap().lost_file = "CURRENT".into();
+
+        for region in [damaged, region(&[(1, "CERTIFICATE_UNREADABLE")])] {
+            for states in ["ooo", "ouu", "oo", "o"] {
+                let next = next(&pods(states), &region);
+                assert!(matches!(&next, Next::Wait(why) if why.contains("node 1 must keep")), "{next:?}");
+                assert_eq!(silent(&pods(states), &region), None);
+            }
+        }
+
+        // The release may repair a node's access to its KMS.
+        assert_eq!(next(&pods("ooo"), &region(&[(3, "SEAL_FAILS")])), Next::DrainAndRestart(3));
     }
 
     #[test]
