@@ -15,6 +15,7 @@ use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Kubernetes, Region};
+use pi_runtime::errln;
 use toml::{Table, toml};
 
 use super::bundle::{Bundle, CA_FILE, Program, SEAL_FILE, Server};
@@ -139,7 +140,7 @@ impl<'a> Release<'a> {
         let host = self.kubernetes.gateway_host();
         let wildcard = format!("*.{}.svc", self.kubernetes.namespace());
         if certificate.names.contains(host.as_str()) || certificate.names.contains(&wildcard) {
-            eprintln!(
+            errln!(
                 "warning: tls.user_certificate is valid for {host}, which the chart's Jobs dial. Unless the \
                  cluster's CA signed it, no upgrade reaches a node. Get a certificate without that name \
                  (/usr/share/doc/pi-secrets/operating/kubernetes-keys.md)"
