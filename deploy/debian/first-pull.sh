@@ -48,8 +48,10 @@ case ${1:?usage: first-pull.sh DIRECTORY_OF_PACKAGES [SUITE]} in
 *)
     PACKAGES=$(cd "$1" && pwd) HERE=$(cd "$(dirname "$0")" && pwd)
     export PACKAGES HERE
+    # The new system reaches its mirror like this machine.
+    apt_settings=$(apt-config dump | grep -E '^Acquire( |::(http|Check-))' | tr '\n' ' ')
     # shellcheck disable=SC2016 # The hook's shell expands the variables.
-    mmdebstrap --variant=minbase --format=null --customize-hook='
+    mmdebstrap --variant=minbase --format=null --aptopt="$apt_settings" --customize-hook='
         cp -r "$PACKAGES" "$1/release" && cp "$HERE/first-pull.sh" "$HERE/../../README.md" "$1" &&
         "$HERE/first-pull.sh" --root "$1"' "${2:-bookworm}" /dev/null
     ;;
