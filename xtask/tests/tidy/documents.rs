@@ -31,6 +31,15 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
     headings.any(|(_, title)| title.replace(' ', "-").replace(is_dropped, "") == anchor)
 }
 
+/// `docs/operating/upgrading.md` sends operators to the first two.
+#[test]
+fn every_release_in_the_changelog_has_the_same_headings() {
+    for release in read("CHANGELOG.md").split("\n## ").skip(1) {
+        let headings: Vec<_> = release.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+        assert_eq!(headings, ["Incompatible changes", "Upgrade", "Changes"], "{:?}", release.lines().next());
+    }
+}
+
 /// The decision records have an index of their own.
 #[test]
 fn the_index_lists_every_page_of_the_manual() {
