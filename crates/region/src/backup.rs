@@ -32,7 +32,7 @@ fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()>
             "node {id} is still running at {}. Continuing would split the region into two independent \
              copies and lose writes. If the region is already restored or recovered, do not repeat that. To \
              check: `pi cluster status -r {}`. Otherwise run `systemctl disable --now pi-region` on every \
-             other node, then retry",
+             other node, also on a new node at that address, then retry",
             member.raft_address,
             config.identity.region
         );

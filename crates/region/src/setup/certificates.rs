@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
-use pi_auth::pki::{self, Ca, Description, Subject, Validity};
+use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
 use pi_cluster_file::Cluster;
 use pi_runtime::{errln, files};
 use pi_types::ClusterName;
@@ -141,6 +141,17 @@ impl Certificates {
         let ca = Ca::open_files(self.ca_files.certificate.clone(), self.ca_files.key.clone())?;
         let issued = subject.issue(&ca, key.as_deref(), self.validity)?;
 
+        let old = disk::read_if_exists(&pair.certificate)?.and_then(|pem| Description::first(&pem));
+        if let Some((old, new)) = old.zip(Description::first(&issued.certificate_pem))
+            && new.names.iter().any(|name| is_host(name))
+            && let Some(lost) = lost_names(&old, &new)
+        {
+            errln!(
+                "warning: the certificate of {holder} loses {lost}. If clients connect there, install nothing: \
+                 correct `gateway_names` in the cluster file, and generate again"
+            );
+        }
+
         disk::create_dir(files::parent_dir(&pair.key))?;
         if key.is_none() {
             files::create_key(&pair.key, issued.key_pem.as_bytes())?;
@@ -206,6 +217,22 @@ const REPLACE_CA: &str = "Replace the CA: `pi-region rotate ca add FILE` \
 fn has_passed(validity: Validity, part: u32, whole: u32) -> bool {
     let lifetime = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
     SystemTime::now() >= validity.not_before + lifetime * part / whole
+}
+
+/// Whether users can connect to this name of a certificate. Only gateways get such names.
+pub(super) fn is_host(name: &str) -> bool {
+    !name.contains("://") && name != MONITOR_NAME
+}
+
+/// Lists the hosts for which `old` is valid and `new` is not. `None` if there are none.
+pub(super) fn lost_names(old: &Description, new: &Description) -> Option<String> {
+    let has = |name: &str| new.names.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let has_wildcard =
+        |name: &str| name.split_once('.').is_some_and(|(_, domain)| has(&format!("*.{domain}")));
+
+    let hosts = old.names.iter().map(String::as_str).filter(|name| is_host(name));
+    let lost: Vec<_> = hosts.filter(|name| !has(name) && !has_wildcard(name)).collect();
+    (!lost.is_empty()).then(|| lost.join(", "))
 }
 
 /// The day of a time, in UTC.

@@ -269,7 +269,8 @@ fn check_keys(
         ensure!(
             !keys.has_nodes(region) && !cluster.regions[region].formed_record(file).exists(),
             "the seal key of region {region} is missing, and a new key could not decrypt its secrets. Restore \
-             the file, or {restore}"
+             the file, or {restore}. If no node has it, restart none: \
+             /usr/share/doc/pi-secrets/operating/sealing.md"
         );
         ensure!(
             options.creates_keys,

@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
-use pi_auth::pki::{Description, MONITOR_NAME};
+use pi_auth::pki::Description;
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_runtime::files;
 use pi_types::RegionName;
 
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE};
+use super::certificates::is_host;
 use super::disk::entries;
 use super::keys::{Keys, Pair};
 use super::{disk, servers};
@@ -187,7 +188,7 @@ fn gateway_copies(machines: &[PathBuf], cluster: &Cluster, gateway: &Gateway, ke
             continue;
         }
 
-        let mut hosts = found.names.iter().filter(|name| !name.starts_with("pi://") && *name != MONITOR_NAME);
+        let mut hosts = found.names.iter().filter(|name| is_host(name));
         if let Some(name) = hosts.find(|name| !wanted.contains(name.as_str())) {
             bail!(
                 "{} is also valid for {name}, which users may connect to. Add it to the cluster file: \

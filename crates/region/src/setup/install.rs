@@ -1,8 +1,9 @@
 //! `pi-region install`: installs the keys and configurations in a machine's file from `generate`.
 //!
-//! All [`checks`] run before the first change. The configuration is written last, so that an
-//! interrupted run can be repeated. [`report`] names what changes.
+//! All [`checks`], also those of [`certificates`], run before the first change. The configuration
+//! is written last, so that an interrupted run can be repeated. [`report`] names what changes.
 
+mod certificates;
 mod checks;
 mod report;
 
@@ -136,6 +137,8 @@ impl<'a> Plan<'a> {
             plan.node = Some((config, data));
             plan.check_seal_keys(options)?;
             plan.keep_names_key();
+        } else {
+            plan.check_names()?;
         }
         if !options.takes_over {
             plan.check_not_hand_written()?;

@@ -1,6 +1,8 @@
 //! `pi-region generate` and `install` with running servers: lost disks, old files, renewal, and a
 //! region that was set up by hand. `generate/files.rs` has the tests that need no server.
 
+mod certificates;
+mod closed_output;
 mod edits;
 mod files;
 mod outdated;

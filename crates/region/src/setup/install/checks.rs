@@ -2,22 +2,19 @@
 //! file" is the machine's file from `generate`. A key's *stage* is its step in a rotation.
 
 use std::path::Path;
-use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
-use pi_auth::pki::{Description, Validity};
 use pi_cluster_file::stages::{Stage, Stages};
 use pi_node::config::Checked;
 use pi_seal::kms::key_file;
 use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
-use toml::Value;
 
 use super::{Data, FORMATTED_FILE, LATEST, MARKER_FILE, Options, Plan};
-use crate::setup::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE, SERIAL_FILE, setting};
-use crate::setup::certificates::date;
+use crate::setup::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE, SERIAL_FILE};
 use crate::setup::disk;
+use crate::setup::import::EMERGENCIES;
 use crate::setup::machine::Machine;
 use crate::setup::stages::Rotated;
 
@@ -60,7 +57,8 @@ impl Plan<'_> {
         ensure!(
             old.0.is_empty() || old.0.keys().any(|id| new.get(id).is_some()),
             "this machine trusts another CA than the file does. Generate the file with the cluster's current \
-             directory `keys`. To use the machine for another cluster, first move {installed} away"
+             directory `keys`. If there is no current copy: {EMERGENCIES}. If the machine got wrong keys, or \
+             is for another cluster, first stop its server and move {installed} away"
         );
 
         let old = self.old_config.as_ref().and_then(|config| config.get("region"));
@@ -68,7 +66,7 @@ impl Plan<'_> {
             ensure!(
                 old == new,
                 "this machine is a node of region {old}, but the file is for region {new}. To use it for that \
-                 region, first stop the node and move {installed} away"
+                 region, first stop the node, and move its data, {installed} away"
             );
         }
         Ok(())
@@ -78,39 +76,16 @@ impl Plan<'_> {
     pub(super) fn check_cas(&mut self) -> Result<()> {
         ensure!(self.files.contains_key(CA_FILE), "the file has no CA");
         let (old, new) = self.stages(Rotated::Cas)?;
-        if let Some(undone) = old.undone_by(&new, "CA") {
+
+        // An emptied record lets the operator take back `activate`, which changes no trust.
+        let is_emptied = self.installed.get(Rotated::Cas.record()).is_some_and(|text| text.trim().is_empty());
+        let trusted = new.0.iter().filter(|(_, stage)| **stage != Stage::Retired).map(|(id, _)| id);
+        let is_on_purpose = is_emptied && trusted.eq(old.0.keys());
+
+        if !is_on_purpose && let Some(undone) = old.undone_by(&new, "CA") {
             bail!(outdated(&undone));
         }
         self.record(Rotated::Cas)
-    }
-
-    /// Refuses a certificate with which the server could not start, unless it is already installed.
-    pub(super) fn check_dates(&mut self) -> Result<()> {
-        let path = setting(&self.config, "tls.certificate").and_then(Value::as_str).unwrap_or_default();
-        let name = path.rsplit('/').next().unwrap_or_default();
-        let own = self.files.get(name).and_then(|pem| Description::first(pem));
-        let own = own.context("the file has no certificate")?;
-
-        // Skip expired CAs: one stays in the file until the last step of its replacement.
-        let cas =
-            Description::all(&self.files[CA_FILE]).filter(|ca| SystemTime::now() < ca.validity.not_after);
-        for (holder, file, it) in cas.map(|ca| ("CA", CA_FILE, ca)).chain([("certificate", name, own)]) {
-            let Some(problem) = problem_of(holder, it.validity) else { continue };
-            let mut installed = self.installed.get(file).into_iter().flat_map(|pem| Description::all(pem));
-            ensure!(installed.any(|old| old == it), problem);
-            self.warnings.push(problem);
-        }
-
-        let old = self.installed.get(name).and_then(|pem| Description::first(pem));
-        let new = Description::first(&self.files[name]);
-        let expiries =
-            old.zip(new).map(|(old, new)| (date(old.validity.not_after), date(new.validity.not_after)));
-        if let Some((old, new)) = expiries.filter(|(old, new)| new < old) {
-            self.warnings.push(format!(
-                "the certificate's expiry moves from {old} to {new}. If that is a mistake, {LATEST}"
-            ));
-        }
-        Ok(())
     }
 
     /// Refuses a node without data if it belongs on another machine, or has its data elsewhere.
@@ -146,7 +121,8 @@ impl Plan<'_> {
                 format!(
                     "the file is for node {}, which cannot use the data in {}. Check that it is this \
                      machine's file. If it is outdated, generate it again. Only if the old node is being \
-                     replaced, and a majority runs without it, stop it and empty the directory",
+                     replaced, and a majority runs without it, stop it and empty the directory. For a \
+                     restore, set the data aside (/usr/share/doc/pi-secrets/operating/backups.md)",
                     config.identity.node_id,
                     dir.display()
                 )
@@ -243,22 +219,6 @@ impl Plan<'_> {
 fn outdated(undone: &str) -> String {
     format!(
         "the file {undone}. It is outdated, or comes from an outdated copy of `keys`: {LATEST}. If \
-         there is no later copy: /usr/share/doc/pi-secrets/reference/cluster-file.md"
+         there is no later copy, or to take a step back on purpose: {EMERGENCIES}"
     )
-}
-
-/// Why a server refuses a certificate now.
-fn problem_of(holder: &str, validity: Validity) -> Option<String> {
-    let time = |time| format!("{:.0}", Timestamp::try_from(time).unwrap_or(Timestamp::MAX));
-    let now = SystemTime::now();
-    let problem = match validity {
-        Validity { not_before, .. } if now < not_before => format!("is not valid until {}", time(not_before)),
-        Validity { not_after, .. } if not_after <= now => format!("expired on {}", time(not_after)),
-        _ => return None,
-    };
-    Some(format!(
-        "the file's {holder} {problem}, and this machine's clock shows {}. Check the clocks here and where the \
-         file was generated. Then run `pi-region generate FILE`, and install again",
-        time(now)
-    ))
 }

@@ -12,6 +12,7 @@ use pi_runtime::files;
 use super::{Rotation, Step, running};
 use crate::setup::certificates::PEM_END;
 use crate::setup::disk;
+use crate::setup::import::EMERGENCIES;
 use crate::setup::keys::Pair;
 use crate::setup::stages::ca_id;
 
@@ -139,7 +140,7 @@ impl<'a> Cas<'a> {
         ensure!(
             path.exists() && new.is_for_key(&disk::read_key(path)?),
             "{} is not the key of the new CA, which was created as {}. Name it with `--ca-key FILE` only if you \
-             moved it",
+             moved it. If it is lost, abandon the rotation ({EMERGENCIES})",
             path.display(),
             self.next.key.display()
         );

@@ -16,8 +16,8 @@ use pi_types::RegionName;
 use super::Rotation;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-const IF_OUTDATED: &str = "If `keys` is an outdated copy, install nothing, and get the latest one \
-     (/usr/share/doc/pi-secrets/operating/emergencies.md)";
+const IF_OUTDATED: &str = "If `keys` is an outdated copy, install nothing, and get the latest one. If \
+     there is none: /usr/share/doc/pi-secrets/operating/emergencies.md";
 const FORCE: &str = "To continue although servers that lack the previous step will fail, add `--force`";
 
 /// The servers use a key that the directory `keys` does not expect, so `keys` may be an old copy.
