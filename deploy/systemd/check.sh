@@ -7,7 +7,8 @@
 #   emergencies   a lost directory `keys`, a stolen node, both rotations and a restore onto new
 #                 machines, while a client pulls and writes (emergencies.sh).
 #   operators     both rotations and the removal of an issuer, while a client pulls and writes, and
-#                 a second operator's checkout and `keys` are one step behind (operators.sh).
+#                 a second operator's checkout and `keys` are one step behind. Then the ways out
+#                 of refusals, a recovery, and a restore after nodes have changed (operators.sh).
 #
 # Usage: check.sh DIRECTORY_OF_PACKAGES [PART]     (as root; needs Docker and mmdebstrap)
 set -euo pipefail
@@ -104,21 +105,24 @@ fail() {
     exit 1
 }
 
-# commands PAGE HEADING: prints the blocks of a section as a script. A `toml` block is the reader's
-# new cluster.toml. The gateway's name, which this machine does not know, is replaced by an address.
+# commands PAGE HEADING [NUMBER…]: prints the blocks of a section as a script, or only those with
+# these numbers. A `toml` block is the reader's new cluster.toml. The gateway's name, which this
+# machine does not know, is replaced by an address, and a retired key's ID by the variable `key_id`.
 commands() {
-    awk -v heading="$2" '
+    awk -v heading="$2" -v numbers="${*:3}" '
         { sub(/^   ```/, "```"); if (block == "console") sub(/^ +/, "") }
-        sub(/^###? /, "") { chosen = index($0, heading) == 1 }
+        sub(/^###? /, "") { in_section = index($0, heading) == 1 }
+        in_section && /^```[a-z]/ { number++ }
+        { chosen = in_section && (numbers == "" || index(" " numbers " ", " " number " ")) }
         /^```/ && block { if (block == "toml") print "END_OF_FILE"; block = ""; next }
         chosen && /^```toml$/ { block = "toml"; print "cat >cluster.toml <<\047END_OF_FILE\047"; next }
         chosen && /^```sh/ { block = "sh"; next }
         chosen && /^```console/ { block = "console"; next }
         block == "console" { if (sub(/^\$ /, "")) print; next }
-        block' "$guides/$1" | sed 's/pi\.example\.com/10.0.0.10/g'
+        block' "$guides/$1" | sed 's/pi\.example\.com/10.0.0.10/g; s/retired-ID/retired-$key_id/'
 }
 
-# follow PAGE HEADING: runs a section in this shell, so that its variables stay set.
+# follow PAGE HEADING [NUMBER…]: runs a section in this shell, so that its variables stay set.
 follow() {
     echo "== $1: $2"
     commands "$@" >"$work/commands"
@@ -133,6 +137,10 @@ follow() {
     set -e
     cat "$work/log"
     [ "$code" = 0 ]
+}
+
+on() { # COMMAND ADDRESS…
+    for address in "${@:2}"; do ssh -n "root@$address" "set -e; cd /tmp; $1"; done
 }
 
 shows() { # PATTERN…
@@ -257,9 +265,6 @@ done
 pi --config "$HOME/alice.yaml" secret get regcred --reveal | grep password-number >/dev/null
 echo "ok: servers reload, restart, survive an upgrade, and keep their data after removal"
 
-on() { # COMMAND ADDRESS…
-    for address in "${@:2}"; do ssh -n "root@$address" "set -e; cd /tmp; $1"; done
-}
 has_secret() {
     timeout 120 sh -c 'until pi --config "$HOME/alice.yaml" secret get regcred --reveal | grep -q password-number; do sleep 1; done'
 }
@@ -268,22 +273,22 @@ nodes=(10.0.0.{1..3})
 pi cluster backup -r us-central1 --output "$work/us.pibackup"
 scp "$work/us.pibackup" root@10.0.0.1:/tmp/
 pi --config "$HOME/alice.yaml" secret delete regcred
-set_aside=$(commands backups.md 'Restore a region' | sed -n '/^ *old=/,/^ *}/p')
-restore=$(commands backups.md 'Restore a region' | sed '/^ *old=/,/^ *}/d')
+set_aside=$(commands backups.md 'Restore a region' 2)
+restore=$(commands backups.md 'Restore a region' 1 3)
 on "$set_aside" "${nodes[@]}"
 on "$restore" 10.0.0.1
-on 'runuser -u pi-region -- pi-region init --config /etc/pi-region.toml' "${nodes[@]:1}"
-on 'systemctl enable --now pi-region' "${nodes[@]}"
+on "$(commands backups.md 'Restore a region' 4)" "${nodes[@]:1}"
+on "$(commands backups.md 'Restore a region' 5)" "${nodes[@]}"
 has_secret
 
 # A second run leaves the region running, with a write that the backup lacks.
 pi credential create later --tenant acme --role read -r us-central1 --output "$work/later.yaml"
 on "set +e; $set_aside; systemctl is-active pi-region" "${nodes[@]}"
 [[ $(on "$restore" 10.0.0.1 2>&1) == *"it holds a node's data"* ]] || fail "a second restore was not refused"
-[[ $(on "$(commands backups.md 'A majority is lost')" 10.0.0.1 2>&1) == *'is locked'* ]] || fail "a running node was recovered"
+[[ $(on "$(commands backups.md 'A majority is lost' 1 2)" 10.0.0.1 2>&1) == *'is locked'* ]] || fail "a running node was recovered"
 pi --config "$work/later.yaml" secret get regcred
 
 on 'systemctl disable --now pi-region' "${nodes[@]}"
-on "$(commands backups.md 'A majority is lost')" 10.0.0.1
+on "$(commands backups.md 'A majority is lost' 1 2)" 10.0.0.1
 has_secret
 echo "ok: a restore brings a deleted secret back, and one node recovers the region"

@@ -5,7 +5,7 @@
 second_region='[regions.eu-west1]\nnodes = { 1 = "10.0.0.8" }'
 cp -r "$guides" "$work/guides"
 guides=$work/guides
-sed -i -e "s/^\[regions.us-central1\]/$second_region\n&/" -e 's/^for h in 10.0.0.1/& 10.0.0.8/' \
+sed -i -e "s/^ *\[regions.us-central1\]/$second_region\n&/" -e 's/^for h in 10.0.0.1/& 10.0.0.8/' \
     -e 's/ACCESS_KEY/$lost/' "$guides"/{production,emergencies,backups}.md
 
 # again PAGE HEADING…: runs finished sections a second time. Commands may be refused, but every key
@@ -87,9 +87,8 @@ docker kill "$name-10.0.0.3" >/dev/null
 follow emergencies.md '1. '
 shows 'nodes 1, 2, 4$'
 is_trusted
-follow keys-and-certificates.md 'Replacing the CA'
-follow sealing.md 'Rotate the key'
-shows 'Save a new copy of keys now'
+for step in 2 3; do follow emergencies.md "$step. "; done
+shows 'Save a new copy of keys now' 'keeps only the seal key'
 for step in 4 5; do follow emergencies.md "$step. "; done
 shows 'all secrets are encrypted'
 again emergencies.md '1. ' '5. '
@@ -126,7 +125,7 @@ again backups.md 'Restore onto'
 
 # Also if the operator cannot reach the gateway, the restore is refused and the node runs again.
 refusal=$(PI_CONFIG=$work/absent bash -c "$(declare -f ssh container; declare -p name)
-    $(commands backups.md 'Restore onto' | sed -n '/^pi get tenants/,/pibackup$/p')" 2>&1)
+    $(commands backups.md 'Restore onto' 3)" 2>&1) && fail "a refused restore exits with 0: $refusal"
 [[ $refusal == *"it holds a node's data"* ]] || fail "a second restore was not refused: $refusal"
 timeout 120 sh -c 'until pi cluster status -r us-central1 --ignore-warnings; do sleep 1; done'
 stop_client
