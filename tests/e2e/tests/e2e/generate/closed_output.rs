@@ -6,7 +6,7 @@ use pi_e2e::Generated;
 use pi_e2e::command::program;
 use pi_e2e::generated::GATEWAY;
 
-use super::{assert_ends, generated, install};
+use super::generated;
 
 /// Runs a command line with both streams on a pipe without a reader. Returns its exit code.
 fn run_unread(cluster: &Generated, line: &str) -> Option<i32> {
@@ -22,17 +22,16 @@ fn run_unread(cluster: &Generated, line: &str) -> Option<i32> {
 #[tokio::test]
 async fn offline_commands_finish_their_work_when_their_output_is_closed() {
     let cluster = generated(&format!("nodes.1 = '@{GATEWAY}'")).await;
-    let root = format!("../machine-{GATEWAY}");
     for line in [
         "pi-region generate cluster.toml --renew",
         "pi-region rotate ca add cluster.toml",
-        &format!("pi-region install hosts/{} --root {root}", cluster.host(GATEWAY)),
-        &format!("pi-region serve --dump-config --config {root}/etc/pi-region.toml"),
-        &format!("pi-gateway --dump-config --config {root}/etc/pi-gateway.toml"),
+        &format!("pi-region install hosts/{} --root root", cluster.host(GATEWAY)),
+        // These two read the files that `install` writes last.
+        "pi-region serve --dump-config --config root/etc/pi-region.toml",
+        "pi-gateway --dump-config --config root/etc/pi-gateway.toml",
     ] {
         assert_eq!(run_unread(&cluster, line), Some(0), "{line}");
     }
-    assert_ends(&install(&cluster, GATEWAY, &[]).await, 0, "gateway: unchanged");
 
     for line in ["pi-region install absent", "pi-kubelet --config absent", "pi-dev status --dir absent"] {
         assert_eq!(run_unread(&cluster, line), Some(1), "{line}");
