@@ -111,7 +111,7 @@ pub(crate) async fn store(
     Ok(())
 }
 
-/// The other secret from which the user gets exactly this login, if there is one.
+/// The team's secret from which the user gets exactly this login, if there is one.
 async fn secret_with(
     region: &Region,
     own: &SecretName,
@@ -125,7 +125,14 @@ async fn secret_with(
     };
 
     let is_equal = shared.username == login.username && shared.password.expose() == login.password.as_str();
-    Ok((is_equal && shared.secret != own.as_str()).then_some(shared.secret))
+    if !is_equal || shared.secret == own.as_str() {
+        return Ok(None);
+    }
+
+    // Another user's login secret does not count, because their logout would end this login too.
+    let versions = history(region, &shared.secret).await?.unwrap_or_default().versions;
+    let newest = versions.into_iter().filter_map(|it| it.secret).max_by_key(|it| it.revision);
+    Ok((!newest.as_ref().is_some_and(is_created_by_login)).then_some(shared.secret))
 }
 
 /// Whether the rest of the namespace gets this registry's credential from another secret.
@@ -152,7 +159,7 @@ async fn is_served_by_another(
 /// Removes a registry's login, and deletes the secret if it was the last. A missing login is not an
 /// error, because `docker logout` tries several spellings of the registry.
 pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) -> Result<(), Fault> {
-    let history = history(region, secret).await?;
+    let history = history(region, secret.as_str()).await?;
     let versions = || history.iter().flat_map(|it| &it.versions).filter_map(|it| it.secret.as_ref());
 
     // After a rollback, a delete or an older helper's logout, only the history has the login.
@@ -186,7 +193,7 @@ pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) ->
 }
 
 /// The versions of the secret, including the current one.
-async fn history(region: &Region, secret: &SecretName) -> Result<Option<ListVersionsResponse>, Error> {
+async fn history(region: &Region, secret: &str) -> Result<Option<ListVersionsResponse>, Error> {
     let request = ListVersionsRequest {
         region: region.name.clone(),
         namespace: region.namespace.clone(),

@@ -182,6 +182,23 @@ async fn a_login_that_equals_the_teams_follows_its_rotation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_logout_does_not_end_another_users_equal_login() {
+    const SERVER: &str = "r.example.com";
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("two-jobs");
+    let mut jobs = Vec::new();
+    for name in ["first", "second"] {
+        let mut job = Machine::with(&cluster, &tenant, "write,access").await;
+        job.env.push(("PI_LOGIN_SECRET", name.to_owned()));
+        job.login(SERVER, USER, "equal").await;
+        jobs.push(job);
+    }
+
+    jobs[0].ok(&["docker-credential-pi", "erase"], SERVER).await;
+    assert_eq!(jobs[1].get(SERVER).await, [USER, "equal"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_removes_them() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("account-tokens");
