@@ -35,7 +35,8 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
         ),
         Step::Add => format!(
             "Once every machine has accepted its file, give {trusted} to all clients and to Prometheus. No command \
-             can check that they have it, and after the next step they cannot connect without it.\n"
+             can check that they have it, and after the next step they cannot connect without it. With \
+             `tls.user_certificate`, append that certificate's CA to what you give to clients.\n"
         ),
         Step::Activate => format!("Save a new copy of {keys}, and give Prometheus its new certificate.\n"),
         Step::Retire => format!(
