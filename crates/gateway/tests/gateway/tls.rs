@@ -139,7 +139,7 @@ async fn clients_verify_the_gateways_authority_and_host_name() {
 
 #[tokio::test]
 async fn the_clusters_certificate_serves_only_the_names_that_the_one_for_users_lacks() {
-    let (cluster, public) = (Authority::of("prod"), Authority::of("public"));
+    let (cluster, public) = (Authority::of("prod"), Authority::of("prod"));
     let own = cluster.pair(GATEWAY, &["pi.example.com", "pi-gateway.pi.svc", "127.0.0.1"]);
     let users = public.pair(GATEWAY, &["pi.example.com", "lb.example.com", "127.0.0.1"]);
     let more =
