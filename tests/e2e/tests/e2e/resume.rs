@@ -34,8 +34,8 @@ async fn registering_a_key_again_never_widens_it() {
             [&plain, &unused].map(|text| text.lines().find(|it| it.starts_with(field)).unwrap());
         plain.replace(own, other)
     };
-    let list = format!("credential list -o name -r {EU}");
-    let before = pi.line(&list, 0).await;
+    let list = ["credential", "list", "-o=name", "-r", EU];
+    let before = pi.ok(&list).await.out;
 
     for (edited, difference) in [
         (plain.replace("tenant: zeta", "tenant: acme"), "another tenant"),
@@ -56,7 +56,7 @@ async fn registering_a_key_again_never_widens_it() {
     pi.line("credential enable zeta:plain", 0).await;
     pi.line("credential set-roles zeta:plain --role pull,read", 0).await;
     assert_has(&resume(&plain, 1).await, &["more roles", "roles read,pull"]);
-    assert_eq!(pi.line(&list, 0).await, before);
+    assert_eq!(pi.ok(&list).await.out, before);
 
     let narrower = plain.replace("roles: access", "roles: pull");
     assert_has(&resume(&narrower, 0).await, &["(plain) in eu-west1: tenant zeta, roles pull,"]);
