@@ -200,7 +200,7 @@ async fn apply_never_enables_what_an_operator_disabled() {
 
     assert_has(
         &site.with("apply -r eu-west1 --dry-run=server", ACCESS, 0).await,
-        &["grants credential zeta:ci: tenant zeta, roles pull", "is disabled in us-central1"],
+        &["grants credential zeta:ci: tenant zeta, roles read,pull", "is disabled in us-central1"],
     );
 
     site.run("credential enable ci", 0).await;
