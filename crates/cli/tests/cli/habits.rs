@@ -314,8 +314,8 @@ fn an_interrupted_change_ends_with_the_command_that_completes_it() {
         assert!(Instant::now() < until, "the request arrives");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let interrupted = std::process::Command::new("kill").args(["-INT", &child.id().to_string()]).status();
-    assert!(interrupted.unwrap().success());
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT)
+        .unwrap();
     let output = child.wait_with_output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(5), "{message}");
