@@ -168,11 +168,14 @@ fn page(example: &str) -> String {
     format!("{{about}}\n\nExample:\n  {example}\n\n{{usage-heading}} {{usage}}\n\n{{all-args}}")
 }
 
-/// Runs `pi-dev`.
+/// Runs `pi-dev`. Lost output is no failure: scripts take the exit code as the cluster's state.
 pub fn main() -> ExitCode {
     let task = Arguments::parse().command;
     let runtime = pi_runtime::build(Some(1)).map_err(Into::into);
-    pi_runtime::server::exit_code("error", runtime.and_then(|runtime| runtime.block_on(run(task))))
+    match runtime.and_then(|runtime| runtime.block_on(run(task))) {
+        Ok(()) => ExitCode::SUCCESS,
+        failed => pi_runtime::server::exit_code("error", failed),
+    }
 }
 
 async fn run(task: Task) -> Result<()> {
