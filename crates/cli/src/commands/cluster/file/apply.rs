@@ -76,8 +76,8 @@ impl FileRegion<'_> {
         record::matches(self.file, self.region, cx);
         if has_extra_seeds {
             cx.note(&format!(
-                "note: the gateways still have the removed nodes' addresses. Run `pi-region generate {}` and \
-                 install once more",
+                "note: the gateways may still have the removed nodes' addresses. Run `pi-region generate {}` \
+                 and install once more",
                 self.file.word()
             ));
         }
