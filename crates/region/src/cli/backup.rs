@@ -1,5 +1,6 @@
 //! The arguments of `pi-region backup`, `restore` and `recover`. `crate::backup` does the work.
 
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -82,10 +83,15 @@ impl Restore {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        let config = Checked::load(&self.config)?;
-        if self.backup != Path::new("-") {
-            return restore::restore(&config, &self.backup, options);
+        if self.backup == Path::new("-") {
+            self.restore_stdin(options).inspect_err(|_| discard_stdin())
+        } else {
+            restore::restore(&Checked::load(&self.config)?, &self.backup, options)
         }
+    }
+
+    fn restore_stdin(&self, options: Options) -> anyhow::Result<String> {
+        let config = Checked::load(&self.config)?;
 
         // Check before copying: in a member's pod the copy fails, which would hide this error.
         if !self.dry_run {
@@ -98,10 +104,17 @@ impl Restore {
     }
 }
 
-fn copy_of_stdin() -> std::io::Result<NamedTempFile> {
+fn copy_of_stdin() -> io::Result<NamedTempFile> {
     let mut copy = NamedTempFile::with_prefix("standard-input-")?;
-    std::io::copy(&mut std::io::stdin(), &mut copy)?;
+    io::copy(&mut io::stdin(), &mut copy)?;
     Ok(copy)
+}
+
+/// Reads the rest of the backup, because `kubectl exec -i` hangs if much of its input stays unread.
+fn discard_stdin() {
+    if !io::stdin().is_terminal() {
+        _ = io::copy(&mut io::stdin(), &mut io::sink());
+    }
 }
 
 /// `pi-region recover`.

@@ -1,6 +1,9 @@
 //! `pi-region restore` and `pi-region backup verify`: the check of the key, and the list of what
 //! comes back.
 
+use std::io::Write as _;
+use std::process::Stdio;
+
 use pi_client::CallOptions;
 use pi_client::admin::BackupRequest;
 use pi_seal::kms::fake::FakePlugin;
@@ -54,6 +57,29 @@ async fn a_restore_refuses_a_wrong_key_file_and_only_warns_of_a_missing_one() {
         0,
         "  tenant acme: 1 secret(s), 0 earlier payload(s)\n",
     );
+}
+
+#[tokio::test]
+async fn a_restore_that_fails_early_still_reads_all_its_input() {
+    let machine = Machine::new();
+    machine.form(None).await.stop();
+    let more_than_a_pipe_holds = vec![0; 4 << 20];
+
+    for (line, cause) in [
+        ("restore --config node.toml -", "it holds a node's data"),
+        ("restore --config absent.toml -", "absent.toml"),
+        ("restore --config node.toml --dry-run -", "cannot copy standard input"),
+    ] {
+        let mut command = machine.command(line);
+        command.env("TMPDIR", machine.path("absent")).stdin(Stdio::piped()).stderr(Stdio::piped());
+        let mut restore = command.spawn().unwrap();
+        let written = restore.stdin.take().unwrap().write_all(&more_than_a_pipe_holds);
+
+        let ended = restore.wait_with_output().unwrap();
+        let error = String::from_utf8_lossy(&ended.stderr);
+        assert!(ended.status.code() == Some(1) && error.contains(cause), "{line}: {error}");
+        assert!(written.is_ok(), "{line}: {written:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
