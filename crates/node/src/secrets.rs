@@ -3,6 +3,7 @@
 //! This file maps each method of `Secrets` to its permission and its handler. The handlers are in
 //! `write`, `read` and `image`. `history` serves `pi.secrets.v1.History`.
 
+mod advice;
 mod catalogs;
 mod history;
 mod image;

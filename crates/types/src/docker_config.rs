@@ -10,6 +10,7 @@
 //!   names of images.
 //! - [`is_account_token`] recognizes the entries that are stored, but never used as logins.
 //! - [`Logins`] edits the entries of a payload, and [`OpaqueLogin`] compares them.
+//! - [`PayloadChange`] finds the logins that a new payload changes, and those that it overlooks.
 //! - [`drop_revealing`] removes annotations that contain a credential.
 //! - [`Summary`] is the non-secret metadata of a payload.
 //!
@@ -18,6 +19,7 @@
 
 mod address;
 mod catalog;
+mod change;
 mod choice;
 mod compare;
 mod expiry;
@@ -34,7 +36,8 @@ mod write;
 
 pub use address::{Address, is_account_token, is_docker_hub, registry, same_registry};
 pub use catalog::Catalog;
-pub use choice::{Age, Offer, Rank};
+pub use change::{Overlooked, PayloadChange};
+pub use choice::{Age, Offer, Rank, are_all_personal};
 pub use compare::OpaqueLogin;
 pub use image::{HUB, ImageName};
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};

@@ -191,7 +191,8 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
                 session.namespace()
             )
         });
-        Ok(Done { warnings: Vec::from_iter(warning), note, ..Done::from_secret(answer.secret, &verb)? })
+        let warnings = warning.into_iter().chain(answer.warnings).collect();
+        Ok(Done { warnings, note, ..Done::from_secret(answer.secret, &verb)? })
     };
 
     let changes = session.change_once(args.output.format, roll_back);

@@ -76,7 +76,12 @@ impl Call {
 
     /// Whether an answer may name other secrets than the request's own.
     pub(crate) fn may_list_secrets(&self) -> bool {
-        matches!(&self.identified.caller, Caller::Tenant { roles, .. } if roles.allow(Role::MetadataReader))
+        self.has_role(Role::MetadataReader)
+    }
+
+    /// Whether the caller is a tenant's user with this role, or with one that includes it.
+    pub(crate) fn has_role(&self, role: Role) -> bool {
+        matches!(&self.identified.caller, Caller::Tenant { roles, .. } if roles.allow(role))
     }
 
     pub(crate) fn denied(&self) -> Failure {

@@ -24,7 +24,7 @@ use serde_json::json;
 use tonic::Request;
 
 use super::write::new_version;
-use super::{SecretService, named};
+use super::{SecretService, Stored, named};
 use crate::core::{Call, Reply, check_retry, serve};
 use crate::listing::Object as _;
 use crate::validate::Target;
@@ -97,11 +97,11 @@ impl SecretService {
             if Header::read(&*view)?.log_format < PAYLOAD_HISTORY {
                 return Err(Failure::Rejected(Reject::HistoryOff));
             }
-            let current = query::get(&*view, tenant, namespace, name)?;
+            let current = query::payload(&*view, tenant, namespace, name)?;
             let versions = query::versions(&*view, tenant, namespace, name)?;
             let version = Version::select(&versions, to_revision);
             let copy = match version {
-                Some(version) => Some(self.copy(call, &target, version, current).await),
+                Some(version) => Some(self.copy(call, &target, version, current.as_ref()).await),
                 None => None,
             };
 
@@ -126,11 +126,15 @@ impl SecretService {
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
                     call.detail(json!({ "to_revision": source, "generation": secret.generation }));
+
+                    let previous = current.filter(|_| !response.replayed);
+                    let warnings = Box::pin(self.unused_after_rollback(call, &secret, previous)).await;
                     return Ok(RollbackResponse {
                         secret: Some(secret.into_wire(self.core.region())),
                         source_revision: source,
                         changed: how != Return::Unchanged,
                         restored: how == Return::Restored,
+                        warnings: warnings.unwrap_or_default(),
                     });
                 }
                 // The state machine needs the earlier payload sealed for the secret's present
@@ -153,11 +157,11 @@ impl SecretService {
         call: &Call,
         target: &Target,
         version: &Version,
-        current: Option<SecretMeta>,
+        current: Option<&Stored>,
     ) -> Result<SealedPayload> {
         let stored = (version.secret.clone(), version.payload());
         let plaintext = self.open(call, call.tenant()?, &stored).await?;
-        let next = current.map_or_else(new_version, |it| (it.uid, it.generation.saturating_add(1)));
+        let next = current.map_or_else(new_version, |(it, _)| (it.uid, it.generation.saturating_add(1)));
         self.seal(call, target, next, &plaintext, Summary::of(&plaintext)).await
     }
 

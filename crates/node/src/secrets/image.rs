@@ -25,8 +25,8 @@ const OPENED_PER_YIELD: usize = 4;
 
 /// The result of searching the secrets for an image.
 #[derive(Default)]
-struct Search {
-    best: Option<(Offer, SecretMeta)>,
+pub(super) struct Search {
+    pub best: Option<(Offer, SecretMeta)>,
     /// The other secrets that match.
     outranked: Vec<Rank>,
     /// The secrets that match, or that the request names, but that cannot be opened.
@@ -78,7 +78,7 @@ impl SecretService {
         wanted: &AccessImage,
     ) -> Result<AccessImageResponse> {
         let AccessImage { namespace, image, secrets } = wanted;
-        let mut search = self.search(call, view, wanted).await?;
+        let mut search = self.search(call, view, wanted, None).await?;
 
         if let Some((offer, meta)) = search.best.take() {
             call.about_secret(namespace, &meta.name);
@@ -119,13 +119,20 @@ impl SecretService {
         })
     }
 
-    async fn search(&self, call: &mut Call, view: &View, wanted: &AccessImage) -> Result<Search> {
+    /// Finds the best login for an image, in any secret but `except`.
+    pub(super) async fn search(
+        &self,
+        call: &mut Call,
+        view: &View,
+        wanted: &AccessImage,
+        except: Option<&SecretName>,
+    ) -> Result<Search> {
         let AccessImage { namespace, image, secrets } = wanted;
         let tenant = call.tenant()?.clone();
         let now_ms = self.core.clock().now_ms();
         let mut search = Search::default();
 
-        let candidates = if secrets.is_empty() {
+        let mut candidates = if secrets.is_empty() {
             self.catalogs.read(view, &tenant, namespace, None, |catalog| catalog.candidates(image)).await?
         } else {
             let mut named = Catalog::default();
@@ -137,6 +144,7 @@ impl SecretService {
             }
             named.candidates(image)
         };
+        candidates.retain(|candidate| Some(candidate.secret()) != except);
 
         let mut candidates = candidates.into_iter().peekable();
         let mut opened = 0;

@@ -24,6 +24,7 @@ use serde_json::json;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
+use super::advice::Written;
 use super::requests::{Create, Update};
 use super::{SecretService, Stored, requests};
 use crate::core::{Call, check_retry};
@@ -32,11 +33,22 @@ use crate::validate::Target;
 use crate::{Failure, Result, sealing};
 
 const FIRST_GENERATION: u64 = 1;
-/// The most warnings about registries that another secret also covers. There may be dozens.
-const OVERLAP_WARNINGS_MAX: usize = 3;
 
 /// A secret's uid and the generation of its payload.
 type Version = (Uid, u64);
+
+/// An update's payload, compared with the stored one. The default is an update without a payload.
+#[derive(Default)]
+struct Prepared {
+    /// The payload, sealed for the next generation, if it differs from the stored one.
+    sealed: Option<SealedPayload>,
+    /// The stored version, if it has an equal payload.
+    equal_to: Option<Version>,
+    /// The stored payload, if it differs.
+    previous: Option<Zeroizing<Vec<u8>>>,
+    /// The registries that the stored payload lacks.
+    added: Vec<String>,
+}
 
 impl SecretService {
     pub(crate) async fn create_secret(
@@ -73,8 +85,9 @@ impl SecretService {
 
                     let registries = secret.summary.as_ref().map(Summary::registries).unwrap_or_default();
                     let created = (!response.replayed && !call.is_dry_run).then_some(&secret);
-                    let time_ms = if call.is_dry_run { i64::MAX } else { secret.create_time_ms };
-                    warnings.extend(self.overlaps(call, &target, time_ms, registries, created).await);
+                    let create_time_ms = if call.is_dry_run { i64::MAX } else { secret.create_time_ms };
+                    let age = Age { create_time_ms, name: target.name };
+                    warnings.extend(self.overlaps(call, &target.namespace, &age, registries, created).await);
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
 
@@ -119,16 +132,13 @@ impl SecretService {
             call.record_comparison();
         }
 
-        let overlaps = self.new_overlaps(call, &update).await;
-        update.warnings.extend(overlaps);
-
         // Each attempt seals the payload for the secret's next generation. If a concurrent update
         // takes that generation, the state machine answers `Reseal`, and the loop tries again. Only
         // one of the concurrent updates succeeds each time, so a retry takes a permit of the limit
         // on large changes, which bounds the futile proposals.
         let mut permit = None;
         loop {
-            let (payload, equal_to) = self.prepare(call, &update).await?;
+            let Prepared { sealed: payload, equal_to, previous, added } = self.prepare(call, &update).await?;
             let seed_id = payload.as_ref().map_or(SeedId::NONE, |payload| payload.seed_id);
             let kind = CommandKind::UpdateSecret {
                 namespace: update.target.namespace.clone(),
@@ -151,19 +161,18 @@ impl SecretService {
                         call.record_comparison();
                     }
                     if response.replayed {
-                        check_retry(update.labels.is_none_or(|labels| labels == secret.labels))?;
-                        check_retry(
-                            update.annotations.is_none_or(|annotations| annotations == secret.annotations),
-                        )?;
-                        if let Some(payload) = &update.payload {
-                            self.check_retried_payload(call, &secret, payload).await?;
-                        }
-                        if update.purge {
-                            self.check_purged(call, &secret, response.revision)?;
-                        }
+                        self.check_retried_update(call, &update, &secret, response.revision).await?;
                     }
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
+
+                    // A retry finds its payload stored, but its caller has not seen the warnings.
+                    let is_new = changed && (equal_to.is_none() || response.replayed);
+                    if is_new && let Some(payload) = &update.payload {
+                        let previous = previous.as_deref().map(Vec::as_slice);
+                        let written = Written { secret: &secret, payload: payload.expose(), previous, added };
+                        update.warnings.extend(Box::pin(self.unused_logins(call, written)).await);
+                    }
                     let secret = Some(secret.into_wire(self.core.region()));
                     return Ok(UpdateResponse { secret, changed, warnings: update.warnings });
                 }
@@ -220,67 +229,30 @@ impl SecretService {
         Ok(warnings)
     }
 
-    /// Warns if another secret already covers a registry that the update adds. An update that
-    /// changes only a password gets no warning.
-    async fn new_overlaps(&self, call: &Call, update: &Update) -> Vec<String> {
-        let Update { target, payload: Some(payload), .. } = update else { return Vec::new() };
-        let Ok(tenant) = call.tenant() else { return Vec::new() };
-        let stored = query::get(&*self.core.replica().read_stale(), tenant, &target.namespace, &target.name);
-        let Ok(Some(SecretMeta { summary: Some(old), create_time_ms, .. })) = self.core.stop_if_fatal(stored)
-        else {
-            return Vec::new();
-        };
-
-        let added = payload.summary().registries_not_in(&old);
-        self.overlaps(call, target, create_time_ms, &added, None).await
-    }
-
-    /// Warns of `registries` that another secret of the namespace also covers. This is only advice,
-    /// so it reads the node's own state and never fails the write. `created` is the secret, if
-    /// this request has just created it.
-    ///
-    /// Only a caller that may list secrets is warned. Even a warning without names would let
-    /// another caller test which registries they have.
-    async fn overlaps(
-        &self,
-        call: &Call,
-        target: &Target,
-        create_time_ms: i64,
-        registries: &[String],
-        created: Option<&SecretMeta>,
-    ) -> Vec<String> {
-        let Ok(tenant) = call.tenant() else { return Vec::new() };
-        if registries.is_empty() || !call.may_list_secrets() {
-            return Vec::new();
-        }
-
-        let age = Age { create_time_ms, name: target.name.clone() };
-        let view = self.core.replica().read_stale();
-        let overlaps = self.catalogs.read(&view, tenant, &target.namespace, created, |catalog| {
-            catalog.overlaps(&age, registries).take(OVERLAP_WARNINGS_MAX).collect()
-        });
-        self.core.stop_if_fatal(overlaps.await).unwrap_or_default()
-    }
-
-    /// Returns the update's payload, sealed for the next generation. If it equals the stored
-    /// payload, returns the uid and generation of that one instead.
-    async fn prepare(
-        &self,
-        call: &Call,
-        update: &Update,
-    ) -> Result<(Option<SealedPayload>, Option<Version>)> {
-        let Update { target, payload: Some(payload), .. } = update else { return Ok((None, None)) };
+    /// Compares the update's payload with the stored one, and seals it if they differ.
+    async fn prepare(&self, call: &Call, update: &Update) -> Result<Prepared> {
+        let mut prepared = Prepared::default();
+        let Update { target, payload: Some(payload), .. } = update else { return Ok(prepared) };
         let view = self.core.view(call).await?;
+
         let version = match query::payload(&*view, call.tenant()?, &target.namespace, &target.name)? {
             // The secret is absent. Propose anyway, because a retry must get its first answer after
             // a deletion. If the secret appears meanwhile, the random uid causes `Reseal`.
             None => new_version(),
-            Some(stored) if self.is_stored(call, &stored, payload).await? => {
-                return Ok((None, Some((stored.0.uid, stored.0.generation))));
+            Some(stored) => {
+                prepared.previous = self.open_previous(call, &stored).await?;
+                let SecretMeta { uid, generation, summary, .. } = stored.0;
+                if prepared.previous.as_ref().is_some_and(|previous| equals(previous, payload)) {
+                    return Ok(Prepared { equal_to: Some((uid, generation)), ..Prepared::default() });
+                }
+                prepared.added =
+                    summary.map(|old| payload.summary().registries_not_in(&old)).unwrap_or_default();
+                (uid, generation.saturating_add(1))
             }
-            Some((meta, _)) => (meta.uid, meta.generation.saturating_add(1)),
         };
-        Ok((Some(self.seal(call, target, version, payload.expose(), payload.summary()).await?), None))
+
+        prepared.sealed = Some(self.seal(call, target, version, payload.expose(), payload.summary()).await?);
+        Ok(prepared)
     }
 
     pub(crate) async fn delete_secret(
@@ -346,16 +318,35 @@ impl SecretService {
         (self.core.replica().log_format() >= SUMMARIES_AND_PULLERS).then_some(summary)
     }
 
-    /// A stored payload that does not open counts as different, so that an update can repair it.
-    async fn is_stored(&self, call: &Call, stored: &Stored, payload: &Payload) -> Result<bool> {
+    /// Returns `None` for a stored payload that does not open, so that an update can repair it.
+    async fn open_previous(&self, call: &Call, stored: &Stored) -> Result<Option<Zeroizing<Vec<u8>>>> {
         match self.open(call, call.tenant()?, stored).await {
-            Ok(plaintext) => Ok(equals(&plaintext, payload)),
-            Err(sealing::Error::DoesNotOpen(_)) => Ok(false),
+            Ok(plaintext) => Ok(Some(plaintext)),
+            Err(sealing::Error::DoesNotOpen(_)) => Ok(None),
             // This node can seal, but has not unwrapped the older seed of the stored payload. Treat
             // the payload as different, so that the update need not wait.
-            Err(sealing::Error::Unavailable(_)) if self.sealing.can_seal() => Ok(false),
+            Err(sealing::Error::Unavailable(_)) if self.sealing.can_seal() => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Refuses a retry that differs from the first request, which stored `first` at `revision`.
+    async fn check_retried_update(
+        &self,
+        call: &Call,
+        update: &Update,
+        first: &SecretMeta,
+        revision: u64,
+    ) -> Result<()> {
+        check_retry(update.labels.as_ref().is_none_or(|labels| *labels == first.labels))?;
+        check_retry(update.annotations.as_ref().is_none_or(|annotations| *annotations == first.annotations))?;
+        if let Some(payload) = &update.payload {
+            self.check_retried_payload(call, first, payload).await?;
+        }
+        if update.purge {
+            self.check_purged(call, first, revision)?;
+        }
+        Ok(())
     }
 
     /// Compares a retry's payload with the first request's, if that is still stored. The state

@@ -92,7 +92,8 @@ async fn the_oldest_secret_is_chosen_and_an_overlap_gets_a_warning() {
     assert_eq!((found.secret, found.reason.as_str()), (Some(first), "it is older than secret \"two\""));
 
     let expired = format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(r#"{"exp":1}"#));
-    assert_eq!(set_payload(&node, "one", payload_for(HOST, "one", &expired)).await, [""; 0]);
+    let warnings = set_payload(&node, "one", payload_for(HOST, "one", &expired)).await;
+    assert!(warnings.len() == 1 && warnings[0].contains("from secret \"two\""), "{warnings:?}");
     let found = access_image(&node, HOST, &[]).await.unwrap();
     assert_eq!((&*found.username, &*found.reason), ("two", "the login of secret \"one\" has expired"));
 

@@ -2,6 +2,7 @@
 //!
 //! All tests share one binary, because linking dominates the build time.
 
+mod advice;
 mod audit;
 mod backup;
 mod clock;

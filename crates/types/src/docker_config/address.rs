@@ -106,6 +106,16 @@ impl Address {
         self.covers_host(&other.host) && self.covers_path(&other.path)
     }
 
+    /// Whether this address is `other` with a longer path.
+    pub(super) fn is_path_in(&self, other: &Self) -> bool {
+        self.has_host_of(other) && self.path != other.path && other.covers_path(&self.path)
+    }
+
+    /// An invented image under this address, for which no narrower address has a login.
+    pub fn sample_image(&self) -> Option<ImageName> {
+        ImageName::from_server(&format!("{}/pi-sample/image", self.text().replace('*', "pi-sample"))).ok()
+    }
+
     /// Estimates the work of [`Self::contains`] in both directions. A pattern takes quadratic time.
     pub(super) fn steps_to_compare(&self, other: &Self) -> usize {
         const FIXED: usize = 8;
@@ -129,7 +139,8 @@ impl Address {
         self.is_pattern
     }
 
-    pub(super) fn text(&self) -> String {
+    /// Host and path. They are safe to show only if the parsed key was.
+    pub fn text(&self) -> String {
         format!("{}{}", self.host, self.path)
     }
 

@@ -120,16 +120,12 @@ impl Catalog {
             let older = &age.min(&other).name;
             return Some(format!(
                 "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\", unless its login has expired",
+                 secret, \"{older}\", unless its login has expired or is personal",
                 other.name
             ));
         }
 
-        let mut affordable = self.near(own).take_while(|(address, _)| {
-            *steps_left = steps_left.saturating_sub(own.steps_to_compare(address));
-            *steps_left > 0
-        });
-        affordable.find_map(|(address, secrets)| {
+        self.affordable(own, steps_left).find_map(|(address, secrets)| {
             let is_ours_narrower = address.contains(own);
             if !is_ours_narrower && !own.contains(address) {
                 return None;
@@ -141,6 +137,28 @@ impl Catalog {
                 "registry address {key} overlaps with {theirs} in secret \"{other}\". Images under \
                  {narrower} use the login in secret \"{chosen}\", because its address is more specific"
             ))
+        })
+    }
+
+    /// Up to `count` other addresses that cover a part of the images under `wider`.
+    pub fn narrower_than(&self, wider: &BTreeSet<Address>, count: usize) -> Vec<Address> {
+        let (mut found, mut steps_left) = (BTreeSet::new(), OVERLAP_STEPS_MAX);
+        for own in wider {
+            let near = self.affordable(own, &mut steps_left).map(|(address, _)| address);
+            found.extend(near.filter(|address| own.contains(address) && !wider.contains(address)));
+        }
+        found.into_iter().take(count).cloned().collect()
+    }
+
+    /// As many addresses of [`Self::near`] as can be compared with `own` in `steps_left`.
+    fn affordable<'a>(
+        &'a self,
+        own: &'a Address,
+        steps_left: &mut usize,
+    ) -> impl Iterator<Item = (&'a Address, &'a BTreeSet<Age>)> {
+        self.near(own).take_while(move |(address, _)| {
+            *steps_left = steps_left.saturating_sub(own.steps_to_compare(address));
+            *steps_left > 0
         })
     }
 

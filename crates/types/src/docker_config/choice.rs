@@ -14,11 +14,12 @@
 //! This file ranks the entries of a payload. [`super::Catalog`] finds the secrets to decrypt.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::address::{Address, Closeness, ParsedImage};
 use super::image::ImageName;
 use super::read::{self, RawEntry};
-use super::{IDENTITY_TOKEN_USER, expiry, go_url, summary};
+use super::{IDENTITY_TOKEN_USER, PERSONAL_LOGINS, expiry, go_url, summary};
 use crate::SecretName;
 use crate::document::Text;
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -147,11 +148,22 @@ impl Offer {
     /// lists its registry. One user's login then never replaces the credential of all others.
     #[must_use]
     pub fn deferring(mut self, personal: &str) -> Self {
-        let listed = personal.split(',').filter(|key| !key.is_empty()).take(ENTRIES_MAX);
-        let is_listed = |own: Address| listed.filter_map(Address::parse).any(|address| address == own);
-        self.rank.is_shared = !self.registry.as_deref().and_then(Address::parse).is_some_and(is_listed);
+        self.rank.is_shared = !self.registry.as_deref().is_some_and(is_personal(personal));
         self
     }
+}
+
+/// Whether a secret with these registries and annotations has only personal logins.
+pub fn are_all_personal(registries: &[String], annotations: &BTreeMap<String, String>) -> bool {
+    let Some(personal) = annotations.get(PERSONAL_LOGINS) else { return false };
+    !registries.is_empty() && registries.iter().map(String::as_str).all(is_personal(personal))
+}
+
+/// Returns a test whether `personal`, the value of [`PERSONAL_LOGINS`], lists an address.
+pub(super) fn is_personal(personal: &str) -> impl Fn(&str) -> bool + use<> {
+    let keys = personal.split(',').filter(|key| !key.is_empty()).take(ENTRIES_MAX);
+    let listed = Vec::from_iter(keys.filter_map(Address::parse));
+    move |key| Address::parse(key).is_some_and(|address| listed.contains(&address))
 }
 
 /// Ranks spellings of one address: the image's own host is best, and then one without a scheme.
