@@ -231,8 +231,9 @@ impl Verifier {
         };
 
         let verify = |login| self.verify_one(login, self.image(), Subject::Stored(secret, region), now_ms);
+        let is_testable = |login: &&Entry| !login.has_only_a_token;
         let Some(repository) = self.repository() else {
-            return join_all(keyring.entries().map(verify)).await;
+            return join_all(keyring.entries().filter(is_testable).map(verify)).await;
         };
 
         let logins = keyring.lookup(&repository);
@@ -245,7 +246,7 @@ impl Verifier {
             )))];
         }
 
-        join_all(logins.into_iter().map(verify)).await
+        join_all(logins.into_iter().filter(is_testable).map(verify)).await
     }
 
     /// Checks one credential, and that it may pull `image`.

@@ -30,6 +30,8 @@ pub struct Entry {
     registry_key: Zeroizing<String>,
     /// The index of the payload that contains the entry.
     pub payload: usize,
+    /// Whether the entry has a token in place of its password. A kubelet ignores the token.
+    pub has_only_a_token: bool,
     username: Zeroizing<String>,
     password: Zeroizing<String>,
 }
@@ -79,6 +81,7 @@ impl Keyring {
         for raw in read::registry_entries(payload)?.into_iter().filter(|entry| !entry.is_empty()) {
             let Some(index_key) = index_key(&raw.key) else { continue };
             let entry = Entry {
+                has_only_a_token: raw.has_only_a_token(),
                 registry_key: raw.key,
                 payload: number,
                 username: raw.username,
@@ -114,10 +117,9 @@ impl Keyring {
 /// password, and logins under an invalid address. Such logins cannot be tested. Safe to show.
 pub fn untestable(payload: &[u8]) -> Vec<String> {
     let entries = read::registry_entries(payload).unwrap_or_default();
-    let untestable = entries.iter().filter(|entry| {
-        let has_only_a_token = entry.password.is_empty() && entry.has_token();
-        has_only_a_token || (!entry.is_empty() && index_key(&entry.key).is_none())
-    });
+    let untestable = entries
+        .iter()
+        .filter(|entry| entry.has_only_a_token() || (!entry.is_empty() && index_key(&entry.key).is_none()));
     untestable.map(|entry| summary::printable(&entry.key)).collect()
 }
 

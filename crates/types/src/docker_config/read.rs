@@ -52,6 +52,10 @@ impl RawEntry {
         !self.identity_token.is_empty() || !self.registry_token.is_empty()
     }
 
+    pub(super) fn has_only_a_token(&self) -> bool {
+        self.password.is_empty() && self.has_token()
+    }
+
     /// The username and secret as a credential helper returns them. `None` if there are none.
     pub(super) fn login(&self) -> Option<(&str, &str)> {
         if self.password.is_empty() && !self.identity_token.is_empty() {

@@ -214,3 +214,24 @@ async fn lists_and_metrics_show_expiring_credentials() {
         eventually("a node counts the credential that has ended", counts).await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_identity_token_is_reported_as_untested_and_not_as_rejected() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("verify")).await.unwrap();
+    let registry = Registry::start(&[("bob", "right")]).await.unwrap();
+    let address = registry.address();
+
+    let payload = json!({"auths": {
+        address: {"auth": STANDARD.encode("bob:"), "identitytoken": "a-token"},
+        format!("{address}/team"): {"username": "bob", "password": "right"},
+    }});
+    let create = pi.command(&["secret", "create", "regcred", "--from-file=-"]).unwrap();
+    assert_eq!(with_input(create, &payload.to_string()).await.code, 0);
+
+    let verify = format!("secret verify regcred --registry-ca={}", registry.ca().display());
+    for (line, code) in [(verify.clone(), 0), (format!("{verify} --image={address}/app"), 1)] {
+        let printed = pi.line(&line, code).await;
+        assert!(printed.contains("not tested") && !printed.contains("rejects"), "{printed}");
+    }
+}
