@@ -7,7 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use pi_client::reason;
+use pi_client::admin::GetCallerRequest;
+use pi_client::{Client, reason};
 use pi_types::RegionName;
 use pi_types::docker_config::{Address, ImageName, OpaqueLogin};
 use pi_types::limits::SECRET_REGISTRIES_MAX;
@@ -113,6 +114,10 @@ impl Selection<'_> {
                 }
             }
         }
+
+        if self.namespace.is_none() {
+            warn_of_hidden_namespaces(region).await;
+        }
         Ok(all)
     }
 
@@ -135,6 +140,20 @@ impl Selection<'_> {
 
     fn covers(&self, key: &str) -> bool {
         self.registry.as_ref().is_none_or(|wanted| Address::parse(key).is_some_and(|it| it.covers(wanted)))
+    }
+}
+
+/// A list of all namespaces silently leaves out those that the credential cannot use.
+async fn warn_of_hidden_namespaces(region: Region<'_>) {
+    let request = GetCallerRequest { region: region.to_string() };
+    if let Ok(caller) = region.read(Client::get_caller, request).await
+        && !caller.namespaces.is_empty()
+    {
+        region.cx().warn_once(&format!(
+            "your credential is limited to the namespaces {}, so no others were compared. Ask the tenant's \
+             admin to run this command",
+            caller.namespaces.join(", ")
+        ));
     }
 }
 

@@ -53,6 +53,16 @@ async fn equal_logins_have_equal_letters() {
     assert_eq!(letters(&pi, "--registry=127.0.0.1:1", 7).await, "BAAA");
     assert_eq!(letters(&pi, "--registry=127.0.0.1:1 -n dev", 0).await, "AA");
 
+    let file = cluster.dir().join("limited.yaml");
+    let options = format!("--tenant=acme --role=read,access --namespaces=dev --output={}", file.display());
+    pi.line(&format!("credential create limited {options}"), 0).await;
+    let compare = "secret compare --registry=127.0.0.1:1";
+    assert_eq!(
+        Pi::with_config(file).line(compare, 0).await.matches("limited to the namespaces dev").count(),
+        1
+    );
+    assert!(!pi.line(compare, 7).await.contains("Warning"));
+
     pi.line("secret delete db", 0).await;
     assert_eq!(letters(&pi, "db", 7).await, "A-");
     pi.line("secret compare missing", 1).await;
