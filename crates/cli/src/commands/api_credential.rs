@@ -7,6 +7,7 @@ mod export;
 pub(super) mod fetch;
 pub(super) mod list;
 pub(super) mod names;
+pub(super) mod remaining;
 pub(super) mod restrictions;
 mod resume;
 pub(super) mod tenants;
@@ -27,6 +28,7 @@ use pi_types::RegionName;
 use self::create::ApiCredentialCreateArgs;
 use self::list::ApiCredentialListArgs;
 use self::names::{CredentialName, Resolved, Unanswered};
+use self::remaining::Reduced;
 pub(super) use self::token::run as token;
 pub(super) use self::whoami::run as whoami;
 use crate::args::DataOutput;
@@ -133,6 +135,8 @@ struct Outcomes {
     missing: Vec<(RegionName, Resolved, Failure)>,
     /// The changed credentials that a manifest created.
     in_manifests: BTreeSet<DeclaredName>,
+    /// The changed credentials that may have lost rights.
+    reduced: Vec<Reduced>,
 }
 
 /// Runs `pi credential …`.
@@ -162,7 +166,7 @@ pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
         _ => Unanswered::Refuse,
     };
     let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session).await?;
-    change.apply(&credentials, &session).await.with_failures_of(lookups).outcome()
+    change.apply(&credentials, &mut session).await.with_failures_of(lookups).outcome()
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
@@ -199,7 +203,7 @@ impl Change {
     ///
     /// "Not found" counts as success if another region had the credential, because a credential
     /// need not exist everywhere. A misspelt access key still fails in every region.
-    async fn apply(self, credentials: &[Resolved], session: &Session) -> Tally {
+    async fn apply(self, credentials: &[Resolved], session: &mut Session) -> Tally {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
             Change::SetDisabled { disabled: false, .. } => "enabled",
@@ -230,6 +234,7 @@ impl Change {
                 stored => stored?,
             };
             outcomes.in_manifests.extend(declared(&stored).map(|it| it.name));
+            outcomes.reduced.extend(self.reduction(&credential, &stored));
 
             let is_expired = grant_of(&stored).is_some_and(|grant| grant.is_expired(session.cx.now_ms()));
             if is_expired && matches!(self, Change::SetDisabled { disabled: false, .. }) {
@@ -246,7 +251,21 @@ impl Change {
         };
 
         let tally = session.change_found(find, None, change).await;
-        self.report(outcomes.take(), tally, session)
+        let outcomes = outcomes.take();
+        remaining::warn(&outcomes.reduced, session).await;
+        self.report(outcomes, tally, session)
+    }
+
+    /// What is left of a credential that is `stored` after this change. `None` if it lost nothing.
+    fn reduction(self, credential: &Resolved, stored: &Credential) -> Option<Reduced> {
+        let grant = grant_of(stored);
+        let tenant = grant.as_ref().and_then(Grant::tenant).cloned();
+        let kept = match self {
+            Change::SetDisabled { disabled: false, .. } => return None,
+            Change::SetDisabled { disabled: true, .. } | Change::Delete { .. } => None,
+            Change::SetRoles(_) => grant,
+        };
+        Some(Reduced { credential: credential.clone(), tenant, kept })
     }
 
     /// Prints and counts what can be judged only after all regions have responded.

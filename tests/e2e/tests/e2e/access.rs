@@ -293,3 +293,29 @@ async fn a_diff_and_a_dry_run_refuse_what_the_real_command_refuses() {
         .await;
     assert_has(&manager.line("secret delete db --dry-run=server", 1).await, &["permission denied"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn taking_access_away_names_the_regions_that_still_grant_it() {
+    const WORKS: &str = "left out eu-west1, where credential zeta:ci still works";
+    const GRANTS_MORE: &str = "left out eu-west1, where credential zeta:ci still grants more";
+    let Some(mut site) = Site::start("access-remaining").await else { return };
+    let assert_silent = |printed: String| assert!(!printed.contains("Warning"), "{printed}");
+    site.with("apply --all-regions", ACCESS, 0).await;
+
+    assert_silent(site.with("apply", &ACCESS.replace("pull", "access"), 0).await);
+    assert_has(&site.with("apply", &ACCESS.replace("pull, ", ""), 0).await, &[GRANTS_MORE]);
+    assert_has(&site.with("apply --force", &ACCESS.replace("'1'", "'2'"), 0).await, &[GRANTS_MORE]);
+    assert_has(&site.with("delete", ACCESS, 0).await, &[WORKS]);
+    assert_silent(site.with("apply", ACCESS, 0).await);
+
+    let in_us = |verb: &str| format!("credential {verb} zeta:ci -r {US}");
+    assert_silent(site.run(&in_us("set-roles --role=admin"), 0).await);
+    assert_has(&site.run(&in_us("set-roles --role=read"), 0).await, &[GRANTS_MORE]);
+    assert_has(&site.run(&in_us("disable"), 0).await, &[WORKS, "repeat the command with -r eu-west1"]);
+    assert_silent(site.run(&format!("credential disable zeta:ci -r {EU}"), 0).await);
+    assert_silent(site.run("credential enable zeta:ci", 0).await);
+
+    // A region that is down is named, and does not fail the command.
+    site.cluster.kill(pi_dev::Role::Region, EU, 1).await.unwrap();
+    assert_has(&site.run(&in_us("delete"), 0).await, &["zeta:ci deleted", "could not ask eu-west1"]);
+}

@@ -10,6 +10,7 @@ use pi_client::Client;
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
 use crate::args::{DryRun, Format};
+use crate::commands::api_credential::remaining::{self, Reduced};
 use crate::commands::api_credential::restrictions::describe;
 use crate::commands::api_credential::{declared, fetch};
 use crate::commands::verb::Verb;
@@ -38,6 +39,7 @@ pub(crate) async fn run(
     let created = RefCell::new(BTreeSet::new());
     let changed_tenants = RefCell::new(BTreeSet::new());
     let grants = RefCell::new(BTreeSet::new());
+    let reduced = RefCell::new(Vec::new());
     let apply = async |region: Region<'_>, declaration: &Declaration| -> Result<Done> {
         let declared = &declaration.declared;
         let Plan { step, warnings, .. } = survey.plan(verb, region.name, declaration)?;
@@ -54,6 +56,9 @@ pub(crate) async fn run(
         if let (Step::Create, Declared::Credential(new)) = (step, declared) {
             created.borrow_mut().insert(new.name.clone());
         }
+        if let (Step::Update | Step::Replace, Declared::Credential(new)) = (step, declared) {
+            reduced.borrow_mut().push(Reduced::declared(&new.name, Some(new.grant.clone())));
+        }
         Ok(Done { warnings, ..Done::new(object(declared), outcome(step)) })
     };
 
@@ -66,6 +71,7 @@ pub(crate) async fn run(
         cx.show(&format!("note: the file grants {grant}"));
     }
 
+    remaining::warn(&reduced.take(), &mut session).await;
     let created = created.take();
     if !created.is_empty() && !cx.global.all_regions {
         warn_of_disabled(&created, &mut session).await;

@@ -6,6 +6,7 @@ use pi_client::admin::DeleteCredentialRequest;
 use super::plan::Survey;
 use super::{completion, in_document, object, open};
 use crate::args::{DeleteOptions, DryRun};
+use crate::commands::api_credential::remaining::{self, Reduced};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
@@ -45,5 +46,11 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
         Ok(Done::new(object(&declaration.declared), outcome))
     };
     let tally = session.change_each(declarations, options.output, change).await;
+
+    let deleted = declarations.iter().filter_map(|it| match &it.declared {
+        Declared::Credential(credential) => Some(Reduced::declared(&credential.name, None)),
+        Declared::Quota(_) => None,
+    });
+    remaining::warn(&Vec::from_iter(deleted), &mut session).await;
     tally.with_failures_of(lookups).outcome()
 }

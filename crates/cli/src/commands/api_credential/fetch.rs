@@ -21,19 +21,36 @@ pub(crate) async fn stored(region: Region<'_>, tenant: Option<&TenantId>) -> Res
 }
 
 /// Like [`stored`] for all regions of the cluster, also those that the command does not act in.
-/// Only warns of a region that fails, because its outage must not stop the work in the others.
 pub(crate) async fn everywhere(
     session: &mut Session,
     tenant: Option<&TenantId>,
 ) -> Vec<(RegionName, Credential)> {
+    in_all_but(&[], "for disabled or reduced credentials", session, tenant).await
+}
+
+/// Like [`stored`] for the regions that the command does not act in.
+pub(super) async fn elsewhere(
+    session: &mut Session,
+    tenant: Option<&TenantId>,
+) -> Vec<(RegionName, Credential)> {
+    let own = session.targets.regions.clone();
+    in_all_but(&own, "whether the access remains there", session, tenant).await
+}
+
+/// Only warns of a region that fails, because its outage must not stop the work in the others.
+async fn in_all_but(
+    skipped: &[RegionName],
+    question: &str,
+    session: &mut Session,
+    tenant: Option<&TenantId>,
+) -> Vec<(RegionName, Credential)> {
     let cx = &session.cx.clone();
-    let warn = |regions: &str, failure| {
-        cx.warn(&format!("could not ask {regions} for disabled or reduced credentials: {failure}"));
-    };
-    let regions = session.all_regions().await.unwrap_or_else(|failure| {
+    let warn = |regions: &str, failure| cx.warn(&format!("could not ask {regions} {question}: {failure}"));
+    let mut regions = session.all_regions().await.unwrap_or_else(|failure| {
         warn("the other regions", failure);
         session.targets.regions.clone()
     });
+    regions.retain(|region| !skipped.contains(region));
 
     let answers = join_all(regions.iter().map(|name| stored(session.region(name), tenant)));
     let mut records = Vec::new();
