@@ -5,6 +5,7 @@
 //! - docker-registry serves test images, which containerd, skopeo and podman pull.
 //! - prometheus evaluates the dashboard and the alerts.
 //! - PyJWT signs the tokens of an OIDC issuer.
+//! - The guides search payloads with jq.
 //! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
 //! - The static clients are tested with dnsmasq, tinyproxy and an old CPU that qemu emulates.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
@@ -91,6 +92,7 @@ const NEEDS: &[Need] = &[
         present: || has_module("cryptography"),
     },
     Need { purpose: Test, what: "strace", package: "strace", present: || step::on_path("strace") },
+    Need { purpose: Test, what: "jq", package: "jq", present: || step::on_path("jq") },
     Need { purpose: Test, what: "openssl", package: "openssl", present: || step::on_path("openssl") },
     Need { purpose: Test, what: "busybox", package: "busybox-static", present: || step::on_path("busybox") },
     Need { purpose: Test, what: "runc", package: "runc", present: || is_program("runc") },

@@ -1,7 +1,7 @@
 //! Runs the command blocks of the README and of guides in `bash`, and compares their output.
 //!
 //! - Blocks that build, test or install the project are not run, nor those marked `sh skip`.
-//! - Every command must succeed, unless its line ends with the comment `# exits with N`.
+//! - Every command must succeed, unless its line has the comment `# exits with N`.
 //! - A `text` block directly after a `sh` block shows its standard output and standard error. `…`
 //!   stands for any text, or alone for any lines. Ages, ids and ports are ignored.
 //! - A `console` block has commands after `$`, each with its output.
@@ -17,6 +17,7 @@ mod manual;
 mod moving;
 mod output;
 mod page;
+mod rotation;
 mod runner;
 mod shell;
 

@@ -61,9 +61,11 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                 reader.must_run("echo rotated >new-password");
                 let revision = reader.must_run("pi secret history regcred | awk '/ current / {printf $1}'");
                 reader.substitute("--to-revision REVISION", &format!("--to-revision {revision}"));
-                // The rotation and its undo are two procedures.
+                // The rotation and its undo are two procedures. `rotation.rs` has Kubernetes.
                 for is_undo in [false, true] {
-                    let is_chosen = |step: &Step| step.commands.contains("rollback") == is_undo;
+                    let is_chosen = |step: &Step| {
+                        step.commands.contains("rollback") == is_undo && !step.commands.contains("kubectl")
+                    };
                     follow_some(&page, reader, is_chosen);
                     repeat_some(&page, reader, is_chosen);
                 }

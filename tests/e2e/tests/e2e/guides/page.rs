@@ -27,7 +27,8 @@ impl Step {
     /// The exit codes that the block's comments announce, in order.
     pub fn expected_failures(&self) -> Vec<i32> {
         let comments = self.commands.lines().filter_map(|line| line.rsplit_once("# exits with "));
-        comments.map(|(_, code)| code.parse().expect("an exit code ends the line")).collect()
+        let codes = comments.filter_map(|(_, rest)| rest.split(' ').next());
+        codes.map(|code| code.parse().expect("the comment names an exit code")).collect()
     }
 }
 

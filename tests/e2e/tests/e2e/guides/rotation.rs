@@ -1,0 +1,167 @@
+//! Follows the guide to a rotation where the old password has many holders, and then revokes it.
+//!
+//! The reader knows none of these holders, and acts only on what the guide's commands print. The
+//! registry allows one password for each user, so the new one belongs to a second user.
+
+use std::path::Path;
+
+use pi_dev::bin_dir;
+use pi_e2e::files::read;
+use pi_e2e::{ControlPlane, EU, Registry, Supervised, TestCluster, US};
+
+use super::page::{self, Step};
+use super::shell::Shell;
+use super::{run, shell_in};
+
+const PAGE: &str = "docs/rotating.md";
+/// What the guide tells the reader to add for a new user.
+const AS_NEW_USER: &str = "--docker-password-stdin --docker-username=second --merge";
+/// The Kubernetes namespaces, each named after the fate of its Secret `regcred`.
+const NAMESPACES: [&str; 5] = ["synced", "own", "unlabelled", "stuck", "default"];
+
+/// In `default`, a user's login is older than `regcred`, which also has the password under a path.
+/// In `ci`, a restored secret has lost its place. `carol` is another account, and stays valid.
+const HOLDERS_IN_PI: &str = r#"
+log_in() {
+    printf '{"ServerURL":"registry.example.com","Username":"%s","Secret":"%s"}' $2 $3 |
+        PI_LOGIN_SECRET=$1 docker-credential-pi store
+}
+store() { echo old-password | pi secret "$@" --docker-username=bob --docker-password-stdin --all-regions; }
+for _ in {1..30}; do log_in alice-logins bob old-password && break; done
+store create regcred --docker-server=registry.example.com
+store update regcred --docker-server=registry.example.com/team --merge
+for _ in {1..30}; do log_in carol-logins carol her-password && break; done
+
+store create puller -n ci --docker-server=registry.example.com
+store create pusher -n ci --docker-server=https://registry.example.com/v1/
+pi secret delete puller -n ci
+pi secret rollback puller -n ci"#;
+
+const HOLDERS_IN_KUBERNETES: &str = "
+for name in synced own unlabelled stuck; do kubectl create namespace $name; done
+kubectl label namespace synced own unlabelled pull=yes
+kubectl create secret docker-registry regcred -n own --docker-server=registry.example.com \
+    --docker-username=bob --docker-password=old-password
+pi secret get regcred --reveal -o kubernetes | kubectl apply --server-side -f -
+for name in sync stuck; do
+    pi credential create $name --tenant acme --role read,access -r us-central1 --output $name.yaml
+done";
+
+/// Each function writes the logins with which `pull` runs Skopeo.
+const PULLS: &str = r#"
+pull() { "$@" >auth.json && skopeo copy -q --authfile auth.json docker://registry.example.com/team/app:v1 dir:app; }
+helper() { echo '{"credHelpers": {"registry.example.com": "pi"}}'; }
+plugin() {
+    jq -n '{apiVersion: "credentialprovider.kubelet.k8s.io/v1", kind: "CredentialProviderRequest",
+            image: "registry.example.com/team/app:v1"}' | pi-credential-provider |
+        jq '{auths: .auth | map_values({auth: "\(.username):\(.password)" | @base64})}'
+}
+copy() { kubectl get secret -n $1 $2 -o jsonpath='{.data.\.dockerconfigjson}' | base64 -d; }"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_the_guide_every_holder_pulls_without_the_old_password() {
+    if let Some(reason) = ControlPlane::skip_reason() {
+        return pi_test_report::skip(reason);
+    }
+    let kube = ControlPlane::start(&[]).await.unwrap();
+    let cluster = TestCluster::start("rotation-guide", |spec| spec.nodes = 1).await.unwrap();
+    let registry = Registry::start(&[("bob", "old-password"), ("carol", "her-password")]).await.unwrap();
+    registry.push("team/app", "v1", 1_000).await.unwrap();
+
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = shell_in(home.path());
+    shell.substitute("registry.example.com", registry.address());
+    shell.must_run(&format!(
+        "export PI_CONFIG={:?} KUBECONFIG={:?} SSL_CERT_FILE={:?} PATH={:?}:$PATH XDG_RUNTIME_DIR=$HOME",
+        cluster.dir().join("config"),
+        kube.kubeconfig(),
+        registry.ca(),
+        ControlPlane::bin_dir()
+    ));
+    for commands in [HOLDERS_IN_PI, HOLDERS_IN_KUBERNETES, PULLS] {
+        shell.must_run(commands);
+    }
+
+    let labelled = ["--namespaces=default:*", "--namespace-selector=pull=yes", "--keep"];
+    let _sync = start_sync(home.path(), &kube, "sync", &labelled);
+    let _stuck = start_sync(home.path(), &kube, "stuck", &["--namespaces=default:stuck"]);
+    assert_all_pull(&mut shell);
+    shell.must_run("kubectl label namespace unlabelled pull- && pi credential disable acme:stuck");
+
+    registry.set_password("second", "new-password").unwrap();
+    shell.must_run("echo new-password >new-password");
+    for step in page::steps(&part("## 2.", "## 5.")) {
+        follow_and_act(&step, &mut shell);
+    }
+
+    registry.remove_user("bob").unwrap();
+    assert_all_pull(&mut shell);
+    for step in page::steps(&part("## 5.", "## Undo")) {
+        shell.must_run(&step.commands);
+    }
+    shell.must_run("pi secret get carol-logins --reveal | grep -q her-password");
+}
+
+fn start_sync(home: &Path, kube: &ControlPlane, credential: &str, options: &[&str]) -> Supervised {
+    let config = format!("--config={}/{credential}.yaml", home.display());
+    let kubeconfig = format!("--kubeconfig={}", kube.kubeconfig().display());
+    let arguments = [&["sync", &config, &kubeconfig], options].concat();
+    Supervised::start(&home.join(format!("{credential}.log")), &bin_dir().unwrap().join("pi"), &arguments)
+        .unwrap()
+}
+
+/// The guide from one heading to another.
+fn part(from: &str, to: &str) -> String {
+    let page = read(PAGE);
+    page[page.find(from).unwrap()..page.find(to).unwrap()].to_owned()
+}
+
+/// Runs a step, and then the command of each warning, and the guide's remedy for each found login.
+fn follow_and_act(step: &Step, shell: &mut Shell) {
+    let ran = shell.run(&step.commands.replace("--docker-password-stdin", AS_NEW_USER));
+    println!("$ {}{}", step.commands, ran.output);
+    assert!(ran.failures.is_empty() || ran.failures == [7], "only `compare` may report a difference");
+
+    for suggested in ran.output.split('`').filter(|part| part.starts_with("pi secret update")) {
+        shell.must_run(&format!("{} <new-password", suggested.replace("USER", "second")));
+    }
+    for line in ran.output.lines() {
+        let [region, namespace, name, address, "same user"] = Vec::from_iter(line.split('\t'))[..] else {
+            continue;
+        };
+        let remedy = block_with(if region == "kubernetes" { "kubectl patch" } else { "update NAME" });
+        let values = [
+            ("NAMESPACE", namespace),
+            ("NAME", name),
+            ("ADDRESS", address),
+            ("REGION", region),
+            ("--docker-password-stdin", AS_NEW_USER),
+        ];
+        shell.must_run(&values.iter().fold(remedy, |text, (word, value)| text.replace(word, value)));
+    }
+}
+
+/// The guide's block with placeholders that contains `text`.
+fn block_with(text: &str) -> String {
+    let page = read(PAGE);
+    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh skip\n"));
+    blocks.find(|block| block.contains(text)).unwrap().to_owned()
+}
+
+/// Pulls with the helper and the kubelet's plugin in each region, and with each Kubernetes Secret.
+fn assert_all_pull(shell: &mut Shell) {
+    let mut pulls = Vec::from(NAMESPACES.map(|namespace| format!("pull copy {namespace} regcred")));
+    pulls.extend(["synced", "own", "unlabelled", "stuck"].map(|it| format!("pull copy {it} alice-logins")));
+    for region in [US, EU] {
+        for namespace in ["default", "ci"] {
+            let variables = format!("PI_REGION={region} PI_NAMESPACE={namespace}");
+            pulls.extend(["helper", "plugin"].map(|source| format!("{variables} pull {source}")));
+        }
+    }
+
+    for commands in pulls {
+        let step = Step { line: 0, commands, may_retry: true, shown: None };
+        let ran = run(&step, shell);
+        assert!(ran.failures.is_empty(), "{}: {}", step.commands, ran.output);
+    }
+}
