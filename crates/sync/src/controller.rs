@@ -113,12 +113,20 @@ impl<'a> Controller<'a> {
     /// Queues Secrets, and the service accounts that may refer to them.
     fn enqueue_secrets<'n>(&self, namespace: &str, names: impl IntoIterator<Item = &'n String>) {
         if self.source_of(namespace).is_none() {
-            return;
+            return names.into_iter().for_each(|name| self.warn_of_copy_without_rule(namespace, name));
         }
         for name in names {
             self.queue.enqueue(Key::new(namespace, Kind::Secret, name));
         }
         self.enqueue_accounts(namespace);
+    }
+
+    /// A watch of the whole cluster also shows the copies that an earlier rule has left behind.
+    fn warn_of_copy_without_rule(&self, namespace: &str, name: &str) {
+        const CAUSE: &str = "its namespace does not match --namespaces";
+        let observed = self.cache.borrow().secrets.get(namespace, name);
+        let warning = observed.and_then(|it| self.region.owner.left_behind(namespace, &it, CAUSE));
+        self.report.advise(&Key::new(namespace, Kind::Secret, name).subject(), warning);
     }
 
     fn enqueue_accounts(&self, namespace: &str) {

@@ -14,12 +14,14 @@ mod observed;
 mod step;
 #[cfg(test)]
 mod tests;
+mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::ByteString;
 use pi_client::secrets::Secret as PiSecret;
+use pi_types::docker_config::are_all_personal;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -106,6 +108,12 @@ impl Original {
     }
 }
 
+/// Whether a secret has only personal logins: those that `docker login` stored for registries that
+/// another secret already served. Pods do not need them, and they may allow pushing.
+pub(crate) fn is_personal(secret: &PiSecret) -> bool {
+    are_all_personal(&secret.registries, &secret.annotations)
+}
+
 /// What one read of a namespace in Pi has shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
@@ -116,6 +124,8 @@ pub(crate) struct Listing {
     pub restores: u64,
     /// The uid of each secret, by name.
     pub uids: Map,
+    /// The names of the secrets that are [personal](is_personal).
+    pub personal: BTreeSet<String>,
 }
 
 /// What the sync remembers about one Kubernetes namespace, because its objects do not show it.
@@ -162,7 +172,15 @@ pub(crate) struct Plan<'a> {
 impl Plan<'_> {
     /// Whether the namespace should have a copy with this name.
     pub(crate) fn wants(&self, name: &str) -> bool {
-        self.is_selected && self.listing.uids.contains_key(name)
+        self.is_selected && self.listing.uids.contains_key(name) && !self.listing.personal.contains(name)
+    }
+
+    /// Whether the Secret with this name should equal the secret in Pi. A personal secret gets no
+    /// new copy, but an existing one stays current, because pods may name it.
+    pub(crate) fn maintains(&self, name: &str, observed: Option<&Observed>) -> bool {
+        let is_copy = |it| matches!(self.ownership(it), Ownership::Own | Ownership::Legacy);
+        self.wants(name)
+            || (self.is_selected && self.listing.personal.contains(name) && observed.is_some_and(is_copy))
     }
 
     /// Whether a Secret is this sync's copy of a secret that exists in Pi.
@@ -313,6 +331,9 @@ impl Plan<'_> {
                  Check --namespaces, the region and the credential. To list the tenant's secrets: \
                  `pi secret list -A -r {region}`"
             ),
+            0 if self.listing.uids.len() == self.listing.personal.len() => {
+                format!("Warning: {state}, because Pi's namespace {source} has only personal logins")
+            }
             0 => format!("Warning: {state}, because other Secrets have the names of all secrets in Pi"),
             _ => format!("note: {state}"),
         }

@@ -28,6 +28,8 @@ pub(crate) struct Report<'a> {
     topics: RefCell<BTreeMap<String, usize>>,
     /// The text of each problem that is a warning.
     warnings: RefCell<BTreeMap<Subject, String>>,
+    /// The warnings that were only logged, and do not count as problems.
+    advice: RefCell<BTreeMap<Subject, String>>,
 }
 
 impl<'a> Report<'a> {
@@ -38,6 +40,7 @@ impl<'a> Report<'a> {
             problems: RefCell::default(),
             topics: RefCell::default(),
             warnings: RefCell::default(),
+            advice: RefCell::default(),
         }
     }
 
@@ -69,6 +72,17 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Logs a warning once, without counting it as a problem. `None` ends the subject's warning.
+    pub(crate) fn advise(&self, subject: &Subject, text: Option<String>) {
+        let logged = self.advice.borrow_mut().remove(subject);
+        let Some(text) = text else { return };
+
+        if logged.as_ref() != Some(&text) {
+            self.frontend.note(&format!("Warning: {}: {}: {text}", subject.place(), subject.what));
+        }
+        self.advice.borrow_mut().insert(subject.clone(), text);
+    }
+
     pub(crate) fn recovered(&self, subject: &Subject) {
         if let Some(topic) = self.remove(subject) {
             self.note(subject.place(), &format!("resolved: {topic}"));
@@ -82,6 +96,7 @@ impl<'a> Report<'a> {
         for subject in &subjects {
             self.remove(subject);
         }
+        self.advice.borrow_mut().retain(|subject, _| subject.namespace != namespace);
     }
 
     /// Sets a subject's problem. Returns whether the topic is new.

@@ -214,6 +214,16 @@ impl Observer<'_> {
             cache.secrets.set(&namespace, &name, Some(value));
         }
         cache.secrets.mark_listed(scope);
+        drop(cache);
+
+        let cache = self.controller.cache.borrow();
+        if scope.is_empty() {
+            for namespace in cache.secrets.namespaces().filter(|it| self.controller.source_of(it).is_none()) {
+                for (name, _) in cache.secrets.within(namespace) {
+                    self.controller.warn_of_copy_without_rule(namespace, name);
+                }
+            }
+        }
 
         // A Secret that has vanished is queued too: its warning must be cleared, and a service
         // account may still name it.

@@ -203,8 +203,9 @@ impl Job<'_> {
     async fn change(&self, view: &View, observed: Option<&Rc<Observed>>) -> Result<Change, Fault> {
         let Key { namespace, name, .. } = self.key;
         let plan = self.plan(view);
+        let is_maintained = plan.maintains(name, observed.map(Rc::as_ref));
         let original = match view.secrets.get(name) {
-            Some(listed) if plan.wants(name) => match listed.original(self.controller.region).await? {
+            Some(listed) if is_maintained => match listed.original(self.controller.region).await? {
                 None => return Ok(Change::None(Outcome::Waiting)),
                 original => original,
             },
@@ -221,6 +222,9 @@ impl Job<'_> {
                 (None, None) => Step::Nothing,
             }
         });
+        let warning = plan.warning(&step, original.as_deref(), observed.map(Rc::as_ref));
+        self.controller.report.advise(&self.key.subject(), warning);
+
         Ok(match step {
             Step::Nothing => Change::None(Outcome::Done),
             Step::Leave(text) => Change::None(Outcome::InTheWay(text)),

@@ -79,7 +79,9 @@ impl Plan<'_> {
         let added = &account.record(&own_key) | &moved;
 
         let listed: Vec<&str> = account.pull_secrets.iter().map(String::as_str).collect();
-        let is_wanted = |name: &str| is_own(name) && (self.wants(name) || (self.is_selected && self.keep));
+        let is_kept = self.is_selected && self.keep;
+        let is_wanted =
+            |name: &str| is_own(name) && !secrets[name].is_personal && (self.wants(name) || is_kept);
         let new = secrets.keys().copied().filter(|name| is_wanted(name) && !listed.contains(name));
         let kept = listed
             .iter()

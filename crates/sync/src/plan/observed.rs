@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
-use pi_types::docker_config::drop_revealing;
+use pi_types::docker_config::{Summary, are_all_personal, drop_revealing};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -24,6 +24,8 @@ pub(crate) struct Observed {
     pub uid: String,
     pub version: String,
     pub is_pull_secret: bool,
+    /// Whether it is a copy of a [personal](super::is_personal) secret, which may be gone from Pi.
+    pub(super) is_personal: bool,
     pub(super) is_immutable: bool,
     /// The Secret has been deleted, and a finalizer still holds it.
     pub(super) is_deleted: bool,
@@ -47,7 +49,8 @@ impl From<Secret> for Observed {
         let payload = payload.map(|payload| Zeroizing::new(payload.0));
         let metadata = secret.metadata;
         let mut annotations = metadata.annotations.unwrap_or_default();
-        let revealing = take_revealing(&mut annotations, payload.as_deref().map_or(&[], Vec::as_slice));
+        let bytes: &[u8] = payload.as_deref().map_or(&[], Vec::as_slice);
+        let revealing = take_revealing(&mut annotations, bytes);
         let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
 
         Observed {
@@ -55,6 +58,7 @@ impl From<Secret> for Observed {
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
+            is_personal: are_all_personal(Summary::of(bytes).registries(), &annotations),
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.unwrap_or_default(),

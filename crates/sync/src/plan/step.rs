@@ -112,7 +112,7 @@ impl Plan<'_> {
             }
     }
 
-    /// The step for a name that the namespace [wants](Self::wants).
+    /// The step for a name that the sync [maintains](Self::maintains).
     pub(crate) fn step(&self, original: &Original, observed: Option<&Observed>, facts: &Facts) -> Step {
         let Some(observed) = observed else { return Step::Write(Write::Create) };
         let write = match self.right_to_write(original, observed, facts) {
@@ -296,7 +296,7 @@ impl Plan<'_> {
         )
     }
 
-    fn delete_command(&self, name: &str) -> String {
+    pub(super) fn delete_command(&self, name: &str) -> String {
         format!("kubectl delete secret {name} -n {}", self.namespace)
     }
 }

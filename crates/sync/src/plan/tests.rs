@@ -18,7 +18,7 @@ struct Region {
 fn region(group: &str, secrets: &[(&str, &str)]) -> Region {
     let owner = Owner { cluster: "pi".to_owned(), region: "us".to_owned(), tenant: "acme".to_owned() };
     let uids = secrets.iter().map(|(name, uid)| ((*name).to_owned(), (*uid).to_owned())).collect();
-    Region { owner, listing: Listing { group: group.to_owned(), restores: 0, uids } }
+    Region { owner, listing: Listing { group: group.to_owned(), uids, ..Listing::default() } }
 }
 
 /// The region that most copies of these tests come from.
@@ -82,7 +82,7 @@ fn edited(plan: Plan<'_>, name: &str, edit: impl FnOnce(&mut Value)) -> Observed
 fn step_with(plan: Plan<'_>, password: &str, secrets: &[&Observed], facts: &mut Facts) -> Step {
     let observed = secrets[0];
     plan.infer_group(observed, secrets.iter().copied(), facts);
-    if plan.wants(&observed.name) {
+    if plan.maintains(&observed.name, Some(observed)) {
         plan.step(&original(plan, &observed.name, password), Some(observed), facts)
     } else {
         plan.step_without_original(observed, facts)

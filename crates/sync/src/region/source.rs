@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::{Region, describe};
 use crate::fault::Fault;
-use crate::plan::{Listing, Original};
+use crate::plan::{Listing, Original, is_personal};
 
 /// After a payload read fails, other readers of that secret get the same error for this long.
 const FAILURE_SHARED_FOR: Duration = Duration::from_secs(2);
@@ -42,6 +42,10 @@ impl View {
     /// Adds a secret. It keeps its payload if it is unchanged since `before`.
     pub(super) fn add(&mut self, metadata: Secret, before: Option<&View>) {
         self.listing.uids.insert(metadata.name.clone(), metadata.uid.clone());
+        if is_personal(&metadata) {
+            self.listing.personal.insert(metadata.name.clone());
+        }
+
         let known = before.and_then(|before| before.secrets.get(&metadata.name));
         let listed = match known.filter(|known| known.metadata == metadata) {
             Some(known) => Rc::clone(known),
@@ -95,7 +99,9 @@ impl Listed {
         let metadata = answer.secret.unwrap_or_else(|| self.metadata.clone());
         let original = Rc::new(Original::new(metadata, Zeroizing::new(answer.payload)));
         // Another uid: the secret was recreated, or a Raft group from another restore answered.
-        if original.metadata.uid != self.metadata.uid {
+        // A secret that has become personal needs a new listing too, which decides about its copy.
+        let is_other = original.metadata.uid != self.metadata.uid;
+        if is_other || is_personal(&original.metadata) != is_personal(&self.metadata) {
             region.invalidate(&self.metadata.namespace);
             return Ok(None);
         }

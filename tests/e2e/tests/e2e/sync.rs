@@ -7,6 +7,7 @@ mod fixture;
 mod import;
 mod namespaces;
 mod token;
+mod warnings;
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,0 +1,112 @@
+//! Copies that the sync does not update, and secrets with personal logins.
+
+use pi_client::{CallOptions, secrets};
+use pi_e2e::command::execute;
+use pi_e2e::files::read;
+use pi_e2e::{ControlPlane, Pi};
+use serde_json::json;
+
+use super::fixture::{Site, end, secret_path};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_copy_that_is_left_behind_gets_one_warning_and_stays() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    site.grant("pi-sync", None).await;
+    site.create("regcred", "first").await;
+
+    let mut namespaces = Vec::new();
+    for suffix in ["team-moved", "team-unlabelled", "dropped", "team-kept"] {
+        namespaces.push(site.plain_namespace(suffix, &[("pull", "yes")]).await);
+    }
+    let sync = site.sync(&[&format!("{}-*", site.name)], &["--namespace-selector=pull=yes"]);
+    for namespace in &namespaces {
+        site.await_copy(namespace, "regcred", "first").await;
+    }
+    assert!(!sync.output().contains("does not update"), "{}", sync.output());
+    end(sync).await;
+
+    let [moved, unlabelled, dropped, kept] = &namespaces[..] else { unreachable!() };
+    site.kube.kubectl(&["label", "namespace", unlabelled, "pull-"]).await.unwrap().succeeded();
+    site.put_secret(kept, json!({"name": "no-copy"}), "first").await;
+    let options = ["--namespace-selector=pull=yes", "--keep", &format!("--namespaces=other:{moved}")];
+    let sync = site.sync(&[&format!("{}-team-*", site.name)], &options);
+
+    site.update("regcred", "second").await;
+    site.await_copy(kept, "regcred", "second").await;
+    site.delete("regcred").await;
+    for (namespace, cause) in [
+        (moved, "it was synced from tenant"),
+        (unlabelled, "its namespace does not match --namespace-selector"),
+        (dropped, "its namespace does not match --namespaces"),
+        (kept, "its secret is not in Pi"),
+    ] {
+        let warning =
+            format!("{namespace}: secret/regcred: this sync does not update this copy, because {cause}");
+        sync.await_logged(&warning).await;
+        site.kube
+            .patch(&secret_path(namespace, "regcred"), &json!({"metadata": {"labels": {"a": "b"}}}))
+            .await
+            .unwrap();
+    }
+
+    site.create("later", "first").await;
+    site.await_copy(kept, "later", "first").await;
+    let log = sync.output();
+    let warnings = log.lines().filter(|line| line.contains(&site.name) && line.contains("does not update"));
+    assert_eq!(warnings.count(), 4, "{log}");
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_personal_login_gets_no_copy_but_an_existing_one_stays_current_until_it_is_deleted() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let [old, new] = [site.namespace("old").await, site.namespace("new").await];
+    site.create("regcred", "team").await;
+    site.create("alice", "hers").await;
+
+    let sync = site.sync(&[&old], &["--service-accounts=default"]);
+    site.await_pull_secrets(&old, &["alice", "regcred"]).await;
+    end(sync).await;
+    mark_as_personal(&site, "alice").await;
+
+    let sync = site.sync(&[&old, &new], &["--service-accounts=default", "--keep"]);
+    site.update("alice", "changed").await;
+    site.await_copy(&old, "alice", "changed").await;
+    site.await_pull_secrets(&old, &["alice", "regcred"]).await;
+    site.await_pull_secrets(&new, &["regcred"]).await;
+
+    let delete = format!("kubectl delete secret alice -n {old}");
+    assert_eq!(sync.output().matches(&delete).count(), 1, "{}", sync.output());
+    assert_eq!(commands_of_the_upgrade(&site), [delete.as_str()]);
+    site.kube.kubectl(&Vec::from_iter(delete.split(' ').skip(1))).await.unwrap().succeeded();
+
+    site.await_pull_secrets(&old, &["regcred"]).await;
+    site.update("regcred", "rotated").await;
+    for namespace in [&old, &new] {
+        site.await_copy(namespace, "regcred", "rotated").await;
+        assert_eq!(site.secret(namespace, "alice").await, None);
+    }
+    end(sync).await;
+
+    let account = Pi::with_config(site.file("credential")).ok(&["integrate", "kubernetes"]).await.out;
+    assert!(account.contains("regcred") && !account.contains("alice"), "{account}");
+}
+
+async fn mark_as_personal(site: &Site, name: &str) {
+    let entries = [("secrets.pi/personal-logins".to_owned(), "registry.example.com".to_owned())].into();
+    let annotations = Some(secrets::StringMap { entries });
+    let request = secrets::UpdateRequest { name: name.to_owned(), annotations, ..Default::default() };
+    site.pi.update(request, CallOptions::default()).await.unwrap();
+}
+
+/// What the changelog's search for personal logins prints about this site.
+fn commands_of_the_upgrade(site: &Site) -> Vec<String> {
+    let changelog = read("CHANGELOG.md");
+    let mut blocks = changelog.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let search = blocks.find(|block| block.contains("personal-logins")).unwrap();
+
+    let mut bash = std::process::Command::new("bash");
+    bash.args(["-c", &format!("PATH={:?}:$PATH\n{search}", ControlPlane::bin_dir())]);
+    let ran = execute(bash.env("KUBECONFIG", site.kube.kubeconfig()));
+    ran.out.lines().filter(|line| line.contains(&site.name)).map(str::to_owned).collect()
+}
