@@ -48,12 +48,16 @@ pub(crate) enum Purpose {
     Probe,
 }
 
-/// The open connections of this node.
+/// The open connections of this node, and what all requests to its peers must know. openraft
+/// creates and drops its clients of peers at any time, and this is the only state that they share.
 #[derive(Debug)]
 pub(crate) struct Channels {
     pub(crate) identity: Identity,
+    /// The id of each member's data directory. A request names it, so a replaced disk refuses it.
     pub(crate) recorded: Recorded,
+    /// The followers that have lost acknowledged entries, and therefore get no further ones.
     pub(crate) reverted: Reverted,
+    /// The unanswered requests for votes, which a later pre-vote must not overtake.
     pub(crate) votes: PendingVotes,
     security: Security,
     state: Mutex<State>,

@@ -88,6 +88,9 @@ impl FairQueue {
         if running.requests + waiting.entries() >= self.open_max {
             // The queue is full, so a waiting request must leave. One that may start displaces
             // another, because only callers that exceed their share wait.
+            //
+            // Any other request displaces only that of a holder with more waiting requests.
+            // `waiting` does not count the running ones, so a bound of 0 marks it as full.
             let displaced = if may_start {
                 waiting.largest().and_then(|largest| waiting.remove_oldest(&largest))
             } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::for_table(0)) {
