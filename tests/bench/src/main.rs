@@ -78,6 +78,9 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
     if !versions.is_empty() {
         println!("{}", versions.join(", "));
     }
+    if let Some(warning) = peers::old_etcd_warning(&versions) {
+        eprintln!("{warning}");
+    }
 
     let mut systems = Vec::new();
     let measured = tokio::select! {

@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use self::etcd::{Etcd, Protection};
 use self::kubernetes::Kubernetes;
 use self::process::Process;
-pub use self::programs::Programs;
+pub use self::programs::{Programs, old_etcd_warning};
 use self::vault::Vault;
 use crate::args::{Api, Load, Service};
 use crate::connect;

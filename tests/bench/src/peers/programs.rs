@@ -12,6 +12,9 @@ use super::process::isolated;
 /// Where `cargo xtask setup` installs Kubernetes and etcd for the tests, below the cache directory.
 const OF_TESTS: &str = "kubernetes-1.34/bin";
 
+/// The major and minor version of the oldest etcd that is a fair peer.
+const ETCD_MIN: [u32; 2] = [3, 5];
+
 /// A program that a peer needs.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Program {
@@ -69,7 +72,7 @@ impl Programs {
         Ok(&found.with_context(|| format!("{} is not one of this run's programs", program.name))?.1)
     }
 
-    /// The name and version of each program, such as `etcd 3.4.16`.
+    /// The name and version of each program, such as `etcd 3.5.30`.
     pub fn versions(&self) -> Result<Vec<String>> {
         let version = |(program, path): &(&Program, PathBuf)| {
             let output = isolated(path).arg("--version").output();
@@ -82,6 +85,20 @@ impl Programs {
         };
         self.0.iter().map(version).collect()
     }
+}
+
+/// The warning for an outdated etcd among the [`Programs::versions`].
+pub fn old_etcd_warning(versions: &[String]) -> Option<String> {
+    let version = versions.iter().find_map(|it| it.strip_prefix("etcd "))?;
+    let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+
+    let [major, minor] = ETCD_MIN;
+    numbers.lt(ETCD_MIN).then(|| {
+        format!(
+            "warning: etcd {version} is older than {major}.{minor}, and much slower, so Pi's ratios to etcd and \
+             Kubernetes are too high. To use Debian's newest: `export ETCD=$(tests/bench/fetch-etcd.sh target/etcd)`"
+        )
+    })
 }
 
 impl Program {
@@ -177,6 +194,15 @@ mod tests {
 
         let error = ETCD.find(&environment(&[("ETCD", dir.path())])).expect_err("a directory").to_string();
         assert!(error.ends_with("is not a file"), "{error}");
+    }
+
+    #[test]
+    fn only_an_etcd_before_3_5_gets_a_warning() {
+        let warns = |version: &str| old_etcd_warning(&[version.to_owned()]).is_some();
+        assert!(warns("etcd 3.4.16"));
+        for version in ["etcd 3.5.0", "etcd 3.10.1", "etcd 4.0.0-rc.1", "vault 2.0.1"] {
+            assert!(!warns(version), "{version}");
+        }
     }
 
     #[test]
