@@ -287,6 +287,10 @@ pub(crate) fn vote_ms(speed: &Speed) -> u64 {
 }
 
 /// Combines what the gateways have told the nodes about node `id`.
+///
+/// A gateway reports the nodes that it misses to every node that it reaches. Several nodes thus
+/// count the same gateway, so this takes the highest count of `missing`, not the sum. If node `id`
+/// reports no count of `reaching`, the other gateways of that same report count as reaching it.
 fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
     let complaints = heard.values().filter(|status| status.out_of_reach.contains(&id));
     let counts = complaints.map(|status| match &status.gateway_reach {

@@ -102,11 +102,21 @@ impl Server<'_> {
         })
     }
 
+    /// Whether `peer` reports the CAs of its certificate, and this server trusts none of them.
+    fn refuses(&self, peer: &Server<'_>) -> bool {
+        let signing = &peer.loaded.signing_cas;
+        !signing.is_empty() && !signing.iter().any(|ca| self.loaded.trusted_cas.contains(ca))
+    }
+
     /// Finds peers that distrust this server's CA. Open connections hide that until they break.
     fn check_trust(&self, servers: &[Server<'_>], setup: Setup) -> Option<Alarm> {
-        let signing = Some(&self.loaded.signing_cas).filter(|cas| !cas.is_empty())?;
-        let peers = servers.iter().filter(|peer| peer.id != self.id);
-        let refusing = peers.filter(|peer| !signing.iter().any(|ca| peer.loaded.trusted_cas.contains(ca)));
+        // A gateway with a retired CA has its own alarm, and must not keep a node from the restart
+        // that disconnects it. But without another gateway, that restart would cut off all users.
+        let has_gateway = servers.iter().any(|it| it.id.is_none() && !self.refuses(it) && !it.refuses(self));
+        let is_locked_out = |peer: &Server<'_>| peer.id.is_none() && self.refuses(peer) && has_gateway;
+
+        let peers = servers.iter().filter(|peer| peer.id != self.id && !is_locked_out(peer));
+        let refusing = peers.filter(|peer| peer.refuses(self));
         let names: Vec<_> = refusing.map(|peer| peer.name.as_str()).collect();
 
         (!names.is_empty()).then(|| {
@@ -116,7 +126,8 @@ impl Server<'_> {
             );
             let remedy = format!(
                 "give every server the latest CA file and certificate: {} \
-                 (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)",
+                 (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md). Stop any gateway that you have \
+                 removed from the cluster",
                 setup.deliver()
             );
             self.alarm(Name::CertificateRefused, &text, &remedy)

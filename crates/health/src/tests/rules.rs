@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pi_proto::admin::v1::{DiskSpeed, IssuerStatus};
+use pi_proto::admin::v1::{DiskSpeed, GatewayReport, IssuerStatus, Loaded};
 use proptest::prelude::*;
 use prost::Message as _;
 use tokio::time::Instant;
@@ -400,5 +400,28 @@ fn a_node_that_would_not_return_must_not_restart_but_can_be_removed() {
         let drained = all.iter().find(|alarm| alarm.name == "DRAINED").unwrap();
         assert_eq!(drained.remedy.starts_with("restart the node"), expected.is_none());
         assert_eq!(plan::remove(&seen, 2), Ok(Next::Demote(2)));
+    }
+}
+
+#[test]
+fn a_gateway_with_a_retired_ca_keeps_no_node_running_unless_it_is_the_only_one() {
+    // The CA that each gateway trusts, and the CA of its certificate. The nodes have only CA 7.
+    for (gateways, may_restart, has_own_alarm) in [
+        (&[(7, 7), (6, 6)][..], true, true),
+        (&[(7, 7), (7, 6)], true, true),
+        (&[(7, 7), (6, 7)], false, false),
+        (&[(6, 6)], false, true),
+    ] {
+        let mut seen = loaded::changed(|_| {});
+        for &(trusted, signing) in gateways {
+            let loaded =
+                Loaded { trusted_cas: vec![trusted], signing_cas: vec![signing], ..Loaded::default() };
+            status(&mut seen, 1).gateways.push(GatewayReport { name: "a".into(), loaded: Some(loaded) });
+        }
+
+        let all = alarms(&seen, "eu");
+        let obstacle = pi_proto::restart::obstacle(seen.status(2).unwrap(), &all);
+        assert_eq!(obstacle.is_none(), may_restart, "{gateways:?}");
+        assert_eq!(names(&seen).contains(&"CERTIFICATE_REFUSED 0".into()), has_own_alarm, "{gateways:?}");
     }
 }
