@@ -24,6 +24,7 @@ const REPORT_TTL: Duration = Duration::from_secs(10);
 /// whose space is released when the disk fills. Fails if the disk is gone.
 pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let mut held = 0;
+    let mut check_fails = false;
     loop {
         let store = Arc::clone(node.core.replica().store());
         let configured = node.local.disk.configured;
@@ -34,9 +35,12 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
         node.local.disk.set_free(free, levels);
 
         let store = Arc::clone(node.core.replica().store());
-        match threads.blocking(move || store.check_files()).await {
+        let checked = threads.blocking(move || store.check_files()).await;
+        let is_logged = std::mem::replace(&mut check_fails, checked.is_err());
+        match checked {
             Ok(lost) => report_lost_file(&node.local.disk, lost),
-            Err(error) => tracing::debug!(%error, "cannot check the files of data_dir"),
+            Err(_) if is_logged => {}
+            Err(error) => tracing::warn!(%error, "cannot check the files of data_dir"),
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }

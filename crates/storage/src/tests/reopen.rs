@@ -330,6 +330,24 @@ fn a_deleted_or_rotated_write_ahead_log_is_saved_from_memory() {
     }
 }
 
+#[test]
+fn an_unreadable_write_ahead_log_is_saved_from_memory() {
+    // Root can read a file of any mode, but not a directory.
+    for replace in ["install -m 0 /dev/null", "mkdir"] {
+        let dir = Dir::formatted();
+        let store = dir.open();
+        append(&store, 1, 0..=9);
+
+        let log = format!("db/{}", dir.files("log")[0].file_name().unwrap().display());
+        shell(&dir, &format!("rm {log} && {replace} {log}"));
+        assert_eq!(store.check_files().unwrap(), None, "{replace}");
+        drop(store);
+
+        shell(&dir, &format!("[ ! -d {log} ] || rmdir {log}"));
+        assert_eq!(read(&dir.open(), 0, 10).len(), 10, "{replace}");
+    }
+}
+
 /// A store with three write-ahead logs. The state has unflushed changes in each.
 fn store_with_three_logs(dir: &Dir) -> RocksStore {
     let store = dir.open();

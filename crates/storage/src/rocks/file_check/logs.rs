@@ -62,8 +62,8 @@ impl LogCheck {
                 self.unsaved = None;
                 tracing::error!(
                     log,
-                    "another program has deleted or truncated the write-ahead log, whose data was saved from \
-                     memory. Keep clean-up jobs and logrotate away from data_dir"
+                    "another program has deleted or truncated the write-ahead log, or made it unreadable. Its \
+                     data was saved from memory. Keep clean-up jobs and logrotate away from data_dir"
                 );
             }
             Err(error) if !was_reported => {
@@ -75,7 +75,7 @@ impl LogCheck {
         Ok(self.unsaved)
     }
 
-    /// The newest log that was deleted, replaced or truncated since the previous call.
+    /// The newest log that was deleted, replaced, truncated or made unreadable since the last call.
     fn newest_lost(&mut self, db: &Path) -> Result<Option<u64>> {
         // The caller reports a missing manifest.
         let in_manifest = self.logs_in_changed_manifest(db).unwrap_or_default();
@@ -83,12 +83,16 @@ impl LogCheck {
         let mut found = BTreeMap::new();
         let mut damaged = None;
         for Wal { number, path } in wal::logs(db)? {
+            // An unreadable log counts as absent. Other errors of `open`, such as too many open
+            // files, say nothing about the log, and would also fail the flush.
             let file = match File::open(&path) {
-                Err(error) if is_absent(&error) => continue,
+                Err(error) if is_absent(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+                    continue;
+                }
                 opened => opened.map_err(at("open", &path))?,
             };
-            let sample = Sample::of(&file).map_err(at("read", &path))?;
-            if !sample.continues(self.seen.get(&number), &file).map_err(at("read", &path))? {
+            let Ok(sample) = Sample::of(&file) else { continue };
+            if !sample.continues(self.seen.get(&number), &file).unwrap_or(false) {
                 damaged = Some(number);
             }
             found.insert(number, sample);
