@@ -14,6 +14,7 @@ use anyhow::{bail, ensure};
 use pi_node::config::Checked;
 use pi_raft::types::Membership;
 use pi_runtime::process::User;
+use pi_types::terminal::shell_word;
 
 /// The timeout for probing whether another node is still running.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,11 +42,14 @@ fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()>
 }
 
 /// Refuses to open `data_dir` as a user whose files the node could not open.
-fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
     let Some(owner) = User::other_owner(data_dir) else { return Ok(()) };
-    bail!(
-        "{} belongs to user {owner}. Run this command as that user: `{}`",
-        data_dir.display(),
-        owner.run_as(User::current())
-    )
+    let (dir, user) = (data_dir.to_string_lossy(), User::current());
+    ensure!(
+        owner != User(0),
+        "{dir} belongs to root, as a new disk does. If the node runs as user {user}, run `chown -R {user} {}` \
+         as root, and repeat the command. Otherwise run it as the node's user",
+        shell_word(&dir)
+    );
+    bail!("{dir} belongs to user {owner}. Run this command as that user: `{}`", owner.run_as(user))
 }

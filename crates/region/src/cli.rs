@@ -80,7 +80,15 @@ enum Command {
 
 /// Runs the program. On failure, prints the cause to stderr and returns a non-zero exit code.
 pub fn main() -> ExitCode {
-    server::exit_code("pi-region", run(Cli::parse().command))
+    let command = Cli::parse().command;
+    let reads_backup = matches!(&command, Command::Restore(restore) if restore.reads_stdin());
+
+    // Print a refusal first, because the input may never end.
+    let code = server::exit_code("pi-region", run(command));
+    if reads_backup {
+        backup::discard_stdin();
+    }
+    code
 }
 
 fn run(command: Command) -> anyhow::Result<()> {
@@ -106,7 +114,13 @@ fn run(command: Command) -> anyhow::Result<()> {
     let mut config = loaded.check()?;
     config.setup = setup;
     let level = server::prepare("pi-region", &with_node_targets(&config.plain.log))?;
-    let Command::Serve(source) = command else { return node::init(&config) };
+    let Command::Serve(source) = command else {
+        return node::init(&config).inspect_err(|_| {
+            if let Err(advice) = crate::backup::check_owner(&config.plain.data_dir) {
+                errln!("note: {advice}");
+            }
+        });
+    };
     server::run(config.plain.worker_threads, async move |shutdown| {
         let (issuers, current) = (config.issuers.clone(), config.issuers.subscribe());
         let load = move || {

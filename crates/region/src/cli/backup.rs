@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 use crate::backup::contents::Contents;
 use crate::backup::recover::{Mode, Survivor};
 use crate::backup::restore::{Members, Options};
-use crate::backup::{key, recover, restore};
+use crate::backup::{check_owner, key, recover, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
@@ -83,11 +83,16 @@ impl Restore {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        if self.backup == Path::new("-") {
-            self.restore_stdin(options).inspect_err(|_| discard_stdin())
+        if self.reads_stdin() {
+            self.restore_stdin(options)
         } else {
             restore::restore(&Checked::load(&self.config)?, &self.backup, options)
         }
+    }
+
+    /// Whether the backup comes from standard input.
+    pub(super) fn reads_stdin(&self) -> bool {
+        self.backup == Path::new("-")
     }
 
     fn restore_stdin(&self, options: Options) -> anyhow::Result<String> {
@@ -96,6 +101,7 @@ impl Restore {
         // Check before copying: in a member's pod the copy fails, which would hide this error.
         if !self.dry_run {
             restore::check_not_joined(&config)?;
+            check_owner(&config.plain.data_dir)?;
         }
 
         // The backup is read twice, because it is verified before anything is written.
@@ -111,7 +117,7 @@ fn copy_of_stdin() -> io::Result<NamedTempFile> {
 }
 
 /// Reads the rest of the backup, because `kubectl exec -i` hangs if much of its input stays unread.
-fn discard_stdin() {
+pub(super) fn discard_stdin() {
     if !io::stdin().is_terminal() {
         _ = io::copy(&mut io::stdin(), &mut io::sink());
     }

@@ -1,6 +1,7 @@
 //! `pi-region restore` and `pi-region backup verify`: the check of the key, and the list of what
 //! comes back.
 
+use std::fs::File;
 use std::io::Write as _;
 use std::process::Stdio;
 
@@ -60,7 +61,7 @@ async fn a_restore_refuses_a_wrong_key_file_and_only_warns_of_a_missing_one() {
 }
 
 #[tokio::test]
-async fn a_restore_that_fails_early_still_reads_all_its_input() {
+async fn a_restore_that_fails_early_reports_that_and_then_reads_all_its_input() {
     let machine = Machine::new();
     machine.form(None).await.stop();
     let more_than_a_pipe_holds = vec![0; 4 << 20];
@@ -70,14 +71,18 @@ async fn a_restore_that_fails_early_still_reads_all_its_input() {
         ("restore --config absent.toml -", "absent.toml"),
         ("restore --config node.toml --dry-run -", "cannot copy standard input"),
     ] {
+        let log = machine.path("errors");
         let mut command = machine.command(line);
-        command.env("TMPDIR", machine.path("absent")).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .env("TMPDIR", machine.path("absent"))
+            .stdin(Stdio::piped())
+            .stderr(File::create(&log).unwrap());
         let mut restore = command.spawn().unwrap();
-        let written = restore.stdin.take().unwrap().write_all(&more_than_a_pipe_holds);
+        let written = restore.stdin.as_mut().unwrap().write_all(&more_than_a_pipe_holds);
 
-        let ended = restore.wait_with_output().unwrap();
-        let error = String::from_utf8_lossy(&ended.stderr);
-        assert!(ended.status.code() == Some(1) && error.contains(cause), "{line}: {error}");
+        // The command has begun to read, and its input is still open.
+        let error = std::fs::read_to_string(&log).unwrap();
+        assert!(restore.wait().unwrap().code() == Some(1) && error.contains(cause), "{line}: {error}");
         assert!(written.is_ok(), "{line}: {written:?}");
     }
 }
