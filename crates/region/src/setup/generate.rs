@@ -24,7 +24,7 @@ use super::import::EMERGENCIES;
 use super::keys::Keys;
 use super::kubernetes::Release;
 use super::output::Output;
-use super::stages::Rotated;
+use super::stages::{Rotated, unsaved_seal_keys};
 use super::{clients, disk, import, kubernetes, servers, shipped};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
@@ -295,8 +295,19 @@ impl Generator<'_> {
     fn bundles(&mut self) -> Result<Vec<Bundle>> {
         let mut by_host = BTreeMap::<&Host, Vec<Server>>::new();
         for region in self.cluster.regions.values() {
+            let mut unsaved = Vec::new();
             for (id, node) in &region.nodes {
-                by_host.entry(&node.host).or_default().push(self.node(region, *id)?);
+                let server = self.node(region, *id)?;
+                unsaved = unsaved_seal_keys(&server.files)?;
+                by_host.entry(&node.host).or_default().push(server);
+            }
+            for id in unsaved {
+                errln!(
+                    "warning: cannot read the seal key {id} from {}/retired-{id}.keys. Earlier backups may need \
+                     it: restore the file, or save a node's key ({EMERGENCIES}). If you have destroyed the key on \
+                     purpose, delete the file",
+                    self.keys.region(&region.name).display()
+                );
             }
         }
         for gateway in &self.cluster.gateways {

@@ -30,6 +30,13 @@ pub(super) fn is_record(name: &str) -> bool {
     [Rotated::SealKeys, Rotated::Cas].iter().any(|it| it.record() == name)
 }
 
+/// The ids of the unsaved seal keys (see [`Rotated::in_keys`]) in a node's generated files.
+pub(super) fn unsaved_seal_keys(files: &BTreeMap<String, String>) -> Result<Vec<String>> {
+    let record: Stages = toml::from_str(files.get(Rotated::SealKeys.record()).map_or("", String::as_str))?;
+    let known = Rotated::SealKeys.in_files(files, Path::new(""))?;
+    Ok(record.0.into_keys().filter(|id| known.get(id).is_none()).collect())
+}
+
 impl Rotated {
     /// The file among a server's files that has the keys.
     pub(super) const fn file(self) -> &'static str {
@@ -57,14 +64,23 @@ impl Rotated {
 
     /// The stages in the directory `keys`. `current` is the file of the keys, and `next` is the one
     /// that exists during a rotation.
+    ///
+    /// A seal key is *unsaved* if neither `current` nor its own `retired-ID.keys` holds it. It gets
+    /// the stage `Spare`, which every release drops for a key that it is not given.
     pub(super) fn in_keys(self, current: &Path, next: &Path) -> Result<Stages> {
         let held = self.ids(current, &disk::read(current)?)?;
         let mut known = BTreeMap::new();
+        let mut unsaved = Vec::new();
         for path in disk::entries(pi_runtime::files::parent_dir(current)) {
             let id = path.file_stem().and_then(|stem| stem.to_str()?.strip_prefix("retired-"));
-            if let Some(id) = id.filter(|_| path.extension() == current.extension()) {
-                let is_restored = self == Self::SealKeys && held.iter().any(|it| it == id);
-                known.insert(id.to_owned(), if is_restored { Stage::Restored } else { Stage::Retired });
+            let Some(id) = id.filter(|_| path.extension() == current.extension()).map(str::to_owned) else {
+                continue;
+            };
+            let saved = disk::read(&path).and_then(|text| self.ids(&path, &text)).unwrap_or_default();
+            match self {
+                Self::SealKeys if held.contains(&id) => _ = known.insert(id, Stage::Restored),
+                Self::SealKeys if !saved.contains(&id) => unsaved.push((id, Stage::Spare)),
+                _ => _ = known.insert(id, Stage::Retired),
             }
         }
 
@@ -75,7 +91,7 @@ impl Rotated {
             }
             known.entry(next).or_insert(Stage::New);
         }
-        Ok(Stages(known).holding(&held))
+        Ok(Stages(Stages(known).holding(&held).0.into_iter().chain(unsaved).collect()))
     }
 
     /// The stages of a server with these files. `dir` is their place, for errors.

@@ -16,7 +16,7 @@ use crate::setup::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE, SERIAL_FILE};
 use crate::setup::disk;
 use crate::setup::import::EMERGENCIES;
 use crate::setup::machine::Machine;
-use crate::setup::stages::Rotated;
+use crate::setup::stages::{Rotated, unsaved_seal_keys};
 
 impl Plan<'_> {
     /// The installed and the new stages of the server's keys.
@@ -190,6 +190,17 @@ impl Plan<'_> {
             self.warnings.push(format!(
                 "the node stops encrypting with the retired seal key {}, but keeps it. To remove it, repeat the \
                  command when `pi cluster keys` no longer shows that key",
+                key.id
+            ));
+        }
+
+        let unsaved = unsaved_seal_keys(&self.server.files)?;
+        for key in held.iter().filter(|key| unsaved.contains(&key.id)) {
+            keys.push(key.clone());
+            self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
+            self.warnings.push(format!(
+                "the node keeps the seal key {0}, because retired-{0}.keys lacks it. Follow the warning of \
+                 `pi-region generate`, then generate and install again",
                 key.id
             ));
         }

@@ -2,7 +2,6 @@
 //! `seal.next` has a copy of the new key: the order in `seal.keys` does not show which is newer.
 
 use std::path::{Path, PathBuf};
-use std::slice;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
@@ -159,7 +158,13 @@ impl<'a> SealFile<'a> {
         let mut text = String::new();
         for old in self.keys.split_off(1) {
             let saved = self.path.with_file_name(format!("retired-{}.keys", old.id));
-            disk::write_key(&saved, &key_file::to_text(slice::from_ref(&old)))?;
+
+            // A file that was written by hand may have the only copy of another key.
+            let found = std::fs::read(&saved).unwrap_or_default();
+            let mut keys = key_file::parse(&saved, &found).unwrap_or_default();
+            keys.retain(|key| key.id != old.id);
+            keys.push(old);
+            disk::write_key(&saved, &key_file::to_text(&keys))?;
             text += &format!("Keep {} for as long as you keep earlier backups.\n", saved.display());
         }
 

@@ -94,6 +94,53 @@ async fn a_seal_key_is_rotated_only_as_far_as_all_nodes_have_followed() {
 }
 
 #[tokio::test]
+async fn a_node_keeps_a_retired_key_that_its_file_lacks_until_the_file_is_deleted() {
+    const REPLACE: &[&str] = &["--replace-seal-keys"];
+    let cluster = generated(THREE_NODES).await;
+    let held = |machine| fs::read(cluster.root(machine).join("etc/pi-region/seal.keys")).unwrap();
+
+    // Node 1 encrypts with the old key, node 2 only decrypts with it, and node 3 never had it.
+    for (machine, step) in (1..).zip(["add", "activate", "retire"]) {
+        assert_ends(&run_rotate(&cluster, &format!("seal-key {step} --force")).await, 0, "");
+        assert_ends(&install(&cluster, machine, REPLACE).await, 0, "");
+    }
+    let before = [1, 2, 3].map(held);
+    let mut keys = files_below(&cluster.path("keys")).into_keys();
+    let retired = keys.find(|path| path.to_string_lossy().contains("/retired-")).unwrap();
+
+    for wrong in [&b""[..], b"pi-secrets-keys-v1\n", b"\xff\x00", &before[2]] {
+        fs::write(&retired, wrong).unwrap();
+        assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "cannot read the seal key");
+        assert_ends(&install(&cluster, 1, REPLACE).await, 1, "lacks the seal key");
+        assert_ends(&install(&cluster, 2, REPLACE).await, 0, "the node keeps the seal key");
+        assert_ends(&install(&cluster, 3, REPLACE).await, 0, "");
+        assert!([1, 2, 3].map(held) == before);
+    }
+
+    fs::remove_file(retired).unwrap();
+    assert_eq!(cluster.generate(&[]).await.unwrap().err, "");
+    assert_ends(&install(&cluster, 2, REPLACE).await, 0, "");
+    assert!(held(2) == held(3));
+}
+
+#[tokio::test]
+async fn retiring_a_key_keeps_another_one_that_was_saved_under_its_name() {
+    let cluster = generated(THREE_NODES).await;
+    let seal = cluster.path("keys/regions/us-central1/seal.keys");
+    let only = run_rotate(&cluster, "seal-key retire --force").await.out;
+    let id = &only.split_once("keeps only the seal key ").unwrap().1[..16];
+    let retired = seal.with_file_name(format!("retired-{id}.keys"));
+    assert_ends(&cluster.pi_region(&["seal", "key-file", retired.to_str().unwrap()]).await.unwrap(), 0, "");
+    let before = [&seal, &retired].map(|path| fs::read_to_string(path).unwrap());
+
+    for step in ["add", "activate", "retire"] {
+        assert_ends(&run_rotate(&cluster, &format!("seal-key {step} --force")).await, 0, "");
+    }
+    let saved = fs::read_to_string(retired).unwrap();
+    assert!(before.iter().all(|text| saved.contains(text.lines().last().unwrap())));
+}
+
+#[tokio::test]
 async fn a_ca_is_replaced_with_all_keys_and_a_node_that_missed_it_raises_an_alarm() {
     let mut cluster = Generated::formed().await.unwrap();
     let key = cluster.root(1).join("etc/pi-region/us-central1-1.key");
