@@ -275,11 +275,17 @@ scp "$work/us.pibackup" root@10.0.0.1:/tmp/
 pi --config "$HOME/alice.yaml" secret delete regcred
 set_aside=$(commands backups.md 'Restore a region' 2)
 restore=$(commands backups.md 'Restore a region' 1 3)
+# The node that restores and one of the others get a new disk, which belongs to root.
+on 'systemctl stop pi-region; rm -r /var/lib/pi-region; mkdir -p /var/lib/pi-region/lost+found' "${nodes[@]:0:2}"
+for refused in "$restore" "$(commands backups.md 'Restore a region' 4)"; do
+    [[ $(on "$refused" 10.0.0.1 2>&1) == *'chown -R pi-region'* ]] || fail "no error names the remedy for a new disk"
+done
 on "$set_aside" "${nodes[@]}"
 on "$restore" 10.0.0.1
 on "$(commands backups.md 'Restore a region' 4)" "${nodes[@]:1}"
 on "$(commands backups.md 'Restore a region' 5)" "${nodes[@]}"
 has_secret
+timeout 120 sh -c 'until pi cluster status -r us-central1 | grep "survives the failure"; do sleep 1; done'
 
 # A second run leaves the region running, with a write that the backup lacks.
 pi credential create later --tenant acme --role read -r us-central1 --output "$work/later.yaml"
@@ -291,4 +297,4 @@ pi --config "$work/later.yaml" secret get regcred
 on 'systemctl disable --now pi-region' "${nodes[@]}"
 on "$(commands backups.md 'A majority is lost' 1 2)" 10.0.0.1
 has_secret
-echo "ok: a restore brings a deleted secret back, and one node recovers the region"
+echo "ok: a restore onto new disks brings a deleted secret back, and one node recovers the region"

@@ -143,7 +143,7 @@ async fn upgrade_and_roll_back(site: &mut Site<'_>) -> Result<()> {
 async fn trust_a_public_ca(site: &mut Site<'_>) -> Result<()> {
     let issue = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90'
         $new -keyout public-ca.key -out public-ca.crt -subj /CN=public
-        $new -keyout user.key -out user.crt -subj /CN=pi -CA public-ca.crt -CAkey public-ca.key \
+        $new -keyout keys/user.key -out user.crt -subj /CN=pi -CA public-ca.crt -CAkey public-ca.key \
             -addext subjectAltName=DNS:pi.example.com -addext basicConstraints=CA:FALSE";
     site.run(issue).await?;
     site.trusted = "trusted.crt";
@@ -356,7 +356,7 @@ async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
 /// Runs each command again, after its procedure has finished.
 async fn check_repetition_is_refused(site: &Site<'_>, commands: &str, cause: &str) -> Result<()> {
     for command in commands.lines() {
-        let output = site.run(&format!("! {command}")).await?;
+        let output = site.run(&format!("! {}", command.trim_end_matches(" &&"))).await?;
         ensure!(output.contains(cause), "the refusal lacks {cause:?}");
     }
     Ok(())

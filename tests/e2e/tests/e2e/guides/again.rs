@@ -1,6 +1,8 @@
 //! Runs the blocks of a finished page a second time, as a reader does from the shell's history.
 //! Commands may be refused, but no secret, credential or key may be lost.
 
+mod failures;
+
 use std::collections::BTreeSet;
 
 use pi_e2e::files::read;

@@ -1,0 +1,157 @@
+//! Runs the blocks that move keys or data with one failing command, and then repeats them. No key
+//! may be lost on the way, and the repetition must finish the procedure. No server runs.
+
+use pi_e2e::files::read;
+
+use crate::guides::shell_in;
+
+/// Installs a node and a gateway below `~/machines`, and defines the tests' functions.
+const SITE: &str = r#"
+mkdir -p ~/site ~/tmp && cd ~/site && export TMPDIR=~/tmp
+fails() { rmdir ~/fail-$1 2>/dev/null; }
+for name in chown cp find head mkdir mktemp mv pi pi-region sed sha256sum; do
+    eval "$name() { ! fails $name && command $name \"\$@\"; }"
+done
+systemctl() { ! fails systemctl && touch ~/stopped; }
+ssh() {
+    [ $1 != -n ] || shift
+    local root=~/machines/${1#root@} line=${*:2}
+    line=${line//\/etc/$root/etc}
+    ! fails ssh && (eval "${line/pi-region install/pi-region install --root $root}")
+}
+deliver() { for h in $(ls hosts); do ssh $h pi-region install --replace-seal-keys - <hosts/$h || return; done; }
+rotate() { for step in ${*:2}; do pi-region rotate $1 $step cluster.toml --force && deliver || return; done; }
+all_keys() { find "$@" -type f \( -name '*.keys' -o -name seal.next -o -name 'seal.abandoned*' \
+    -o -path '*/ca/*.key' -o -name root.yaml -o -name user.key \) -exec cat {} + | sort -u; }
+
+echo 'name = "pi"
+gateways = ["127.0.0.10"]
+regions.us-central1.nodes = { 1 = "127.0.0.1" }' >cluster.toml
+pi-region generate cluster.toml --new && deliver
+node=~/machines/127.0.0.1/etc/pi-region seal=keys/regions/us-central1/seal.keys machines=127.0.0.1
+"#;
+
+/// The shell blocks of a section, with the machines and paths of [`SITE`].
+fn blocks(page: &str, heading: &str) -> Vec<String> {
+    let text = read(&format!("docs/operating/{page}"))
+        .replace("10.0.0.1 10.0.0.2 ", "")
+        .replace("10.0.0.3", "127.0.0.1")
+        .replace("pi.example.com", "127.0.0.10")
+        .replace("retired-ID", "retired-$id")
+        .replace("/var/lib/", "~/machines/127.0.0.1/var/lib/")
+        .replace("--config /etc/", "--config ~/absent-")
+        .replace("chown pi-region:", "chown $UID");
+    let section = text.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let fenced = section.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
+    fenced.filter(|(kind, _)| kind.starts_with("sh")).map(|(_, commands)| commands.to_owned()).collect()
+}
+
+/// Starts from `prepare` for each program in `failing`, whose first call fails. The reader
+/// overlooks that, and runs all `blocks`. After each of two further runs, `is_done` must succeed.
+fn assert_survives(prepare: &str, blocks: &[String], failing: &str, is_done: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path().join("home");
+    std::fs::create_dir(&home).unwrap();
+    let mut shell = shell_in(&home);
+    shell.must_run(&format!("{SITE}\n{prepare}\nall_keys ~/site ~/machines >~/before; cp -a ~ ~/../start"));
+
+    for program in failing.split(' ') {
+        shell.must_run(&format!("cd {home:?} && rm -r ./* && cp -a ../start/* . && cd site"));
+        shell.must_run(&format!("mkdir ~/fail-{program}"));
+        for run in 0..3 {
+            let output = shell.run(&blocks.join("\n")).output;
+            println!("== {program} fails, run {run}\n{output}");
+            shell.must_run(&format!("test ! -e ~/fail-{program}"));
+            assert_eq!(shell.must_run("all_keys ~/site ~/machines | comm -13 - ~/before"), "");
+            if run > 0 {
+                shell.must_run(is_done);
+            }
+        }
+    }
+}
+
+#[test]
+fn abandoning_a_rotation_survives_failed_commands() {
+    let blocks = blocks("emergencies.md", "Abandon a rotation");
+    let (save, is_as_saved) = ("cp -a $node ~/saved", "diff -r -x '*serial*' $node ~/saved");
+    for (kind, block) in ["seal-key", "ca"].into_iter().zip(blocks.chunks(1)) {
+        assert_survives(&format!("{save}; rotate {kind} add"), block, "sed mv pi-region ssh", is_as_saved);
+    }
+
+    // An active key stays, whether or not the operator's copy shows that it is active.
+    let activate = format!("rotate seal-key add activate; rotate ca add activate; {save}");
+    assert_survives(&activate, &blocks, "head", is_as_saved);
+    let outdated = format!("cp -a keys ~/copy; {activate}; rm -r keys; mv ~/copy keys");
+    assert_survives(&outdated, &blocks, "ssh", is_as_saved);
+}
+
+#[test]
+fn returning_to_the_old_ca_survives_failed_commands() {
+    assert_survives(
+        "rotate ca add; cp -a keys/ca ~/added; rotate ca activate",
+        &blocks("emergencies.md", "Return to the old CA"),
+        "head mv sed pi-region ssh",
+        "cmp ~/added/ca.crt $node/ca.crt; diff -r ~/added/next keys/ca/next",
+    );
+}
+
+#[test]
+fn updating_an_old_copy_of_keys_survives_failed_commands() {
+    assert_survives(
+        "echo own >keys/user.key; cp -a keys ~/copy; rotate seal-key add activate retire
+        mv keys ~/latest; mv ~/copy keys",
+        &blocks("emergencies.md", "The only copy")[..2],
+        "mv mkdir find mktemp ssh pi-region cp sha256sum",
+        "diff -r -I '^#' -x '*.format-until' -x 'scraper.*' ~/latest keys; test ! -e keys.old",
+    );
+}
+
+#[test]
+fn collecting_lost_keys_survives_failed_commands() {
+    assert_survives(
+        "rm -r keys hosts config",
+        &blocks("emergencies.md", "The directory")[..1],
+        "mktemp ssh pi pi-region",
+        "cmp $seal $node/seal.keys; grep $(sed -n 's/^access-key: //p' keys/root.yaml) $node.toml",
+    );
+}
+
+#[test]
+fn saving_the_key_of_a_node_survives_failed_commands() {
+    assert_survives(
+        "rm $node/seal.keys; pi-region seal key-file $node/seal.keys; cp $node/seal.keys ~/own
+        id=$(tail -n 1 ~/own | base64 -d | sha256sum | cut -c 1-16)",
+        &blocks("emergencies.md", "A node has a seal key"),
+        "ssh pi-region",
+        "cmp ~/own keys/regions/*/retired-$id.keys; tail -n 1 $seal | grep -qxFf - $node/seal.keys",
+    );
+}
+
+#[test]
+fn setting_data_aside_survives_failed_commands() {
+    for (heading, index) in [("Restore a region", 1), ("Restore after nodes", 2)] {
+        // `restored` stands for the new data. A later run must neither move it nor stop its node.
+        assert_survives(
+            "disk=~/machines/127.0.0.1/var/lib/pi-region; cp -a $disk ~/data",
+            &blocks("backups.md", heading)[index..=index],
+            "systemctl mkdir chown pi-region find mv",
+            "diff -r -x heads.jsonl ~/data $disk/.before-restore
+            if [ -e $disk/restored ]; then test ! -e ~/stopped; else rm ~/stopped; touch $disk/restored; fi",
+        );
+    }
+}
+
+#[test]
+fn the_restart_loop_waits_for_every_failure_except_a_refused_gateway() {
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = shell_in(home.path());
+    let blocks = blocks("emergencies.md", "A node is stolen");
+    shell.must_run("mkdir hosts");
+    shell.must_run(blocks.iter().find(|block| block.contains("try-restart")).unwrap());
+
+    let refused = "CERTIFICATE_REFUSED: gateway a has\nTRUST_DIFFERS: a CA (warning)";
+    for (more, code, expected) in [("", 4, "go\n"), ("NODE_SILENT: node 1", 4, "wait\n"), ("", 1, "wait\n")] {
+        shell.must_run(&format!("pi() {{ echo '{refused}\n{more}'; return {code}; }}"));
+        assert_eq!(shell.must_run("is_healthy >/dev/null && echo go || echo wait"), expected, "{more}");
+    }
+}
