@@ -33,6 +33,8 @@ pub(super) struct Written<'a> {
     pub previous: Option<&'a [u8]>,
     /// The registries that the secret did not have before.
     pub added: Vec<String>,
+    /// Whether the write has erased the earlier payloads.
+    pub is_purge: bool,
 }
 
 impl SecretService {
@@ -63,7 +65,8 @@ impl SecretService {
         let personal = secret.annotations.get(PERSONAL_LOGINS).unwrap_or_default();
         let change = PayloadChange::new(previous, written.payload, personal);
 
-        let mut warnings = Vec::from_iter(change.overlooked().map(|it| self.overlooked_warning(secret, &it)));
+        let mut warnings =
+            Vec::from_iter(change.overlooked().map(|it| self.overlooked_warning(&written, &it)));
         let outranked = self.outranked(call, &written, &change).await;
         for (address, other) in outranked.iter().take(WARNINGS_MAX) {
             warnings.push(self.outranked_warning(call, secret, address, other));
@@ -97,10 +100,8 @@ impl SecretService {
             None => None,
         };
         let previous = previous.as_deref().map(Vec::as_slice);
-        Some(
-            self.unused_logins(call, Written { secret, payload: &payload, previous, added: Vec::new() })
-                .await,
-        )
+        let written = Written { secret, payload: &payload, previous, added: Vec::new(), is_purge: false };
+        Some(self.unused_logins(call, written).await)
     }
 
     /// The addresses for which nodes get another secret's login, each with that secret.
@@ -162,8 +163,8 @@ impl SecretService {
         self.core.stop_if_fatal(answer).unwrap_or_default()
     }
 
-    fn overlooked_warning(&self, secret: &SecretMeta, login: &Overlooked<'_>) -> String {
-        let (SecretMeta { namespace, name, .. }, region) = (secret, self.core.region());
+    fn overlooked_warning(&self, written: &Written<'_>, login: &Overlooked<'_>) -> String {
+        let (SecretMeta { namespace, name, .. }, region) = (written.secret, self.core.region());
         let state = if login.has_replaced_password {
             "still has the replaced password"
         } else {
@@ -172,9 +173,10 @@ impl SecretService {
 
         let server = shell_word(login.address);
         let user = if login.has_same_user { "" } else { " --docker-username=USER --merge" };
+        let purge = if written.is_purge { " --purge" } else { "" };
         format!(
-            "the login for {} {state}. To change it too: `pi secret update {name} --docker-server={server}{user} \
-             --docker-password-stdin -n {namespace} -r {region}`",
+            "the login for {} {state}. If it needs the new one: `pi secret update {name} \
+             --docker-server={server}{user}{purge} --docker-password-stdin -n {namespace} -r {region}`",
             login.address
         )
     }
@@ -188,14 +190,17 @@ impl SecretService {
     ) -> String {
         let (SecretMeta { namespace, name, .. }, region) = (secret, self.core.region());
         let (other, remedy) = if call.may_list_secrets() {
-            (format!("secret \"{other}\""), "To see both")
+            (
+                format!("secret \"{other}\""),
+                format!("To see both: `pi secret list -o wide -n {namespace} -r {region}`"),
+            )
         } else {
-            ("another secret".to_owned(), "A user with the role \"read\" can find it")
+            ("another secret".to_owned(), "A user with the role \"read\" can find it".to_owned())
         };
 
         format!(
-            "nodes get the login for {} from {other}, not from \"{name}\". If they need this change, update or \
-             delete that secret. {remedy}: `pi secret list -o wide -n {namespace} -r {region}`",
+            "nodes get the login for {} from {other}, not from \"{name}\". If that secret has an outdated \
+             password, update it too. {remedy}",
             address.text()
         )
     }

@@ -170,7 +170,13 @@ impl SecretService {
                     let is_new = changed && (equal_to.is_none() || response.replayed);
                     if is_new && let Some(payload) = &update.payload {
                         let previous = previous.as_deref().map(Vec::as_slice);
-                        let written = Written { secret: &secret, payload: payload.expose(), previous, added };
+                        let written = Written {
+                            secret: &secret,
+                            payload: payload.expose(),
+                            previous,
+                            added,
+                            is_purge: update.purge,
+                        };
                         update.warnings.extend(Box::pin(self.unused_logins(call, written)).await);
                     }
                     let secret = Some(secret.into_wire(self.core.region()));

@@ -135,3 +135,13 @@ async fn a_warning_reveals_nothing_that_the_roles_hide() {
         assert_warnings(&answer.warnings, expected);
     }
 }
+
+#[tokio::test]
+async fn after_a_purge_the_suggested_update_purges_too() {
+    let node = Harness::start().await;
+    create(&node, "own", "r.test=leaked q.test=leaked").await;
+
+    let request = tenant("acme", update("own", "r.test=new q.test=leaked"));
+    let answer = HistoryClient::new(node.channel.clone()).update_and_purge(request).await.unwrap();
+    assert_warnings(&answer.into_inner().warnings, &["--docker-server=q.test --purge"]);
+}

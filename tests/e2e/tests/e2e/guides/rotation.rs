@@ -129,12 +129,13 @@ fn follow_and_act(step: &Step, shell: &mut Shell) {
         let [region, namespace, name, address, "same user"] = Vec::from_iter(line.split('\t'))[..] else {
             continue;
         };
-        let remedy = block_with(if region == "kubernetes" { "kubectl patch" } else { "update NAME" });
+        let remedy = block_with(if region == "kubernetes" { "kubectl replace" } else { "update NAME" });
         let values = [
             ("NAMESPACE", namespace),
             ("NAME", name),
             ("ADDRESS", address),
             ("REGION", region),
+            ("USER", "second"),
             ("--docker-password-stdin", AS_NEW_USER),
         ];
         shell.must_run(&values.iter().fold(remedy, |text, (word, value)| text.replace(word, value)));
