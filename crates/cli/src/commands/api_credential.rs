@@ -9,7 +9,7 @@ pub(super) mod list;
 pub(super) mod names;
 pub(super) mod remaining;
 pub(super) mod restrictions;
-mod resume;
+pub(super) mod resume;
 pub(super) mod tenants;
 mod token;
 mod whoami;
@@ -234,7 +234,7 @@ impl Change {
                 stored => stored?,
             };
             outcomes.in_manifests.extend(declared(&stored).map(|it| it.name));
-            outcomes.reduced.extend(self.reduction(&credential, &stored));
+            outcomes.reduced.extend(self.reduction(&credential, old, &stored));
 
             let is_expired = grant_of(&stored).is_some_and(|grant| grant.is_expired(session.cx.now_ms()));
             if is_expired && matches!(self, Change::SetDisabled { disabled: false, .. }) {
@@ -257,12 +257,15 @@ impl Change {
     }
 
     /// What is left of a credential that is `stored` after this change. `None` if it lost nothing.
-    fn reduction(self, credential: &Resolved, stored: &Credential) -> Option<Reduced> {
+    fn reduction(self, credential: &Resolved, old: Option<Roles>, stored: &Credential) -> Option<Reduced> {
         let grant = grant_of(stored);
         let tenant = grant.as_ref().and_then(Grant::tenant).cloned();
         let kept = match self {
             Change::SetDisabled { disabled: false, .. } => return None,
             Change::SetDisabled { disabled: true, .. } | Change::Delete { .. } => None,
+            Change::SetRoles(new) if old.is_some_and(|old| removed_roles(old, new).is_empty()) => {
+                return None;
+            }
             Change::SetRoles(_) => grant,
         };
         Some(Reduced { credential: credential.clone(), tenant, kept })
@@ -332,10 +335,13 @@ impl Change {
     }
 }
 
+fn removed_roles(old: Roles, new: Roles) -> Roles {
+    Role::ALL.into_iter().filter(|role| old.contains(*role) && !new.allow(*role)).collect()
+}
+
 /// Names the roles that a credential has lost, because the user may have meant to add a role.
 fn note_removed_roles(key: &AccessKeyId, roles: Roles, new: Roles, regions: &str, cx: &Context) {
-    let removed: Roles =
-        Role::ALL.into_iter().filter(|role| roles.contains(*role) && !new.allow(*role)).collect();
+    let removed = removed_roles(roles, new);
     if !removed.is_empty() {
         cx.note(&format!(
             "note: credential {key} lost the role(s) {removed}, because --role replaces all roles. To add a \

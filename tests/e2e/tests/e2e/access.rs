@@ -317,5 +317,8 @@ async fn taking_access_away_names_the_regions_that_still_grant_it() {
 
     // A region that is down is named, and does not fail the command.
     site.cluster.kill(pi_dev::Role::Region, EU, 1).await.unwrap();
-    assert_has(&site.run(&in_us("delete"), 0).await, &["zeta:ci deleted", "could not ask eu-west1"]);
+    assert_silent(site.run(&in_us("set-roles --role=admin"), 0).await);
+    let printed = site.run(&in_us("delete"), 0).await;
+    assert_has(&printed, &["zeta:ci deleted", "could not ask eu-west1", "check later"]);
+    assert!(!printed.contains("Nothing was changed"), "{printed}");
 }

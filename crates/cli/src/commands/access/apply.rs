@@ -12,6 +12,7 @@ use super::{completion, in_document, object, open};
 use crate::args::{DryRun, Format};
 use crate::commands::api_credential::remaining::{self, Reduced};
 use crate::commands::api_credential::restrictions::describe;
+use crate::commands::api_credential::resume::excess;
 use crate::commands::api_credential::{declared, fetch};
 use crate::commands::verb::Verb;
 use crate::context::Context;
@@ -42,7 +43,7 @@ pub(crate) async fn run(
     let reduced = RefCell::new(Vec::new());
     let apply = async |region: Region<'_>, declaration: &Declaration| -> Result<Done> {
         let declared = &declaration.declared;
-        let Plan { step, warnings, .. } = survey.plan(verb, region.name, declaration)?;
+        let Plan { current, step, warnings } = survey.plan(verb, region.name, declaration)?;
         match (cx.dry_run, step) {
             (_, Step::Keep) => {}
             (DryRun::None, _) => send(region, declared, step).await?,
@@ -56,7 +57,9 @@ pub(crate) async fn run(
         if let (Step::Create, Declared::Credential(new)) = (step, declared) {
             created.borrow_mut().insert(new.name.clone());
         }
-        if let (Step::Update | Step::Replace, Declared::Credential(new)) = (step, declared) {
+        if let (Some(Declared::Credential(old)), Declared::Credential(new)) = (current, declared)
+            && excess(&old.grant, &new.grant).is_some()
+        {
             reduced.borrow_mut().push(Reduced::declared(&new.name, Some(new.grant.clone())));
         }
         Ok(Done { warnings, ..Done::new(object(declared), outcome(step)) })

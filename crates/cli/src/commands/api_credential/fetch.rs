@@ -5,7 +5,7 @@ use pi_client::Client;
 use pi_client::admin::{Credential, ListCredentialsRequest};
 use pi_types::{RegionName, TenantId};
 
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::session::{PAGE_SIZE, Region, Session, all_pages, fanout};
 
 /// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
@@ -25,27 +25,22 @@ pub(crate) async fn everywhere(
     session: &mut Session,
     tenant: Option<&TenantId>,
 ) -> Vec<(RegionName, Credential)> {
-    in_all_but(&[], "for disabled or reduced credentials", session, tenant).await
+    let warning = |regions: &str, failure| {
+        format!("could not ask {regions} for disabled or reduced credentials: {failure}")
+    };
+    in_all_but(&[], session, tenant, warning).await
 }
 
-/// Like [`stored`] for the regions that the command does not act in.
-pub(super) async fn elsewhere(
-    session: &mut Session,
-    tenant: Option<&TenantId>,
-) -> Vec<(RegionName, Credential)> {
-    let own = session.targets.regions.clone();
-    in_all_but(&own, "whether the access remains there", session, tenant).await
-}
-
-/// Only warns of a region that fails, because its outage must not stop the work in the others.
-async fn in_all_but(
+/// Like [`stored`] for the regions that are not `skipped`. A region that fails only gets a
+/// `warning`, because its outage must not stop the work in the others.
+pub(super) async fn in_all_but(
     skipped: &[RegionName],
-    question: &str,
     session: &mut Session,
     tenant: Option<&TenantId>,
+    warning: impl Fn(&str, Failure) -> String,
 ) -> Vec<(RegionName, Credential)> {
     let cx = &session.cx.clone();
-    let warn = |regions: &str, failure| cx.warn(&format!("could not ask {regions} {question}: {failure}"));
+    let warn = |regions: &str, failure| cx.warn(&warning(regions, failure));
     let mut regions = session.all_regions().await.unwrap_or_else(|failure| {
         warn("the other regions", failure);
         session.targets.regions.clone()

@@ -8,6 +8,7 @@ use pi_types::TenantId;
 use super::names::{Resolved, full_name};
 use super::resume::excess;
 use super::{fetch, grant_of};
+use crate::failure::Failure;
 use crate::session::Session;
 
 /// A credential that has lost some or all of its rights.
@@ -47,7 +48,7 @@ pub(crate) async fn warn(reduced: &[Reduced], session: &mut Session) {
         return;
     }
     let tenant = fetch::only_tenant(reduced.iter().map(|it| it.tenant.as_ref()));
-    let records = fetch::elsewhere(session, tenant).await;
+    let records = fetch::in_all_but(&session.targets.regions.clone(), session, tenant, unanswered).await;
 
     let cx = &session.cx;
     for one in reduced {
@@ -67,4 +68,14 @@ pub(crate) async fn warn(reduced: &[Reduced], session: &mut Session) {
             regions.join(",")
         ));
     }
+}
+
+/// Does not quote the failure, whose "Nothing was changed" would seem to be about the revocation.
+fn unanswered(regions: &str, failure: Failure) -> String {
+    let remedy = if failure.retryable() {
+        "There was no answer, so check later with `pi credential list`"
+    } else {
+        "Your own credential cannot list credentials there, so ask an operator"
+    };
+    format!("could not ask {regions}, where the access may remain. {remedy}")
 }

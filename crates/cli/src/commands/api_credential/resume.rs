@@ -92,7 +92,7 @@ fn other_identity(file: &KeyFile, record: &Credential) -> Option<&'static str> {
 }
 
 /// Names the first right that `wanted` has and `stored` lacks.
-pub(super) fn excess(wanted: &Grant, stored: &Grant) -> Option<&'static str> {
+pub(crate) fn excess(wanted: &Grant, stored: &Grant) -> Option<&'static str> {
     if wanted.tenant().is_none() || stored.tenant().is_none() {
         return (wanted != stored).then_some("other rights");
     }
