@@ -83,6 +83,11 @@ impl Gateways {
         self.first_hops().find_map(|address| dns::problem(&address))
     }
 
+    /// Whether every server's name has a [problem](dns::problem).
+    pub(crate) fn are_unresolved(&self) -> bool {
+        self.first_hops().all(|address| dns::problem(&address).is_some())
+    }
+
     fn first_hops(&self) -> impl Iterator<Item = String> {
         self.servers.iter().map(|server| self.connector.first_hop(address(server)))
     }

@@ -184,6 +184,12 @@ impl Client {
         tokio::join!(self.inner.gateways.wait_for_lookups(), token_service);
     }
 
+    /// Whether this process's last DNS lookup of every gateway, or of their proxy, has failed or is
+    /// still unanswered. Starts no lookup.
+    pub fn is_dns_failing(&self) -> bool {
+        self.inner.gateways.are_unresolved()
+    }
+
     /// Lists the regions that the server serves. Needs no credential.
     pub async fn list_regions(&self, options: CallOptions) -> Result<Vec<regions::Region>, Error> {
         Ok(self.describe_cluster(options).await?.regions)

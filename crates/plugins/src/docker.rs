@@ -111,7 +111,7 @@ async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
     let settings = arguments.settings()?;
     let hint = Hint::load(&settings, image.as_str());
     let outcome = async { Regions::of(&settings, hint.wait).await?.find(&image).await }.await;
-    hint.record(&outcome);
+    hint.record(&settings, &outcome);
     let found = outcome?;
 
     explain::login(&found);
@@ -142,7 +142,7 @@ async fn store(arguments: &Arguments) -> Result<(), Fault> {
         let secret = login_secret(&settings)?;
         let regions = Regions::of(&settings, Wait::Full).await?;
         login::store(regions.first(), &secret, &registry, &login).await?;
-        Hint::load(&settings, registry.as_str()).record(&Ok(()));
+        Hint::load(&settings, registry.as_str()).record(&settings, &Ok(()));
         Ok(())
     };
 
@@ -176,7 +176,7 @@ async fn erase(arguments: &Arguments) -> Result<(), Fault> {
         async { login::erase(Regions::of(&settings, hint.wait).await?.first(), &secret, server).await };
     let outcome = erased.await;
     let Err(fault) = &outcome else { return Ok(()) };
-    hint.record(&outcome);
+    hint.record(&settings, &outcome);
 
     let problem = format!("secret {secret} may still contain a login for {server}: {}", fault.text());
     if hint.was_found {
@@ -231,7 +231,7 @@ async fn list(arguments: &Arguments) -> Result<BTreeMap<String, String>, Fault> 
     let settings = arguments.settings()?;
     let hint = Hint::load(&settings, "list");
     let outcome = async { Regions::of(&settings, hint.wait).await?.ask(usernames).await }.await;
-    hint.record(&outcome);
+    hint.record(&settings, &outcome);
     outcome
 }
 

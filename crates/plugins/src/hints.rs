@@ -5,6 +5,9 @@
 //! vain, later lookups of the registry wait only briefly, until Pi answers again. A registry for
 //! which Pi last returned a credential always gets the full time.
 //!
+//! A brief wait starts after DNS has answered, unless DNS itself has just failed. Otherwise a slow
+//! name server would use up every brief wait, and stop private pulls although Pi is back.
+//!
 //! A hint is a file with one word. It never replaces a lookup, so errors in reading and writing it
 //! are ignored.
 
@@ -17,12 +20,14 @@ use pi_client::settings::Settings;
 use pi_runtime::platform::CACHE_IN_HOME;
 
 use crate::Fault;
-use crate::regions::Wait;
+use crate::regions::{DNS_FAILURE_LIFETIME, Wait};
 
 /// How long an unanswered lookup shortens the later ones. Then the next waits the full time.
 const LIFETIME: Duration = Duration::from_secs(10 * 60);
 const FOUND: &str = "found";
 const UNANSWERED: &str = "unanswered";
+/// Pi did not answer because DNS gave no address for any gateway.
+const UNRESOLVED: &str = "unresolved";
 
 /// What is remembered about the last lookup of one registry, or about the last `list`.
 pub(crate) struct Hint {
@@ -50,17 +55,32 @@ impl Hint {
     fn at(file: Option<PathBuf>) -> Self {
         let word = file.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
         let age = file.as_ref().and_then(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok());
-        let is_brief = word == UNANSWERED && age.is_some_and(|age| age < LIFETIME);
-        Self { file, was_found: word == FOUND, wait: if is_brief { Wait::Brief } else { Wait::Full } }
+        let wait = match (word.as_str(), age) {
+            (UNRESOLVED, Some(age)) if age < DNS_FAILURE_LIFETIME => Wait::BriefIncludingDns,
+            (UNRESOLVED | UNANSWERED, Some(age)) if age < LIFETIME => Wait::Brief,
+            _ => Wait::Full,
+        };
+        Self { file, was_found: word == FOUND, wait }
     }
 
     /// Records how the lookup ended.
-    pub(crate) fn record<T>(&self, outcome: &Result<T, Fault>) {
+    pub(crate) fn record<T>(&self, settings: &Settings, outcome: &Result<T, Fault>) {
+        // All clients of a process share the results of DNS.
+        let client = || settings.client().ok()?.connect_lazy().ok();
+        self.write(outcome, || client().is_some_and(|client| client.is_dns_failing()));
+    }
+
+    fn write<T>(&self, outcome: &Result<T, Fault>, is_dns_failing: impl FnOnce() -> bool) {
         let Some(file) = &self.file else { return };
         let word = match outcome {
             Ok(_) if !self.was_found => FOUND,
-            // Only a full wait renews the hint. Otherwise a slow link would never get one again.
-            Err(Fault::Unavailable(_)) if self.wait == Wait::Full && !self.is_found_now() => UNANSWERED,
+            Err(Fault::Unavailable(_)) if !self.is_found_now() => match (self.wait, is_dns_failing()) {
+                // A shortened wait does not renew its own hint. Otherwise a slow link or a slow
+                // name server would never get the full time again.
+                (Wait::Brief, false) | (Wait::BriefIncludingDns, true) => return,
+                (_, false) => UNANSWERED,
+                (_, true) => UNRESOLVED,
+            },
             Err(Fault::NoCredential(_)) => {
                 _ = std::fs::remove_file(file);
                 return;
@@ -92,7 +112,7 @@ mod tests {
         let file = directory.path().join("hints/one");
         let hint = || Hint::at(Some(file.clone()));
         let is_brief_after = |outcome: Result<(), Fault>| {
-            hint().record(&outcome);
+            hint().write(&outcome, || false);
             hint().wait == Wait::Brief
         };
         let down = || Err(Fault::Unavailable(String::new()));
@@ -106,7 +126,43 @@ mod tests {
 
         let brief = hint();
         std::fs::File::open(&file).unwrap().set_modified(SystemTime::now() - LIFETIME).unwrap();
-        brief.record(&down());
+        brief.write(&down(), || false);
         assert!(hint().wait == Wait::Full, "a brief wait does not renew the hint");
+    }
+
+    #[test]
+    fn the_wait_includes_dns_only_just_after_dns_has_failed() {
+        use Wait::{Brief, BriefIncludingDns, Full};
+
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("hint");
+        let hint = || Hint::at(Some(file.clone()));
+
+        // The hint and its age in seconds, its wait, and whether DNS fails in that wait. Last comes
+        // the word that is written then.
+        for (word, age_s, wait, is_dns_failing, written) in [
+            ("", 0, Full, false, Some(UNANSWERED)),
+            ("", 0, Full, true, Some(UNRESOLVED)),
+            ("found", 0, Full, true, None),
+            ("unanswered", 0, Brief, false, None),
+            ("unanswered", 0, Brief, true, Some(UNRESOLVED)),
+            ("unresolved", 0, BriefIncludingDns, true, None),
+            ("unresolved", 0, BriefIncludingDns, false, Some(UNANSWERED)),
+            ("unresolved", 30, Brief, true, Some(UNRESOLVED)),
+            ("unresolved", 30, Brief, false, None),
+            ("unresolved", 600, Full, false, Some(UNANSWERED)),
+        ] {
+            let set_modified = |time| std::fs::File::open(&file).unwrap().set_modified(time).unwrap();
+            std::fs::write(&file, word).unwrap();
+            set_modified(SystemTime::now() - Duration::from_secs(age_s));
+            let hint = hint();
+            assert!(hint.wait == wait, "{word} {age_s}");
+
+            set_modified(SystemTime::UNIX_EPOCH);
+            hint.write::<()>(&Err(Fault::Unavailable(String::new())), || is_dns_failing);
+            let is_written = file.metadata().unwrap().modified().unwrap() != SystemTime::UNIX_EPOCH;
+            let found = is_written.then(|| std::fs::read_to_string(&file).unwrap());
+            assert_eq!(found.as_deref(), written, "{word} {age_s} {is_dns_failing}");
+        }
     }
 }

@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use pi_client::settings::{self, Settings};
 use pi_types::RegionName;
 use pi_types::docker_config::ImageName;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::region::{ImageLogin, Region};
 use crate::{Fault, IO_TIMEOUT, warn};
@@ -23,6 +23,14 @@ use crate::{Fault, IO_TIMEOUT, warn};
 /// The time for each region with [`Wait::Brief`]. It suffices for a healthy region, even if the
 /// first two gateways do not answer.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
+
+/// The extra time for DNS with [`Wait::BriefIncludingDns`]. It suffices for one dead name server
+/// with `options timeout:1`.
+const BRIEF_DNS_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a failure of DNS shortens the wait for it. A brief wait cannot distinguish dead name
+/// servers from slow ones, so private pulls may fail for this long after DNS is back.
+pub(crate) const DNS_FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The least time for a request of [`Round::Again`], even beyond the deadline. It is shorter than
 /// the gap between `IO_TIMEOUT` and `RUN_TIMEOUT`.
@@ -38,23 +46,31 @@ pub(crate) enum Wait {
     Full,
     /// For a lookup during a known outage.
     Brief,
+    /// For a lookup just after DNS has failed. The other waits start when DNS has answered.
+    BriefIncludingDns,
 }
 
 /// The configured regions, at least one. They share their connections and their deadline.
 pub(crate) struct Regions(Vec<Region>);
 
 impl Regions {
-    /// Builds the clients. A full wait starts after the DNS lookups, and a brief one includes them.
+    /// Builds the clients, waits for DNS, and sets the deadline.
     pub(crate) async fn of(settings: &Settings, wait: Wait) -> Result<Self, Fault> {
         let names = names(settings)?;
         let time = match wait {
             Wait::Full => IO_TIMEOUT,
-            Wait::Brief => IO_TIMEOUT.min(BRIEF_WAIT * count(names.len())),
+            Wait::Brief | Wait::BriefIncludingDns => IO_TIMEOUT.min(BRIEF_WAIT * count(names.len())),
         };
 
         let anonymous = settings.client()?.connect_lazy()?;
-        if wait == Wait::Full {
-            anonymous.wait_for_lookups(settings).await;
+        let lookups = anonymous.wait_for_lookups(settings);
+        if wait != Wait::BriefIncludingDns {
+            lookups.await;
+        } else if timeout(BRIEF_DNS_WAIT, lookups).await.is_err() {
+            warn(format_args!(
+                "DNS failed in the last {} s, so the helper waits only briefly for it",
+                DNS_FAILURE_LIFETIME.as_secs()
+            ));
         }
 
         let deadline = Instant::now() + time;

@@ -92,14 +92,8 @@ async fn get_login(tenant: &Pi) -> CommandOutput {
     tenant.run_plugin("docker-credential-pi", &["get"], REGISTRY).await.unwrap()
 }
 
-/// Calls the helper without its memory of failures, which would shorten its wait.
-async fn get_login_patiently(cluster: &Generated, tenant: &Pi) -> CommandOutput {
-    _ = fs::remove_dir_all(cluster.path(".cache/docker-credential-pi"));
-    get_login(tenant).await
-}
-
-async fn await_login(cluster: &Generated, tenant: &Pi) {
-    let has_login = || async { get_login_patiently(cluster, tenant).await.out.contains("bob").then_some(()) };
+async fn await_login(tenant: &Pi) {
+    let has_login = || async { get_login(tenant).await.out.contains("bob").then_some(()) };
     eventually("the helper returns the login", has_login).await.unwrap();
 }
 
@@ -122,14 +116,37 @@ async fn a_dead_first_name_server_stops_neither_pulls_nor_restarted_servers() {
         for machine in MACHINES {
             cluster.stop(machine);
         }
+        // This failure shortens the helper's later waits, which must still allow for slow DNS.
+        assert_eq!(get_login(&tenant).await.code, 1);
         for machine in MACHINES {
             cluster.start(machine).await.unwrap();
         }
 
-        await_login(&cluster, &tenant).await;
+        await_login(&tenant).await;
         // Each lookup takes 5 s.
         tenant.ok(&["secret", "list", "--request-timeout=4s"]).await;
         assert!(cluster.log(GATEWAY).contains("a DNS lookup was slow"), "{}", cluster.log(GATEWAY));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pulls_work_again_when_only_the_second_name_server_returns() {
+    if pi_test_report::lacks(&["dnsmasq"]) {
+        return;
+    }
+    in_sandbox(async |sandbox| {
+        let mut cluster = Generated::empty().unwrap();
+        let dns = NameServers::start(sandbox, &cluster.path(""), |machine| cluster.host(machine)).await;
+        let tenant = form(&mut cluster, &[1]).await;
+
+        dns.configure(&[STOPPED]);
+        assert_eq!(get_login(&tenant).await.code, 1);
+
+        // For 30 s, the helper takes the slow answers for the failure that it has just seen.
+        dns.configure(&[SILENT, WORKING]);
+        pi_test_support::wait_for("serve the login", || get_login(&tenant), |ran| ran.out.contains("bob"))
+            .await;
     })
     .await;
 }
@@ -177,12 +194,11 @@ async fn without_name_servers_running_servers_reconnect_and_errors_name_dns() {
         tenant.ok(&["secret", "create", "b", "--docker-username=bob", "--docker-password=pw"]).await;
 
         restart(&mut cluster, GATEWAY).await;
-        let names_dns =
-            || async { get_login_patiently(&cluster, &tenant).await.err.find("the gateway's name servers") };
+        let names_dns = || async { get_login(&tenant).await.err.find("the gateway's name servers") };
         eventually("the error names the gateway's DNS", names_dns).await.unwrap();
 
         dns.configure(&[WORKING]);
-        await_login(&cluster, &tenant).await;
+        await_login(&tenant).await;
     })
     .await;
 }
@@ -196,8 +212,7 @@ async fn names_with_only_ipv6_addresses_work_for_nodes_and_gateways() {
         let mut cluster = Generated::empty().unwrap();
         let _dns = NameServers::start(sandbox, &cluster.path(""), |_| "::1".to_owned()).await;
 
-        let tenant = form(&mut cluster, &[1]).await;
-        await_login(&cluster, &tenant).await;
+        await_login(&form(&mut cluster, &[1]).await).await;
     })
     .await;
 }
