@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use pi_client::Hidden;
-use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins};
+use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins, missing_auth_warning};
 use pi_types::terminal::escaped;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
@@ -120,6 +120,7 @@ pub(crate) async fn prepare(args: &PayloadArgs, cx: &Context) -> Result<Accepted
         let mut logins = Logins::default();
         logins.merge(&Logins::parse(&bytes).map_err(refused)?);
         bytes = logins.to_payload().map_err(refused)?;
+        missing_auth_warning(&bytes).iter().for_each(|warning| cx.warn(warning));
     }
 
     let accepted = finish(&bytes, place, advice, cx)?;
@@ -339,9 +340,10 @@ mod tests {
         let (payload, stderr) = of_length(2_293);
         assert!(!String::from_utf8(payload.unwrap()).unwrap().contains("\"password\""));
         assert!(stderr.contains("note: the generated .dockerconfigjson was too large"), "{stderr}");
+        assert!(!stderr.contains("Skopeo"), "{stderr}");
         let (payload, stderr) = of_length(3_900);
         assert!(String::from_utf8(payload.unwrap()).unwrap().contains("\"password\""));
-        assert!(stderr.contains("without duplicate passwords"), "{stderr}");
+        assert!(stderr.contains("without duplicate passwords") && stderr.contains("Skopeo"), "{stderr}");
         let refused = of_length(4_100).0.unwrap_err();
         assert!(refused.contains("the limit is 4096 bytes. The largest entry is auths["), "{refused}");
     }

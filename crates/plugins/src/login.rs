@@ -16,7 +16,9 @@ use pi_client::secrets::{
 };
 use pi_client::{Error, reason};
 use pi_types::SecretName;
-use pi_types::docker_config::{Address, ImageName, Login, Logins, PERSONAL_LOGINS, same_registry, write};
+use pi_types::docker_config::{
+    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, write,
+};
 use zeroize::Zeroizing;
 
 use crate::region::Region;
@@ -86,13 +88,10 @@ pub(crate) async fn store(
     let original = if is_personal { secret_with(region, secret, registry, login).await? } else { None };
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
+    let mut deferred_to = None;
     let changed = change(region, secret, |current, content| {
-        if let Some(original) = &original
-            && content.can_defer(current, registry, &login.server)
-        {
-            warn(format_args!(
-                "secret {original} already has this login, so it is not copied to secret {secret}"
-            ));
+        deferred_to = original.as_ref().filter(|_| content.can_defer(current, registry, &login.server));
+        if deferred_to.is_some() {
             return content.remove(&login.server).then_some(Earlier::Keep);
         }
 
@@ -104,11 +103,36 @@ pub(crate) async fn store(
     });
     let changed = changed.await?;
 
+    if let Some(original) = deferred_to {
+        warn(format_args!(
+            "secret {original} already has this login, so it is not copied to secret {secret}"
+        ));
+        if let Some(changed) = &changed {
+            warn_of_removal(region, secret, &login.server, changed).await;
+        }
+    }
+
     // A personal login overlaps with another secret on purpose, so skip the region's warnings.
     if !is_personal {
         changed.into_iter().flat_map(|it| it.warnings).for_each(warn);
     }
     Ok(())
+}
+
+/// Reports that a login has removed the user's earlier one, and how to undo that.
+async fn warn_of_removal(region: &Region, secret: &SecretName, server: &str, changed: &Changed) {
+    let Region { name, namespace, .. } = region;
+    let deleted = if changed.is_deleted { ", and deleted that secret, which had no other login" } else { "" };
+    let undo = match history(region, secret.as_str()).await {
+        Ok(Some(history)) if history.enabled => {
+            format!(" To undo this: `pi secret rollback {secret} -n {namespace} -r {name}`")
+        }
+        _ => String::new(),
+    };
+    warn(format_args!(
+        "removed the earlier login for {server} from secret {secret}{deleted}. Pods and machines that name \
+         {secret} no longer get that login.{undo}"
+    ));
 }
 
 /// The team's secret from which the user gets exactly this login, if there is one.
@@ -211,7 +235,7 @@ async fn history(region: &Region, secret: &str) -> Result<Option<ListVersionsRes
 async fn change(
     region: &Region,
     secret: &SecretName,
-    edit: impl Fn(Option<&Secret>, &mut Content) -> Option<Earlier>,
+    mut edit: impl FnMut(Option<&Secret>, &mut Content) -> Option<Earlier>,
 ) -> Result<Option<Changed>, Fault> {
     let mut attempts = 0;
     loop {
@@ -238,7 +262,11 @@ async fn change(
         };
         match saved {
             Err(error) if is_conflict(&error) && attempts < ATTEMPTS_MAX => {}
-            saved => return Ok(Some(Changed { warnings: saved?, is_deleted: payload.is_none(), earlier })),
+            saved => {
+                let warnings = saved?;
+                payload.iter().filter_map(|bytes| missing_auth_warning(bytes)).for_each(warn);
+                return Ok(Some(Changed { warnings, is_deleted: payload.is_none(), earlier }));
+            }
         }
     }
 }

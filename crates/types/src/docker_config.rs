@@ -45,7 +45,7 @@ pub use leak::drop_revealing;
 pub(crate) use lint::check_and_summarize;
 pub use lint::{LIST_SEPARATORS, check};
 pub use logins::{LoginInfo, Logins};
-pub use shorten::{Shortened, shorten};
+pub use shorten::{Shortened, missing_auth_warning, shorten};
 pub use summary::Summary;
 pub use write::{Login, write};
 

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use pi_client::reason;
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
-use pi_types::docker_config::{LoginInfo, Logins, same_registry};
+use pi_types::docker_config::{LoginInfo, Logins, missing_auth_warning, same_registry};
 use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
 use super::input::MetadataArgs;
@@ -199,6 +199,7 @@ impl Update<'_> {
                 || (!self.merges() && old.logins.dropped_by(new).next().is_some())
         });
         let request = self.request(old)?;
+        warnings.extend(request.payload.as_deref().filter(|_| self.merges()).and_then(missing_auth_warning));
         let is_undoable = !self.args.purge && !region.cx().dry_run.is_set();
         let is_purged = self.args.purge && !region.cx().dry_run.is_set();
         let updated = if self.args.purge {

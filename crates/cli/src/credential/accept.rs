@@ -1,7 +1,7 @@
 //! Validates the encoding, size and format of payloads from options, files and manifests.
 
 use base64::Engine;
-use pi_types::docker_config::shorten;
+use pi_types::docker_config::{missing_auth_warning, shorten};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
 use pi_types::{Invalid, Payload, text};
 use zeroize::Zeroizing;
@@ -36,9 +36,10 @@ pub(crate) fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     let mut shortened = None;
     if bytes.len() > PAYLOAD_BYTES_MAX {
         let short = shorten(&bytes).map_err(with_field)?;
+        let warning = missing_auth_warning(&short.bytes);
+        let effect = warning.as_deref().unwrap_or("The rewrite makes no difference to kubelets");
         shortened = Some(format!(
-            "was too large ({} bytes, limit {PAYLOAD_BYTES_MAX}), so it was rewritten {} ({} bytes). The \
-             rewrite makes no difference to kubelets",
+            "was too large ({} bytes, limit {PAYLOAD_BYTES_MAX}), so it was rewritten {} ({} bytes). {effect}",
             bytes.len(),
             short.form,
             short.bytes.len()

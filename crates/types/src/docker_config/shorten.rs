@@ -58,6 +58,32 @@ pub fn shorten(bytes: &[u8]) -> Result<Shortened, Invalid> {
     Err(Invalid::new(FIELD, reason))
 }
 
+/// A warning if `payload` has logins without `auth`, and no space for that field. The last form of
+/// [`shorten`] has such logins.
+pub fn missing_auth_warning(payload: &[u8]) -> Option<String> {
+    let mut document = serde_json::from_slice::<Node>(payload).ok()?;
+    let mut registries = Vec::new();
+    for (at, (key, entry)) in auths(&mut document).iter_mut().enumerate() {
+        if let Node::Map(fields) = entry
+            && text(fields, "auth").is_none()
+            && let Some((username, password)) = credential(fields)
+        {
+            fields.push(("auth".to_owned().into(), Node::String(write::auth(&username, &password))));
+            registries.push(shown_key(key, at));
+        }
+    }
+
+    (!registries.is_empty() && document.bytes() > PAYLOAD_BYTES_MAX).then(|| {
+        format!(
+            "Skopeo, Podman and Buildah find no login for {} in a file with this payload, because \"auth\" \
+             does not fit into its {PAYLOAD_BYTES_MAX} bytes. Kubelets and Pi's plugins are not affected. If \
+             you need such a file, use one secret for each registry, or a shorter password, such as a Google \
+             key without base64",
+            registries.join(", ")
+        )
+    })
+}
+
 const LIMIT: &str = ", but the limit is 4096 bytes";
 const _: () = assert!(PAYLOAD_BYTES_MAX == 4096, "LIMIT must state the value of PAYLOAD_BYTES_MAX");
 

@@ -5,9 +5,12 @@ use pi_e2e::tokens::{cluster_with, trail};
 use super::*;
 
 impl Machine {
-    async fn login(&self, server: &str, username: &str, secret: &str) {
+    /// Returns the helper's warnings.
+    async fn login(&self, server: &str, username: &str, secret: &str) -> String {
         let login = json!({"ServerURL": server, "Username": username, "Secret": secret});
-        self.ok(&["docker-credential-pi", "store"], &login.to_string()).await;
+        let ran = self.run(&["docker-credential-pi", "store"], &login.to_string()).await;
+        assert_eq!(ran.code, 0, "{ran:#?}");
+        ran.err
     }
 
     /// The user name and the password that the helper returns.
@@ -219,4 +222,95 @@ async fn the_helper_neither_stores_nor_returns_account_tokens_and_a_logout_remov
 
     alice.ok(&["docker-credential-pi", "erase"], hub).await;
     admin.ends(&["secret", "get", "logins", "-r", US], 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_reports_what_it_removes_and_how_to_undo_that() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("removed-login");
+    let team = payload(&[("a.test", "team"), ("b.test", "team")]);
+    store(&cluster.client(&tenant, US).await.unwrap(), "team", team).await;
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    assert!(!alice.login("a.test", USER, "team").await.contains("removed"));
+
+    for (server, is_last) in [("a.test", true), ("b.test", false)] {
+        alice.login(server, USER, "own").await;
+        let warning = alice.login(server, USER, "team").await;
+        assert!(warning.contains(&format!("removed the earlier login for {server}")), "{warning}");
+        assert_eq!(warning.contains("deleted that secret"), is_last, "{warning}");
+
+        alice.ok(&["sh", "-c", warning.split('`').nth(1).unwrap()], "").await;
+        assert_eq!(alice.get(server).await, [USER, "own"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_and_a_merge_warn_if_skopeo_cannot_read_the_shortened_payload() {
+    let cluster = shared().await.unwrap();
+    let mut alice = Machine::with(&cluster, &tenant("shortened"), "read,write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    let read =
+        "pi secret get logins --reveal >auth.json && skopeo login --get-login --authfile auth.json a.test";
+    let merge = "pi secret update logins --merge --docker-server=b.test --docker-username=bob --docker-password-stdin";
+    let check = async |warnings: String, is_readable: bool| {
+        assert_eq!(alice.run(&["sh", "-c", read], "").await.code == 0, is_readable);
+        assert_eq!(warnings.contains("find no login for \"a.test\""), !is_readable, "{warnings}");
+    };
+
+    for (length, is_readable) in [(3_200, false), (2_400, true)] {
+        check(alice.login("a.test", USER, &"x".repeat(length)).await, is_readable).await;
+    }
+    for (length, is_readable) in [(100, true), (1_000, false)] {
+        check(alice.run(&["sh", "-c", merge], &"y".repeat(length)).await.err, is_readable).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_guide_erases_account_tokens_and_nothing_else() {
+    if pi_test_report::lacks(&["jq"]) {
+        return;
+    }
+    let page = std::fs::read_to_string(pi_e2e::files::root().join("docs/pulling/login.md")).unwrap();
+    let block =
+        |text| page.split("```").filter_map(|it| it.strip_prefix("sh skip\n")).find(|it| it.contains(text));
+    let (list, clean) = (block("secret list -A --reveal").unwrap(), block("--purge").unwrap());
+
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("token-clean-up");
+    let client = cluster.client(&tenant, US).await.unwrap();
+    let machine = Machine::with(&cluster, &tenant, "read,write,access").await;
+    let run = async |commands: &str| machine.run(&["bash", "-c", commands], "").await;
+    let changes_nothing = async |commands: &str| {
+        let history = "pi secret history regcred -o json";
+        let before = run(history).await.succeeded();
+        assert_ne!(run(commands).await.code, 0, "{commands}");
+        assert_eq!(run(history).await.out, before, "{commands}");
+    };
+
+    let hub = pi_types::DEFAULT_SERVER;
+    let logins = [(hub, "own"), ("r.example.com", "other")];
+    let tokens =
+        [("https://index.docker.io/v1/access-token", "a"), ("index.docker.io/v1/refresh-token", "r")];
+    store(&client, "regcred", payload(&[logins, tokens].concat())).await;
+    store(&client, "without-tokens", payload(&logins)).await;
+    assert_eq!(run(list).await.out, "default/regcred\n");
+
+    for command in ["pi secret get", "jq"] {
+        changes_nothing(&clean.replace(command, "false")).await;
+    }
+
+    run(clean).await.succeeded();
+    assert_eq!(run(list).await.succeeded(), "");
+    let stored: Value = serde_json::from_str(&run("pi secret get regcred --reveal").await.out).unwrap();
+    assert_eq!(stored, serde_json::from_slice::<Value>(&payload(&logins)).unwrap());
+    changes_nothing("pi secret rollback regcred").await;
+
+    // A second run keeps the history of a later rotation.
+    run("pi secret update regcred --docker-server=r.example.com --docker-password=new").await.succeeded();
+    changes_nothing(clean).await;
+
+    run("pi secret delete regcred --purge").await.succeeded();
+    store(&client, "regcred", payload(&tokens)).await;
+    changes_nothing(clean).await;
 }
