@@ -49,6 +49,10 @@ pub use shorten::{Shortened, missing_auth_warning, shorten};
 pub use summary::Summary;
 pub use write::{Login, write};
 
+/// The former name of [`Login`], with which programs build their payloads.
+#[deprecated(since = "0.6.1", note = "renamed to `Login`")]
+pub type Credential = Login;
+
 /// The username by which Docker's credential helpers mark a password as an identity token.
 pub const IDENTITY_TOKEN_USER: &str = "<token>";
 

@@ -15,6 +15,9 @@ use crate::step;
 
 /// The crate whose API is promised.
 const CLIENT: &str = "pi_client";
+/// The definition of the function that `docs/api.md` promises too. It exposes `Login`, whose
+/// deprecated alias is covered by `crates/client/tests/client/literals.rs`.
+const PAYLOAD_WRITER: &str = "pi_types::docker_config::write::write";
 /// The crate that is generated from the `.proto` files.
 const GENERATED: &str = "pi_proto";
 /// What a new field, enum value or RPC causes in [`GENERATED`]. Protocol buffers allow these.
@@ -43,7 +46,7 @@ pub fn compare(released: &Path, current: &Path) -> Result<()> {
     eprintln!("\n==> Rust API of pi-client against the release (cargo semver-checks)");
 
     let mut broken = Vec::new();
-    for (name, description) in exposed::by(CLIENT, released)? {
+    for (name, description) in exposed::by(&[CLIENT, PAYLOAD_WRITER], released)? {
         let baseline = current.join(format!("released-{name}.json"));
         fs::write(&baseline, description.to_string())?;
 

@@ -11,17 +11,17 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// Reads the descriptions in `dir`. Returns that of the crate `root`, and those of the crates whose
-/// items it exposes, without their other items.
-pub fn by(root: &str, dir: &Path) -> Result<BTreeMap<String, Value>> {
+/// Reads the descriptions in `dir`. Returns those of the crates whose items `roots` expose, without
+/// their other items. A root is a crate, or the path at which an item is defined.
+pub fn by(roots: &[&str], dir: &Path) -> Result<BTreeMap<String, Value>> {
     let mut crates: BTreeMap<String, Crate> = BTreeMap::new();
-    let mut pending = vec![Value::from(vec![root])];
+    let mut pending: Vec<Value> = roots.iter().map(|root| root.split("::").collect()).collect();
     while let Some(path) = pending.pop() {
         let name = path[0].as_str().context("a path starts with the name of a crate")?;
         let file = dir.join(format!("{name}.json"));
         let known = match crates.entry(name.to_owned()) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) if name == root || file.is_file() => new.insert(Crate::read(&file)?),
+            Entry::Vacant(new) if roots.contains(&name) || file.is_file() => new.insert(Crate::read(&file)?),
             // Not one of our crates.
             Entry::Vacant(_) => continue,
         };
@@ -124,7 +124,8 @@ mod tests {
         "pub use types::Exported; pub struct Key { pub grant: types::Grant, _id: types::Id }";
     const TYPES: &str = "mod grant { pub enum Grant { Tenant(crate::roles::Role) } } pub use grant::Grant;
         pub mod roles { pub struct Role; pub struct Unused; } pub mod internal { pub struct Table; }
-        pub struct Exported; pub struct Id;";
+        pub struct Exported; pub struct Id;
+        mod write { pub struct Login; pub fn write(_: &Login) {} } pub use write::{Login, write};";
 
     /// The names that can be imported from the module `id` and from its public modules.
     fn importable(description: &Value, id: &Value) -> BTreeSet<String> {
@@ -159,10 +160,12 @@ mod tests {
         }
         step::output(step::cargo(&["generate-lockfile", "--offline"]).current_dir(root)).unwrap();
 
-        let crates = by("client", &api::describe(root, &root.join("target"), &[]).unwrap()).unwrap();
+        let crates =
+            by(&["client", "types::write::write"], &api::describe(root, &root.join("target"), &[]).unwrap())
+                .unwrap();
 
         let names = |name: &str| Vec::from_iter(importable(&crates[name], &crates[name]["root"]));
         assert_eq!(names("client"), ["Exported", "Key"]);
-        assert_eq!(names("types"), ["Exported", "Grant", "Role", "roles"]);
+        assert_eq!(names("types"), ["Exported", "Grant", "Login", "Role", "roles", "write"]);
     }
 }

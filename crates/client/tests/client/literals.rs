@@ -77,3 +77,21 @@ fn every_reader_and_writer_keeps_every_field_of_a_configuration() {
         assert_eq!(ConfigFile::parse(&text).unwrap().to_yaml().unwrap(), text);
     }
 }
+
+/// `cargo xtask compat` misses the loss of an alias that the previous release lacks.
+#[test]
+#[expect(deprecated, reason = "programs written against 0.6.0 use this name")]
+fn a_program_builds_a_payload_with_the_former_name_of_login() {
+    use pi_types::docker_config::{Credential, Login, write};
+
+    let login: Login = Credential {
+        server: "r.io".to_owned(),
+        username: "bob".to_owned(),
+        password: "pw".to_owned().into(),
+        email: None,
+    };
+
+    let expected = br#"{"auths":{"r.io":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
+    assert_eq!(*write(&login), expected);
+    assert_eq!(*Credential::write_all(&[login]), expected);
+}
