@@ -1,10 +1,10 @@
 //! Checks a login against its registry, for `pi secret verify`.
 
 use pi_types::docker_config::Entry;
-use reqwest::Method;
 use reqwest::header::HeaderMap;
+use reqwest::{Method, Request};
 
-use crate::{Connections, MANIFESTS, Peer, Refused, Session};
+use crate::{Cause, Connections, MANIFESTS, Peer, Refused, Session};
 
 /// The image that the login must be able to pull.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +50,19 @@ pub async fn check(
         Err(Refused::Status(404)) => Ok(Checked::NotNeeded),
         checked => checked,
     }
+}
+
+/// Whether the HTTPS port of `registry` is closed or does not speak TLS. Sends no login, and
+/// follows no redirect, so the failure of another server does not count.
+pub async fn lacks_tls(connections: &Connections, registry: &str) -> bool {
+    let Ok(Session { base, .. }) = Session::new(connections, registry, None, None) else { return false };
+    let is_direct = connections.proxy(&base).is_none();
+    connections.execute(Request::new(Method::GET, base)).await.is_err_and(|error| match Cause::of(&error) {
+        Cause::ConnectionRefused | Cause::NoRoute => is_direct,
+        // Behind a firewall or a proxy, a closed port gives no answer.
+        Cause::NoAnswer | Cause::PlainHttp | Cause::HandshakeClosed => true,
+        _ => false,
+    })
 }
 
 /// Whether `registry` serves its API in plain HTTP, which `connections` must allow. Sends no login.

@@ -21,7 +21,7 @@ mod session;
 mod tests;
 mod time;
 
-pub use check::{Checked, Wanted, check, uses_plain_http};
+pub use check::{Checked, Wanted, check, lacks_tls, uses_plain_http};
 pub use connections::{Connections, Options, Settings, TokenServers};
 pub use failure::{Refused, RequestError, Retry, status};
 pub use pi_net::https::Cause;

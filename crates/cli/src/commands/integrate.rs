@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use pi_client::secrets::Secret;
 use pi_client::settings::{Regions, Side};
-use pi_types::docker_config::{HUB, ImageName, is_docker_hub, same_registry};
+use pi_types::docker_config::{HUB, ImageName, are_all_personal, is_docker_hub, same_registry};
 use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
 use serde_json::{Map, Value, json};
 
@@ -359,6 +359,7 @@ fn per_registry(inputs: &Inputs, puller: Puller) -> Result<Configuration> {
 fn how_to_verify(puller: Puller) -> &'static str {
     match puller {
         Puller::Podman => "To verify the setup: `pi integrate podman --check`",
+        Puller::Containerd => "To verify the setup: `pi integrate containerd --check`",
         _ => "To verify the setup: `pi integrate docker --check`",
     }
 }
@@ -369,7 +370,8 @@ fn podman() -> Configuration {
         notes: vec![
             "to set up Podman:\n  \
              1. Save this configuration as /etc/containers/registries.conf.d/50-pi.conf.\n     \
-             For a single user, save it as ~/.config/containers/registries.conf.d/50-pi.conf.\n  \
+             For a single user, save it as ~/.config/containers/registries.conf.d/50-pi.conf.\n     \
+             If XDG_CONFIG_HOME is set, Podman 6 uses it instead of ~/.config.\n  \
              2. Make sure that docker-credential-pi is in PATH.\n  \
              3. Verify the setup: `pi integrate podman --check REGISTRY`\n  \
              Logins from `podman login` take precedence over those in Pi"
@@ -445,7 +447,9 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
         ));
     }
 
-    let names: Vec<Value> = secrets.iter().map(|secret| json!({"name": secret.name})).collect();
+    let (personal, shared): (Vec<_>, Vec<_>) =
+        secrets.iter().partition(|secret| are_all_personal(&secret.registries, &secret.annotations));
+    let names: Vec<Value> = shared.iter().map(|secret| json!({"name": secret.name})).collect();
     let value = json!({
         "apiVersion": "v1",
         "kind": "ServiceAccount",
@@ -453,7 +457,7 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
         "imagePullSecrets": names,
     });
 
-    let notes = vec![
+    let mut notes = vec![
         "apply this manifest with `kubectl apply --server-side -f -`. Pods of the default service account \
          then use the listed secrets, unless they set their own imagePullSecrets"
             .to_owned(),
@@ -466,6 +470,9 @@ fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
              --server-side -f -`"
         ),
     ];
+    for Secret { name, .. } in personal {
+        notes.push(format!("secret {name} is not listed, because it has only personal logins"));
+    }
 
     Ok(Configuration { text: output::yaml(&value)?, notes })
 }

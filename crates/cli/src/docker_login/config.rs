@@ -45,6 +45,11 @@ impl Auth {
 }
 
 impl DockerConfig {
+    /// Whether `auths` has this key. A login in a credential store leaves an empty entry there.
+    pub(crate) fn has_entry(&self, key: &str) -> bool {
+        self.auths.iter().any(|(other, _)| other == key)
+    }
+
     /// The keys of `auths` that have a login.
     pub(crate) fn keys_with_login(&self) -> impl Iterator<Item = &str> {
         self.auths.iter().filter(|(_, auth)| !auth.is_empty()).map(|(key, _)| key.as_str())

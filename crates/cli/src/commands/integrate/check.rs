@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde_json::json;
 
-pub(super) use self::docker::{helper_of, parse, read_text};
+pub(super) use self::docker::{helper_of, nerdctl_login, parse, read_text};
 use self::target::PullSource;
 use super::{IntegrateArgs, Puller};
 use crate::context::Context;

@@ -14,7 +14,7 @@ use serde_json::json;
 use serde_json::ser::{PrettyFormatter, Serializer};
 use zeroize::Zeroizing;
 
-use super::check::{helper_in_path, helper_of, parse, read_text};
+use super::check::{helper_in_path, helper_of, nerdctl_login, parse, read_text};
 use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, host_of, how_to_verify};
 use crate::context::Context;
 use crate::docker_login::{self, DockerConfig};
@@ -46,6 +46,11 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     {
         fallback.store.clear();
         warn_of_hidden_logins(&added, &path, &fallback, cx);
+    }
+    if args.puller != Puller::Podman
+        && let Ok((_, after)) = docker_login::read_config(cx)
+    {
+        keys.iter().filter_map(|key| nerdctl_login(&after, &path, key)).for_each(|login| cx.warn(&login));
     }
     if let Err(why) = helper_in_path(HELPER, cx) {
         cx.warn(&why);

@@ -271,3 +271,109 @@ async fn the_check_passes_for_a_plain_http_registry_and_sends_it_no_login() {
         assert!(server.requests().iter().all(|request| request.header("authorization").is_empty()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_in_plain_http_hides_no_fault_of_a_registry_with_tls() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("both-ports");
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("both.test", "pw")])).await;
+    let mut machine = Machine::with(&cluster, &tenant, "pull").await;
+    machine.write(DOCKER, &NAMED.replace("HOST", "both.test"));
+
+    // The proxy plays port 80 itself, and connects port 443 to a registry with an untrusted CA.
+    let registry = Registry::start(&[(USER, "pw")]).await.unwrap();
+    let with_tls = registry.address().to_owned();
+    let proxy = http::Server::start(move |_, request| match request.method.as_str() {
+        "CONNECT" => http::Answer::tunnel(&with_tls),
+        _ => http::Answer::status(401).with("www-authenticate", "Basic"),
+    });
+    let proxy = proxy.await;
+    machine.env.push(("HTTP_PROXY", format!("http://{}", proxy.address)));
+
+    let stopped = pi_test_support::proxy::closed_address().to_string();
+    for (address, cause) in
+        [(&proxy.address, "the certificate of both.test"), (&stopped, "the proxy refused")]
+    {
+        machine.env.push(("HTTPS_PROXY", format!("http://{address}")));
+        let checked = machine.run(&["pi", "integrate", "docker", "--check", "both.test/app:v1"], "").await;
+        assert!(checked.code == 1 && checked.out.contains(cause), "{checked:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_and_write_name_an_earlier_login_of_nerdctl() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("nerdctl");
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.test", "pw")])).await;
+    let machine = Machine::with(&cluster, &tenant, "pull").await;
+    let integrate =
+        async |program, option| machine.run(&["pi", "integrate", program, option, "r.test"], "").await;
+    let advice = "pi integrate containerd --write r.test:443";
+
+    for (config, hides_pi) in [
+        (r#"{"auths": {"r.test:443": OLD}}"#, true),
+        (r#"{"auths": {"https://r.test:443": OLD}, "credHelpers": {"r.test": "pi"}}"#, true),
+        (r#"{"auths": {"r.test:443": {}}, "credsStore": "other"}"#, true),
+        (r#"{"auths": {"r.test:443": OLD}, "credsStore": "pi"}"#, false),
+        (r#"{"auths": {"r.test:443": {}, "r.test": OLD, "r.test:5000": OLD}}"#, false),
+    ] {
+        machine.write(DOCKER, &config.replace("OLD", r#"{"auth": "Ym9iOm9sZA=="}"#));
+        assert_eq!(integrate("containerd", "--write").await.err.contains(advice), hides_pi, "{config}");
+        for (program, code) in [("docker", 0), ("containerd", i32::from(hides_pi))] {
+            let checked = integrate(program, "--check").await;
+            assert_eq!(
+                (checked.code, checked.out.contains(advice)),
+                (code, hides_pi),
+                "{config}: {checked:#?}"
+            );
+        }
+
+        machine.ok(&["sh", "-c", advice], "").await;
+        integrate("containerd", "--check").await.succeeded();
+        machine.ok(&["docker-credential-pi", "get"], "r.test:443").await;
+    }
+}
+
+/// The expected values are those of real pulls with these two versions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_searches_for_files_like_the_installed_podman() {
+    const OLD: &str = "4.3.1";
+    const NEW: &str = "6.1.1";
+    const OTHER: &str = r#"credential-helpers = ["containers-auth.json"]"#;
+    const XDG: &[(&str, &str)] = &[("XDG_CONFIG_HOME", "xdg")];
+    const CHOSEN: &[(&str, &str)] = &[("CONTAINERS_REGISTRIES_CONF", "a.conf")];
+    const OVERRIDE: &[(&str, &str)] = &[("CONTAINERS_REGISTRIES_CONF_OVERRIDE", "a.conf")];
+
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("podman-6");
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.test", "pw")])).await;
+    let first = Machine::with(&cluster, &tenant, "pull").await;
+
+    for Setup { files, env, pulls } in [
+        files(&[(CONF, OTHER), (DROP_IN, GLOBAL)], &[OLD, NEW]),
+        files(&[(DROP_IN, GLOBAL), (LATER, OTHER)], &[]),
+        Setup { files: &[(DROP_IN, GLOBAL)], env: XDG, pulls: &[OLD] },
+        Setup { files: &[("xdg/containers/registries.conf", GLOBAL)], env: XDG, pulls: &[NEW] },
+        Setup { files: &[(DROP_IN, GLOBAL), ("a.conf", "")], env: CHOSEN, pulls: &[OLD] },
+        Setup { files: &[(DROP_IN, GLOBAL), ("a.conf", OTHER)], env: OVERRIDE, pulls: &[OLD] },
+        Setup { files: &[(DROP_IN, GLOBAL)], env: OVERRIDE, pulls: &[OLD] },
+    ] {
+        let mut machine = Machine { home: tempfile::tempdir().unwrap(), env: first.env.clone() };
+        machine.env.extend(
+            env.iter().map(|(name, value)| (*name, machine.home.path().join(value).display().to_string())),
+        );
+        files.iter().for_each(|(file, text)| machine.write(file, text));
+
+        for version in [OLD, NEW] {
+            let check =
+                "cat >podman && chmod +x podman && PATH=$HOME:$PATH pi integrate podman --check r.test";
+            let checked =
+                machine.run(&["sh", "-c", check], &format!("#!/bin/sh\necho podman version {version}")).await;
+            assert_eq!(
+                checked.code == 0,
+                pulls.contains(&version),
+                "{version} {files:?} {env:?}: {checked:#?}"
+            );
+        }
+    }
+}

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use pi_types::docker_config::registry;
 
-use super::super::{HELPER, docker_server_name};
+use super::super::{HELPER, docker_server_name, host_of};
 use super::FILE_BYTES_MAX;
 use crate::context::{Context, read_file};
 use crate::docker_login::{self, DockerConfig};
@@ -14,7 +14,7 @@ const REMEDY: &str = "To add it: `pi integrate docker --write REGISTRY`";
 /// Docker's configuration for the current user.
 pub(super) struct Docker {
     pub file: PathBuf,
-    config: DockerConfig,
+    pub config: DockerConfig,
     /// The registries in `DOCKER_AUTH_CONFIG`, which overrides every helper since Docker 28.3.
     in_variable: Vec<String>,
 }
@@ -72,6 +72,24 @@ impl Docker {
     }
 }
 
+/// Describes an earlier login that nerdctl prefers to Pi's for the registry `key`. Unlike Docker,
+/// nerdctl 2 saves a login under `HOST:443`, and looks there before it tries `HOST`.
+pub(crate) fn nerdctl_login(config: &DockerConfig, file: &Path, key: &str) -> Option<String> {
+    let with_port = format!("{key}:443");
+    let has_login = match helper_of(config, &with_port).unwrap_or(&config.store) {
+        HELPER => false,
+        "" => config.keys_with_login().any(|other| host_of(other) == with_port),
+        _ => config.has_entry(&with_port),
+    };
+    has_login.then(|| {
+        format!(
+            "nerdctl uses the earlier login for {with_port} in {} instead of Pi. To use Pi for that name too: \
+             `pi integrate containerd --write {with_port}`",
+            file.display()
+        )
+    })
+}
+
 /// The text of a file, or `None` if there is no such file. Go programs read only UTF-8.
 pub(crate) fn read_text(file: &Path) -> Result<Option<zeroize::Zeroizing<String>>, String> {
     if matches!(file.try_exists(), Ok(false)) {
@@ -101,6 +119,6 @@ pub(super) fn assigned_to_pi(config: &DockerConfig) -> impl Iterator<Item = Stri
 
 /// A key of `credHelpers` that names Pi's helper for the registry `key`, in another spelling.
 pub(super) fn misspelled(config: &DockerConfig, key: &str) -> Option<String> {
-    let host = |address: &str| registry(super::super::host_of(address));
+    let host = |address: &str| registry(host_of(address));
     assigned_to_pi(config).find(|other| other != key && host(other) == host(key))
 }

@@ -8,7 +8,7 @@ use pi_client::causes::left_out_registry;
 use pi_types::docker_config::{HUB, is_docker_hub};
 
 use super::super::HELPER;
-use super::docker::Docker;
+use super::docker::{Docker, nerdctl_login};
 use super::login::Login;
 use super::plugin::Plugin;
 use super::podman::Podman;
@@ -27,7 +27,7 @@ enum Program {
 pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, cx: &Context) -> Vec<Check> {
     let helper = helper_in_path(HELPER, cx);
     let program = match puller {
-        Puller::Podman => Podman::load(cx).map(Program::Podman),
+        Puller::Podman => Podman::load(cx).await.map(Program::Podman),
         _ => Docker::load(cx).map(Program::Docker),
     };
 
@@ -43,7 +43,7 @@ pub(super) async fn run(puller: Puller, mut targets: Vec<PullSource>, cx: &Conte
         targets = configured_targets(&program, &helper, &mut checks).await;
     }
     for target in targets {
-        checks.push(match login(&program, &helper, &target, cx).await {
+        checks.push(match login(puller, &program, &helper, &target, cx).await {
             Ok((login, pulled)) => Check { check: target.text, ..login.check(&pulled, cx).await },
             Err(why) => Check::failed(&target.text, why),
         });
@@ -122,6 +122,7 @@ async fn list(helper: &Path, checks: &mut Vec<Check>) -> Result<Vec<String>, Str
 
 /// The login that the program gets from Pi for `target`, and what it pulls with it.
 async fn login(
+    puller: Puller,
     program: &Program,
     helper: &Path,
     target: &PullSource,
@@ -135,7 +136,15 @@ async fn login(
         }
     };
 
-    let login = get(helper, &server).await?;
+    let mut login = get(helper, &server).await?;
+    match program {
+        // Docker ignores nerdctl's login, so its row only gets a remark.
+        Program::Docker(docker) => match nerdctl_login(&docker.config, &docker.file, &server) {
+            Some(earlier) if puller == Puller::Containerd => return Err(earlier),
+            earlier => login.warnings.extend(earlier),
+        },
+        Program::Podman(podman) => login.certs_directory = podman.certs_directory(&pulled.host, cx),
+    }
 
     // These programs send only the host, so the image may get the login of another project.
     if pulled.repository.is_some() && !login.covers(&pulled) {
@@ -154,5 +163,11 @@ async fn get(helper: &Path, server: &str) -> Result<Login, String> {
     let answer = Plugin::helper(helper, "get").run(server).await?;
     let HelperAnswer { username, secret } = serde_json::from_slice(&answer.out)
         .map_err(|_| "the credential helper's response is not a valid login")?;
-    Ok(Login { username, password: secret, explanation: answer.explanation, warnings: answer.warnings })
+    Ok(Login {
+        username,
+        password: secret,
+        explanation: answer.explanation,
+        warnings: answer.warnings,
+        certs_directory: None,
+    })
 }

@@ -228,7 +228,7 @@ impl Installed {
         let warnings = answer.warnings;
         Ok(match body.auth.into_iter().find(|(key, _)| matches_image_pattern(key, &image)) {
             Some((_, ProviderLogin { username, password })) => {
-                Response::Login(Login { username, password, explanation, warnings })
+                Response::Login(Login { username, password, explanation, warnings, certs_directory: None })
             }
             None => Response::NoLogin(explanation),
         })

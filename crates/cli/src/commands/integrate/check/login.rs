@@ -23,6 +23,8 @@ pub(super) struct Login {
     pub password: Hidden,
     pub explanation: Explanation,
     pub warnings: Vec<String>,
+    /// The program's directory with the registry's CAs. Without it, those of all programs count.
+    pub certs_directory: Option<PathBuf>,
 }
 
 impl Login {
@@ -84,13 +86,17 @@ impl Login {
         let wanted = Wanted { repository, version: target.version.as_deref() };
         let mut outcome = self.try_at(target, wanted, Vec::new(), cx).await;
 
+        // Without a port in the name, plain HTTP has a port of its own. An answer there must not
+        // hide a fault of the HTTPS registry, such as an untrusted certificate.
+        let may_be_plain = matches!(outcome, Err(Refused::Failed(_))) && lacks_tls(&target.host).await;
+
         // Docker falls back to plain HTTP on loopback, where the password cannot be overheard.
-        if matches!(outcome, Err(Refused::Failed(_))) && is_loopback(without_port(&target.host)) {
+        if may_be_plain && is_loopback(without_port(&target.host)) {
             let plain = self.try_at(target, wanted, vec![target.host.clone()], cx).await;
             if !matches!(plain, Err(Refused::Failed(_) | Refused::Status(400))) {
                 outcome = plain;
             }
-        } else if matches!(outcome, Err(Refused::Failed(_))) && uses_plain_http(&target.host, cx).await {
+        } else if may_be_plain && uses_plain_http(&target.host).await {
             return Ok(
                 "the login was not tested, because the registry uses plain HTTP. Pulls work only if the \
                        container runtime treats the registry as insecure"
@@ -135,7 +141,7 @@ impl Login {
         insecure: Vec<String>,
         cx: &Context,
     ) -> Result<Checked, Refused> {
-        let connections = connections(&target.host, insecure, cx)?;
+        let connections = connections(authorities(&target.host, self.certs_directory.clone(), cx), insecure)?;
 
         // `pi_registry` takes its logins from a payload, so wrap this one in a payload.
         let payload = docker_config::write(&docker_config::Login {
@@ -169,18 +175,26 @@ impl Login {
     }
 }
 
+/// Whether the registry's HTTPS port is closed or does not speak TLS.
+async fn lacks_tls(registry: &str) -> bool {
+    let Ok(connections) = connections(None, Vec::new()) else { return false };
+    // The timeout for connecting must end first: a registry that stalls later does speak TLS.
+    let limit = REGISTRY_TIMEOUT + Duration::from_secs(1);
+    pi_net::dns::timeout(limit, pi_registry::lacks_tls(&connections, registry)).await.unwrap_or(false)
+}
+
 /// Whether the registry answers in plain HTTP, to which a container runtime may fall back.
-async fn uses_plain_http(registry: &str, cx: &Context) -> bool {
-    let Ok(connections) = connections(registry, vec![registry.to_owned()], cx) else { return false };
+async fn uses_plain_http(registry: &str) -> bool {
+    let Ok(connections) = connections(None, vec![registry.to_owned()]) else { return false };
     let answered = pi_registry::uses_plain_http(&connections, registry);
     pi_net::dns::timeout(REGISTRY_TIMEOUT, answered).await.unwrap_or(false)
 }
 
-fn connections(registry: &str, insecure: Vec<String>, cx: &Context) -> Result<Connections, Refused> {
+fn connections(ca: Option<Vec<u8>>, insecure: Vec<String>) -> Result<Connections, Refused> {
     let connections = Connections::new(Settings {
         agent: "pi",
         connect_timeout: REGISTRY_TIMEOUT,
-        ca: authorities(registry, cx),
+        ca,
         insecure,
         // The pulling programs send the login to any token server that the registry names.
         token_servers: TokenServers::Any,
@@ -194,13 +208,14 @@ fn connections(registry: &str, insecure: Vec<String>, cx: &Context) -> Result<Co
 }
 
 /// The certificates that Docker, Podman or containerd trust for this registry alone.
-fn authorities(registry: &str, cx: &Context) -> Option<Vec<u8>> {
+fn authorities(registry: &str, only: Option<PathBuf>, cx: &Context) -> Option<Vec<u8>> {
     let system = ["/etc/docker", "/etc/containers", "/etc/containerd"].map(PathBuf::from);
     let own = cx.home().map(|home| home.join(".config/containers"));
-    let directories = system.into_iter().chain(own).map(|base| base.join("certs.d").join(registry));
+    let all = system.into_iter().chain(own).map(|base| base.join("certs.d").join(registry));
+    let directories = only.map_or_else(|| all.collect(), |only| vec![only]);
 
     let mut pem = Vec::new();
-    for file in directories.flat_map(|directory| files_in(&directory, &["crt"])) {
+    for file in directories.iter().flat_map(|directory| files_in(directory, &["crt"])) {
         pem.extend(read_file(&file, FILE_BYTES_MAX).unwrap_or_default().iter());
         pem.push(b'\n');
     }

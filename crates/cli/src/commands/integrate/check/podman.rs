@@ -1,10 +1,13 @@
 //! Where Podman, Buildah and Skopeo get a registry's credential, by the rules of their common
-//! library: containers-registries.conf(5) and containers-auth.json(5).
+//! library: containers-config(5), containers-registries.conf(5) and containers-auth.json(5).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
 
 use pi_runtime::platform::podman_login_file;
+use pi_runtime::process::User;
 use pi_types::terminal::shell_word;
 use serde::Deserialize;
 
@@ -13,11 +16,14 @@ use super::docker::{assigned_to_pi, helper_of, misspelled, parse, read_text};
 use super::plugin::Plugin;
 use super::{PullSource, helper_in_path};
 use crate::context::Context;
-use crate::docker_login::DockerConfig;
+use crate::docker_login::{DockerConfig, Exchange};
 
 /// The entry of `credential-helpers` that stands for the auth files. It is the default.
 const AUTH_FILES: &str = "containers-auth.json";
 const REMEDY: &str = "To add it: `pi integrate podman --write REGISTRY`";
+/// The directories of Podman 6 for all users, by rising priority.
+const SYSTEM_DIRECTORIES: [&str; 2] = ["/usr/share/containers", "/etc/containers"];
+const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Podman's configuration for the current user.
 pub(super) struct Podman {
@@ -29,6 +35,8 @@ pub(super) struct Podman {
     rules: BTreeMap<String, Rule>,
     /// The auth files that exist, in order.
     auth_files: Vec<AuthFile>,
+    /// Podman 6 has changed where it searches for its files.
+    is_6_or_later: bool,
 }
 
 struct AuthFile {
@@ -55,15 +63,17 @@ struct Rule {
 
 impl Podman {
     /// Fails if Podman cannot read its configuration, or never asks Pi.
-    pub(super) fn load(cx: &Context) -> Result<Self, String> {
+    pub(super) async fn load(cx: &Context) -> Result<Self, String> {
         let mut podman = Self {
             sources: Vec::new(),
             sources_file: None,
             rules: BTreeMap::new(),
             auth_files: read_auth_files(cx)?,
+            is_6_or_later: major_version().await.is_some_and(|major| major >= 6),
         };
 
-        for file in registries_conf_files(cx) {
+        let files = if podman.is_6_or_later { conf_files(cx)? } else { conf_files_before_6(cx) };
+        for file in files {
             podman.apply(file)?;
         }
         if podman.sources.is_empty() {
@@ -114,6 +124,13 @@ impl Podman {
     /// The keys of `credHelpers` that name Pi's helper.
     pub(super) fn registries(&self) -> Vec<String> {
         self.used_auth_files().iter().flat_map(|file| assigned_to_pi(&file.config)).collect()
+    }
+
+    /// The one directory from which Podman 6 takes a registry's CAs. `None` for earlier versions.
+    pub(super) fn certs_directory(&self, host: &str, cx: &Context) -> Option<PathBuf> {
+        let mut candidates = directories("certs", "d", cx).into_iter().map(|directory| directory.join(host));
+        let of_docker = Path::new("/etc/docker/certs.d").join(host);
+        self.is_6_or_later.then(|| candidates.rfind(|directory| directory.exists()).unwrap_or(of_docker))
     }
 
     fn used_auth_files(&self) -> &[AuthFile] {
@@ -224,8 +241,60 @@ async fn require_no_login(helper: &str, registry: &str, cx: &Context) -> Result<
     }
 }
 
+/// The major version of the `podman` in `PATH`, which prints `podman version 6.1.1`.
+async fn major_version() -> Option<u32> {
+    let mut podman = tokio::process::Command::new("podman");
+    podman.arg("--version").stderr(Stdio::null());
+    let out = Exchange::run(&mut podman, "", VERSION_TIMEOUT).await.ok()?.out;
+    str::from_utf8(&out).ok()?.split_once("version ")?.1.split('.').next()?.parse().ok()
+}
+
+/// The files of Podman 6, in the order in which they apply: one main file, then the drop-ins of all
+/// directories by name. A drop-in hides those with the same name in earlier directories.
+fn conf_files(cx: &Context) -> Result<Vec<PathBuf>, String> {
+    let named = |variable| match cx.var(variable) {
+        Some(file) if !Path::new(file).exists() => Err(format!(
+            "{variable} names {file}, which does not exist. Unset the variable, or create the file"
+        )),
+        file => Ok(file.map(PathBuf::from)),
+    };
+
+    let mut files = Vec::from_iter(named("CONTAINERS_REGISTRIES_CONF")?);
+    if files.is_empty() {
+        let bases = SYSTEM_DIRECTORIES.map(PathBuf::from).into_iter().chain(own_directory(cx));
+        files.extend(bases.map(|base| base.join("registries.conf")).rfind(|file| file.exists()));
+
+        let directories = directories("registries", "conf.d", cx);
+        let drop_ins = directories.iter().flat_map(|directory| super::files_in(directory, &["conf"]));
+        let by_name = drop_ins.map(|file| (file.file_name().map(ToOwned::to_owned), file));
+        files.extend(BTreeMap::from_iter(by_name).into_values());
+    }
+    files.extend(named("CONTAINERS_REGISTRIES_CONF_OVERRIDE")?);
+    Ok(files)
+}
+
+/// The directories `NAME.SUFFIX` of Podman 6 and their variants for this user, by rising priority.
+fn directories(name: &str, suffix: &str, cx: &Context) -> Vec<PathBuf> {
+    let common = format!("{name}.{suffix}");
+    let mut names = vec![common.clone()];
+    match User::current() {
+        User(0) => names.push(format!("{name}.rootful.{suffix}")),
+        User(uid) => {
+            names.extend([format!("{name}.rootless.{suffix}"), format!("{name}.rootless.{suffix}/{uid}")])
+        }
+    }
+    let system =
+        SYSTEM_DIRECTORIES.iter().flat_map(|base| names.iter().map(|name| Path::new(*base).join(name)));
+    system.chain(own_directory(cx).map(|own| own.join(common))).collect()
+}
+
+fn own_directory(cx: &Context) -> Option<PathBuf> {
+    let base = cx.var("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(cx.home()?.join(".config")));
+    Some(base?.join("containers"))
+}
+
 /// The files in the order in which they apply. A user's own `registries.conf` hides all of `/etc`.
-fn registries_conf_files(cx: &Context) -> Vec<PathBuf> {
+fn conf_files_before_6(cx: &Context) -> Vec<PathBuf> {
     let system = PathBuf::from("/etc/containers");
     let own = cx.home().map(|home| home.join(".config/containers"));
     let named = cx.var("CONTAINERS_REGISTRIES_CONF").map(PathBuf::from);
@@ -251,7 +320,7 @@ fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
         Some(only) => vec![Some(PathBuf::from(only))],
         None => vec![
             podman_login_file(|name| cx.var(name).map(PathBuf::from)),
-            directory("XDG_CONFIG_HOME", ".config").map(|base| base.join("containers/auth.json")),
+            own_directory(cx).map(|own| own.join("auth.json")),
             directory("DOCKER_CONFIG", ".docker").map(|base| base.join("config.json")),
         ],
     };
