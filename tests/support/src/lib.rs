@@ -22,4 +22,5 @@ mod wait;
 
 pub use command::run;
 pub use pauses::ignore_pauses;
+pub use pi_test_report::skip;
 pub use wait::{HANG_GUARD, retry, until, wait_for};

@@ -35,8 +35,9 @@ fn write_keeps_the_other_entries_the_mode_the_owner_and_a_link() {
 }
 "#;
     let real = home.file("dotfiles/docker.json", before, 0o640);
-    // Only root can give a file away.
-    _ = chown(&real, Some(1234), Some(5678));
+    if chown(&real, Some(1234), Some(5678)).is_err() {
+        pi_test_report::skip("only root can give a file to another user");
+    }
     let attributes = || fs::metadata(&real).map(|it| (it.mode(), it.uid(), it.gid())).unwrap();
     let kept = attributes();
     fs::create_dir(home.path(".docker")).unwrap();

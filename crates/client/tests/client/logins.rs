@@ -206,9 +206,10 @@ async fn a_command_runs_only_from_the_users_own_configuration() {
     let shared = load(&own, 0o660).unwrap_err().to_string();
     assert!(shared.contains("names a login command") && shared.contains("If you trust"), "{shared}");
 
-    // Only root can change a file's owner, and read the file afterwards.
     if std::os::unix::fs::chown(site.write(&own, 0o600), Some(12_345), None).is_ok() {
         refused.push(ConfigFile::load(&site.path("config"), |_| None).unwrap());
+    } else {
+        pi_test_support::skip("only root can give a file to another user");
     }
     for file in &refused {
         let error = token(&client(file, &[])).await.unwrap_err().to_string();
