@@ -60,6 +60,8 @@ impl Clocks {
             return false;
         }
 
+        // A clock that is ahead dates its tokens back. One that is behind adds the stamp: the
+        // node's time, signed by that node, which shows the region that the token is recent.
         let earlier = u16::try_from(ahead_ms.div_euclid(1_000)).ok().map(Correction::Earlier);
         signer.correct(audience, earlier.or(stamp.map(Correction::Stamp)));
         true
