@@ -192,7 +192,7 @@ impl SecretService {
         let (other, remedy) = if call.may_list_secrets() {
             (
                 format!("secret \"{other}\""),
-                format!("To see both: `pi secret list -o wide -n {namespace} -r {region}`"),
+                format!("To see both: `pi secret list -n {namespace} -r {region}`"),
             )
         } else {
             ("another secret".to_owned(), "A user with the role \"read\" can find it".to_owned())
