@@ -99,10 +99,11 @@ fn returning_to_the_old_ca_survives_failed_commands() {
 fn updating_an_old_copy_of_keys_survives_failed_commands() {
     assert_survives(
         "echo own >keys/user.key; cp -a keys ~/copy; rotate seal-key add activate retire
+        echo outdated >~/copy/issuer.token; cp -a ~/copy keys.old
         mv keys ~/latest; mv ~/copy keys",
         &blocks("emergencies.md", "The only copy")[..2],
         "mv mkdir find mktemp ssh pi-region cp sha256sum",
-        "diff -r -I '^#' -x '*.format-until' -x 'scraper.*' ~/latest keys; test ! -e keys.old",
+        "diff -r -I '^#' -x '*.format-until' -x 'scraper.*' ~/latest keys; test ! -e keys.before-import",
     );
 }
 
