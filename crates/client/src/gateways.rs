@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,9 +84,10 @@ impl Gateways {
         self.first_hops().find_map(|address| dns::problem(&address))
     }
 
-    /// Whether every server's name has a [problem](dns::problem).
+    /// Whether some servers need DNS, and each of them has a [problem](dns::problem).
     pub(crate) fn are_unresolved(&self) -> bool {
-        self.first_hops().all(|address| dns::problem(&address).is_some())
+        let names = Vec::from_iter(self.first_hops().filter(|it| it.parse::<SocketAddr>().is_err()));
+        !names.is_empty() && names.iter().all(|name| dns::problem(name).is_some())
     }
 
     fn first_hops(&self) -> impl Iterator<Item = String> {
