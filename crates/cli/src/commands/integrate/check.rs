@@ -106,7 +106,8 @@ pub(super) fn helper_in_path(name: &str, cx: &Context) -> Result<PathBuf, String
 fn files_in(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let is_wanted = |path: &PathBuf| {
-        path.is_file()
+        // A link to /dev/null counts, because it hides a drop-in of the same name.
+        path.metadata().is_ok_and(|it| !it.is_dir())
             && path.extension().is_some_and(|found| extensions.iter().any(|extension| found == *extension))
     };
 

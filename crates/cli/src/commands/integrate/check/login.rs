@@ -84,11 +84,12 @@ impl Login {
         }
 
         let wanted = Wanted { repository, version: target.version.as_deref() };
-        let mut outcome = self.try_at(target, wanted, Vec::new(), cx).await;
+        let (mut outcome, lacks_tls) =
+            tokio::join!(self.try_at(target, wanted, Vec::new(), cx), lacks_tls(&target.host));
 
         // Without a port in the name, plain HTTP has a port of its own. An answer there must not
         // hide a fault of the HTTPS registry, such as an untrusted certificate.
-        let may_be_plain = matches!(outcome, Err(Refused::Failed(_))) && lacks_tls(&target.host).await;
+        let may_be_plain = matches!(outcome, Err(Refused::Failed(_))) && lacks_tls;
 
         // Docker falls back to plain HTTP on loopback, where the password cannot be overheard.
         if may_be_plain && is_loopback(without_port(&target.host)) {
