@@ -304,8 +304,8 @@ impl Generator<'_> {
             for id in unsaved {
                 errln!(
                     "warning: cannot read the seal key {id} from {}/retired-{id}.keys. Earlier backups may need \
-                     it: restore the file, or save a node's key ({EMERGENCIES}). If you have destroyed the key on \
-                     purpose, delete the file",
+                     it. Before you install, restore the file, or save a node's key ({EMERGENCIES}). If you have \
+                     destroyed the key on purpose, delete the file",
                     self.keys.region(&region.name).display()
                 );
             }

@@ -79,6 +79,8 @@ impl Rotated {
             let saved = disk::read(&path).and_then(|text| self.ids(&path, &text)).unwrap_or_default();
             match self {
                 Self::SealKeys if held.contains(&id) => _ = known.insert(id, Stage::Restored),
+                // An operator's own name, such as `retired-2026.keys`, stands for no key.
+                Self::SealKeys if id.len() != held[0].len() => {}
                 Self::SealKeys if !saved.contains(&id) => unsaved.push((id, Stage::Spare)),
                 _ => _ = known.insert(id, Stage::Retired),
             }
