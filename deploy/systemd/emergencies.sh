@@ -5,7 +5,7 @@
 second_region='[regions.eu-west1]\nnodes = { 1 = "10.0.0.8" }'
 cp -r "$guides" "$work/guides"
 guides=$work/guides
-sed -i -e "s/^ *\[regions.us-central1\]/$second_region\n&/" -e 's/^for h in 10.0.0.1/& 10.0.0.8/' \
+sed -i -e "s/^ *\[regions.us-central1\]/$second_region\n&/" -e 's/^ *for h in 10.0.0.1/& 10.0.0.8/' \
     -e 's/ACCESS_KEY/$lost/' "$guides"/{production,emergencies,backups}.md
 
 # again PAGE HEADING…: runs finished sections a second time. Commands may be refused, but every key
