@@ -322,11 +322,11 @@ mod tests {
         let path = directory.path().join("key");
         create_private(&path, b"one").unwrap();
         assert_eq!(read_owned(&path, 2).unwrap().as_slice(), b"on");
-        // Only root can change a file's owner.
-        if std::os::unix::fs::chown(&path, Some(12_345), None).is_ok() {
-            assert!(matches!(read_private(&path), Err(Error::Owner(_))));
-            assert!(matches!(read_owned(&path, 2), Err(Error::Owner(_))));
+        if std::os::unix::fs::chown(&path, Some(12_345), None).is_err() {
+            return pi_test_report::skip("only root can give a file to another user");
         }
+        assert!(matches!(read_private(&path), Err(Error::Owner(_))));
+        assert!(matches!(read_owned(&path, 2), Err(Error::Owner(_))));
     }
 
     #[test]
