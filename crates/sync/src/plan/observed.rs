@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
-use pi_types::docker_config::{Summary, are_all_personal, drop_revealing};
+use pi_types::docker_config::{PERSONAL_LOGINS, Summary, are_all_personal, drop_revealing};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -53,12 +53,16 @@ impl From<Secret> for Observed {
         let revealing = take_revealing(&mut annotations, bytes);
         let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
 
+        // A watch may cover every pull secret of the cluster, so parse only the marked payloads.
+        let is_personal = annotations.contains_key(PERSONAL_LOGINS)
+            && are_all_personal(Summary::of(bytes).registries(), &annotations);
+
         Observed {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
-            is_personal: are_all_personal(Summary::of(bytes).registries(), &annotations),
+            is_personal,
             is_immutable: secret.immutable == Some(true),
             is_deleted: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.unwrap_or_default(),
