@@ -116,8 +116,10 @@ impl SecretService {
         }
 
         let changed = BTreeSet::from_iter(change.addresses().take(LOOKUPS_MAX).cloned());
+
+        // A narrower address counts only if it has the old password, which needs a comparison.
         let mut narrower = Vec::new();
-        if call.may_list_secrets() {
+        if call.may_list_secrets() && call.has_role(Role::Accessor) {
             let find = |catalog: &Catalog| catalog.narrower_than(&changed, LOOKUPS_MAX - changed.len());
             narrower = self.ask_catalog(call, &written.secret.namespace, None, find).await;
         }
