@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Overrides malloc, so RocksDB uses it too. With the system allocator, a leader spends a fifth of
-/// its time on allocation (`docs/benchmarks.md`).
+/// Overrides malloc, so RocksDB uses it too. The system allocator needs more CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
