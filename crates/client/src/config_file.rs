@@ -1,5 +1,9 @@
 //! A whole configuration for other programs. [`Config`] has only the fields of version 0.2.0, so
 //! this type keeps the complete private `Model`, and offers the other fields through methods.
+//!
+//! A [`ConfigFile`] has two parts, and neither is complete alone. Its `Config` is authoritative for
+//! the fields that `Config` has, because callers edit them there. Its `Model` is authoritative for
+//! all other fields. `ConfigFile::model` combines both, for connecting and for writing the file.
 
 use std::path::Path;
 

@@ -86,6 +86,9 @@ fn bad_links<T>(
 fn check_dead_links(health: &Health, id: NodeId) -> Option<Alarm> {
     let links = bad_links(health, id, |a, b| {
         let (one, other) = (&health.nodes[&a], &health.nodes[&b]);
+        // Each call subtracts the time that one node may have waited for a CPU. If the waits of
+        // both nodes add up to `STALLED_MS`, they can explain a failed probe, so the link is not
+        // blamed.
         let is_cpu_to_blame = one.without_cpu(other.without_cpu(STALLED_MS)) == 0;
         let cause = one.link_causes.get(&b).or(other.link_causes.get(&a));
         (health.link(a, b) == Link::Down && !is_cpu_to_blame).then_some(cause)

@@ -61,8 +61,7 @@ fn proposal(failure: &Failure, kind: &Kind, info: &RequestInfo) -> Proposal {
         | Kind::NotBootstrapped(())
         | Kind::MembersAbsent(_) => Proposal::NotMade { leader: None },
         // `Fatal` arises while reading, before any proposal. Match on the failure, because
-        // `UnexpectedOutcome` maps to the same `Kind` but follows a proposal. `UnexpectedOutcome`
-        // has the same kind, but follows a proposal.
+        // `UnexpectedOutcome` maps to the same `Kind` but follows a proposal.
         _ if matches!(failure, Failure::Fatal(_)) => Proposal::NotMade { leader: None },
         _ => Proposal::Unreported,
     }

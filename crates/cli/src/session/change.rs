@@ -51,6 +51,8 @@ impl Region<'_> {
             }
         };
 
+        // `protect` keeps the first Ctrl-C from ending the process while the change is in flight.
+        // `send` then returns an unknown outcome, so `pi` can print how to complete the change.
         let sent = cx.changes.protect(async {
             match send(settings.request_id().unwrap_or_else(new_id)).await {
                 // This machine's clock is wrong, and the refusal has reported the region's time.

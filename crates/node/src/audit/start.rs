@@ -25,6 +25,9 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
     // A trail on the same disk must not take that space.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
+    // Below the critical level of free space, the node accepts no writes, not even deletions. The
+    // trail leaves twice that level free, as a margin. The level depends only on the configured
+    // floor, so the size of the store's files is given as 0.
     let for_store = 2 * pi_health::disk::Levels::new(config.plain.disk.floor_bytes, 0).critical();
     let unless_zero = |value: u64| Some(value).filter(|value| *value > 0);
     let options = Options {

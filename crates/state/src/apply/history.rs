@@ -249,6 +249,7 @@ impl Txn<'_> {
         let (.., end_revision) = VERSIONS_BY_AGE.decode_key(&key)?;
         let IndexedVersion { name, .. } = VERSIONS_BY_AGE.decode(&key, &value)?;
 
+        // The namespace's next eviction starts its search after the version that is erased here.
         self.overlay.put(VERSION_SHARES, (tenant, namespace), &Share { from: end_revision + 1, ..share })?;
         if self.erase((tenant, namespace, &name), |version| version.end_revision == end_revision)?.is_empty()
         {

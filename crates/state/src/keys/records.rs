@@ -81,10 +81,13 @@ pub(crate) struct Share {
     /// The number of earlier payloads; at least 1.
     #[n(0)]
     pub versions: u32,
-    /// A lower bound of their keys in the index by age. A scan from it skips most deleted keys.
+    /// The revision at which the search for the namespace's oldest earlier payload starts. No entry
+    /// of the namespace in `VERSIONS_BY_AGE` has a lower one. Starting here skips the keys that
+    /// earlier evictions have deleted, which the store would otherwise step over one by one.
     #[n(1)]
     pub from: u64,
-    /// The last revision that added one.
+    /// The revision at which the namespace last gained an earlier payload. Of two namespaces with
+    /// equally many earlier payloads, the one with the lower `last` loses a payload first.
     #[n(2)]
     pub last: u64,
 }
