@@ -178,14 +178,39 @@ fn relinked(file: &str, page: &str) -> String {
     let up = |levels: usize| format!("]({}", "../".repeat(levels));
     let depth = file.matches('/').count();
     if file.starts_with("docs/") {
-        page.replace(&up(depth), &up(depth - 1))
+        without_links_to(&(up(depth) + "crates/"), page).replace(&up(depth), &up(depth - 1))
     } else {
         page.replace(&(up(depth) + "docs/"), &up(depth))
     }
+}
+
+/// Replaces each link whose target starts with `prefix` by its text. The packages contain no source
+/// files, so a link to one would lead nowhere.
+fn without_links_to(prefix: &str, page: &str) -> String {
+    let mut page = page.to_owned();
+    while let Some((before, after)) = page.split_once(prefix)
+        && let Some((start, text)) = before.rsplit_once('[')
+        && let Some((_, rest)) = after.split_once(')')
+    {
+        page = format!("{start}{text}{rest}");
+    }
+    page
 }
 
 /// Copies a file of the checkout with its mode.
 fn copy(file: &str, to: &Path) -> Result<()> {
     to.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::copy(step::root().join(file), to).map(drop).with_context(|| format!("cannot copy {file}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installed_page_names_source_files_without_linking_them() {
+        let page =
+            "([`crates/a.rs`](../crates/a.rs)), [log](../CHANGELOG.md), [b](../crates/b.rs), [c](c.md)";
+        assert_eq!(relinked("docs/page.md", page), "(`crates/a.rs`), [log](CHANGELOG.md), b, [c](c.md)");
+    }
 }
