@@ -38,7 +38,9 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
             .with_context(|| format!("{commit} is neither a directory nor a commit of this clone"))?
             .programs(),
         _ => {
-            bail!("name at most one release: cargo xtask compat [COMMIT|DIR]. CHANGELOG.md lists the commits")
+            bail!(
+                "name at most one release: cargo xtask compat [COMMIT|DIR]. CHANGELOG.md and docs/changelog-archive.md list the commits"
+            )
         }
     };
 

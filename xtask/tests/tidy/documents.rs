@@ -34,7 +34,8 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 /// `docs/operating/upgrading.md` sends operators to the first two.
 #[test]
 fn every_release_in_the_changelog_has_the_same_headings() {
-    for release in read("CHANGELOG.md").split("\n## ").skip(1) {
+    let pages = ["CHANGELOG.md", "docs/changelog-archive.md"].map(read);
+    for release in pages.iter().flat_map(|page| page.split("\n## ").skip(1)) {
         let headings: Vec<_> = release.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         assert_eq!(headings, ["Incompatible changes", "Upgrade", "Changes"], "{:?}", release.lines().next());
     }

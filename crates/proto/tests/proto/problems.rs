@@ -1,4 +1,4 @@
-//! Every kind of problem survives the wire as data, and the reference lists its fields. The kinds
+//! Every kind of problem survives the wire as data, and keeps its reason and its text. The kinds
 //! come from the descriptors, so a new one is tested without a change here.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,18 +83,22 @@ fn every_reason_survives_the_wire_as_data() {
     assert_eq!(reasons, every_reason());
 }
 
-/// Reviews see every message whole in `problems.txt`. `UPDATE_GOLDENFILES=1` rewrites that file.
+/// Reviews see every message whole in `problems.txt`.
 #[test]
 fn every_text_is_as_recorded() {
     let mut texts = String::new();
     for (field, problem) in every_kind() {
         writeln!(texts, "{}:\n  {problem}", field.name()).unwrap();
     }
+    assert_recorded("problems.txt", &texts);
+}
 
+/// Compares `texts` with a file beside this one, which `UPDATE_GOLDENFILES=1` rewrites.
+fn assert_recorded(file: &str, texts: &str) {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-    let path = package.join("tests/proto/problems.txt");
+    let path = package.join("tests/proto").join(file);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(&path, &texts).unwrap();
+        std::fs::write(&path, texts).unwrap();
     }
 
     let recorded = std::fs::read_to_string(&path).unwrap();
@@ -125,20 +129,18 @@ fn the_reference_has_one_row_for_every_reason_and_no_other() {
     assert_eq!(rows, Vec::from_iter(every_reason()));
 }
 
+/// Programs match on reasons, so a released kind must keep the one that `reasons.txt` records.
 #[test]
-fn the_reference_lists_the_fields_of_every_reason() {
+fn every_kind_has_its_recorded_reason() {
     let mut kinds = BTreeMap::<String, Vec<String>>::new();
     for (field, problem) in every_kind() {
-        let names: Vec<_> = fields(field.type_name()).iter().map(|it| it.name().to_owned()).collect();
-        let content = match field.r#type() {
-            Type::Message if names.is_empty() => String::new(),
-            Type::Message => format!(" {{{}}}", names.join(", ")),
-            scalar => format!(": {scalar:?}").to_lowercase(),
-        };
         let reason = problem.into_details().reason.unwrap();
-        kinds.entry(reason).or_default().push(format!("`{}{content}`", field.name()));
+        kinds.entry(reason).or_default().push(field.name().to_owned());
     }
-    let rows: String =
-        kinds.iter().map(|(reason, it)| format!("| `{reason}` | {} |\n", it.join(", "))).collect();
-    assert!(PAGE.ends_with(&format!("|---|---|\n{rows}")), "errors.md must end with:\n{rows}");
+
+    let mut lines = String::new();
+    for (reason, names) in kinds {
+        writeln!(lines, "{reason}: {}", names.join(", ")).unwrap();
+    }
+    assert_recorded("reasons.txt", &lines);
 }
