@@ -7,6 +7,7 @@ use rustix::process::{DumpableBehavior, Resource, dumpable_behavior, getrlimit};
 
 /// Runs only as the child process of the other test in this file.
 #[test]
+#[ignore = "run by the other test of this file in a process of its own"]
 fn child_that_hardens_itself() {
     let Some(dir) = std::env::var_os("PI_RUNTIME_TEST_CHILD") else { return };
     pi_runtime::process::harden().unwrap();
@@ -21,7 +22,7 @@ fn child_that_hardens_itself() {
 fn a_hardened_process_dumps_no_core_and_creates_private_files() {
     let dir = tempfile::tempdir().unwrap();
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child_that_hardens_itself"])
+        .args(["--exact", "child_that_hardens_itself", "--ignored"])
         .env("PI_RUNTIME_TEST_CHILD", dir.path())
         .output()
         .unwrap();

@@ -313,6 +313,7 @@ async fn segments_rotate_by_age_and_the_next_is_preallocated() {
 
 /// The child process of the SIGKILL test. Prints the number of each synced record until killed.
 #[test]
+#[ignore = "run by another test of this file in a process of its own"]
 fn child_that_is_killed() {
     let Some(dir) = std::env::var_os("PI_AUDIT_TEST_CHILD") else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -334,7 +335,7 @@ fn flushed_records_survive_sigkill() {
     let mut flushed = BTreeSet::new();
     for _ in 0..5 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "trail::child_that_is_killed", "--nocapture"])
+            .args(["--exact", "trail::child_that_is_killed", "--ignored", "--nocapture"])
             .env("PI_AUDIT_TEST_CHILD", dir.path())
             .stdout(Stdio::piped())
             .spawn()

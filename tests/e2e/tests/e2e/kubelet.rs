@@ -62,7 +62,7 @@ async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
 /// Measures the time from a secret's creation to the first registry request. Set `PI_E2E_RUNS=100`
 /// for a distribution. `promised_times` in `tests/sim` checks the bound, on a simulated clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
+async fn a_pull_starts_when_its_secret_is_created_without_a_resync() {
     let runs = std::env::var("PI_E2E_RUNS").ok().and_then(|it| it.parse().ok()).unwrap_or(10_usize);
     // Without a resync, only the event of the creation can start the pull.
     let resync = ("secrets.resync_ms".to_owned(), "3600000".to_owned());
