@@ -150,8 +150,12 @@ pub(super) async fn roll_back(args: &SecretRollbackArgs, cx: &Context) -> Result
     let name = input::only_secret(&args.names, "pi secret rollback")?;
     let session = &Session::open(cx).await?;
 
-    // One region only: in a region that missed the update, a rollback would undo an earlier one.
-    session.targets.only("each region has its own secret history. Specify one region with -r REGION")?;
+    let namespace = session.namespace();
+    session.targets.only(&format!(
+        "a rollback works on one region at a time, because in a region that missed the update it would undo \
+         an earlier change. Specify one region with -r REGION, and repeat the command for each region that \
+         needs it. To see the regions' histories: `pi secret history {name} -n {namespace} --all-regions`"
+    ))?;
     let now_ms = cx.now_ms();
 
     let roll_back = async |region: Region<'_>| -> Result<Done> {

@@ -63,6 +63,9 @@ pub(crate) enum SecretCommand {
     ///
     /// This also works for a deleted secret. A region keeps up to 3 earlier payloads of a
     /// secret for 7 days.
+    ///
+    /// GENERATION counts the payloads of this secret. REVISION numbers the changes of the whole
+    /// region, so it has gaps. `pi secret rollback --to-revision` takes the revision.
     History(SecretHistoryArgs),
     /// Undo a change to a secret's payload, or restore a deleted secret
     ///
@@ -76,9 +79,13 @@ pub(crate) enum SecretCommand {
     Verify(SecretVerifyArgs),
     /// Show which regions and namespaces have equal logins
     ///
-    /// Covers all regions and namespaces, unless -r or -n name some. Equal logins for a registry
-    /// have the same letter, and A is that of the secret that was updated last. No password is
-    /// printed. The exit code is 7 if logins differ, or if a region lacks one.
+    /// Covers all regions and namespaces, unless -r or -n name some. Equal logins for one address
+    /// have the same letter, and A is the login of the secret that was updated last. Each host and
+    /// each path has its own letters, so an old password under another path can also show A. No
+    /// password is printed.
+    ///
+    /// The exit code is 7 if logins differ, or if a region lacks one. For a secret that belongs in
+    /// only some regions, name those regions with -r.
     ///
     /// Requires the "access" role, and "read" unless you give a name and -n. The reads are audited.
     Compare(SecretCompareArgs),

@@ -18,14 +18,33 @@ const SYNONYMS: [(&[&str], &[&str]); 6] = [
     (&["undo", "restore", "undelete"], &["rollback"]),
 ];
 
+/// Things that users try to create or manage although they have no command, each with its advice.
+const WITHOUT_COMMAND: [(&[&str], &str); 2] = [
+    (
+        &["tenant", "tenants"],
+        "a tenant exists as soon as a credential names it. An operator creates that credential with `pi \
+         credential create NAME --tenant TENANT --role admin --output FILE`. To list the tenants: `pi get \
+         tenants`",
+    ),
+    (
+        &["namespace", "namespaces", "ns"],
+        "a namespace exists as soon as it has a secret. To create a secret in one, add -n NAMESPACE to `pi \
+         secret create`. To list the secrets of all namespaces: `pi secret list -A`",
+    ),
+];
+
 /// The error for an unknown command, if the command line shows which one was meant. It quotes only
-/// words that are names of commands or synonyms, because any other may be a password.
+/// names of commands and words of the tables above, because any other may be a password.
 pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(unknown))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
     else {
         return None;
     };
+
+    if let Some((_, advice)) = WITHOUT_COMMAND.iter().find(|(nouns, _)| nouns.contains(&unknown.as_str())) {
+        return Some(format!("unknown command {unknown:?}: {advice}"));
+    }
 
     let root = Cli::command();
     let words: Vec<&str> = args.iter().skip(1).filter_map(|arg| arg.to_str()).collect();

@@ -95,6 +95,10 @@ fn usage_errors_exit_with_2_and_explain_the_problem() {
         (&["get", "secrets", "-n", "A_B", "-r", "a"], "invalid namespace \"A_B\""),
         (&["apply", "-f", "http://example.com/x.yaml"], "URLs are not supported"),
         (&["frobnicate"], "unrecognized subcommand"),
+        (&["create", "tenant", "acme"], "a tenant exists as soon as a credential names it"),
+        (&["tenant"], "To list the tenants: `pi get tenants`"),
+        (&["create", "namespace", "prod"], "add -n NAMESPACE to `pi secret create`"),
+        (&["create", "ns", "prod"], "a namespace exists as soon as it has a secret"),
     ];
     for (args, expected) in cases {
         let ran = home.pi(args);

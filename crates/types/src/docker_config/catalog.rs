@@ -120,7 +120,8 @@ impl Catalog {
             let older = &age.min(&other).name;
             return Some(format!(
                 "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\", unless its login has expired or is personal",
+                 secret, \"{older}\". They prefer the newer secret if the older login has expired, or if a \
+                 user stored the older login for personal use with `docker login`",
                 other.name
             ));
         }

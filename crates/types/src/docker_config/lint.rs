@@ -15,6 +15,9 @@ use crate::{DEFAULT_SERVER, Invalid};
 /// The characters with which users join several addresses. No image name contains them.
 pub const LIST_SEPARATORS: [char; 2] = [',', ';'];
 
+/// Ends a warning about an address that the warning names only as `auths[entry 1]`.
+const HIDDEN_ADDRESS: &str = ". This warning gives the login's position instead of its address, because the address may contain a password";
+
 /// Checks a payload's format, but not its size. Returns warnings that suggest a correction.
 ///
 /// It refuses anything but a JSON object, duplicate keys, missing or empty `auths`, an `auth` that
@@ -70,7 +73,9 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
             continue;
         }
         warnings.extend(credential_warnings(entry));
-        warnings.extend(key_warning(entry));
+
+        let note = if read::is_safe_to_show(&entry.key) { "" } else { HIDDEN_ADDRESS };
+        warnings.extend(key_warning(entry).map(|warning| warning + note));
     }
 
     entries.retain(|entry| !is_account_token(&entry.key));

@@ -244,6 +244,11 @@ fn check_duplicates(path: &str, fields: &[(Text, Node)]) -> Result<(), Invalid> 
 /// Names a key for a message. Only addresses and known fields are quoted. Other keys are named by
 /// position, because they may contain a password.
 pub(super) fn shown_key(key: &str, at: usize) -> String {
+    if is_safe_to_show(key) { format!("{key:?}") } else { format!("entry {}", at + 1) }
+}
+
+/// Whether a key is a plain address or a known field, and so cannot contain a password.
+pub(super) fn is_safe_to_show(key: &str) -> bool {
     const FIELDS: [&str; 11] = [
         "auths",
         "HttpHeaders",
@@ -257,7 +262,7 @@ pub(super) fn shown_key(key: &str, at: usize) -> String {
         "plugins",
         "proxies",
     ];
-    if is_address(key) || FIELDS.contains(&key) { format!("{key:?}") } else { format!("entry {}", at + 1) }
+    is_address(key) || FIELDS.contains(&key)
 }
 
 /// Whether a key is a plain registry address that is safe to show: a dotted host, `localhost` or a

@@ -240,6 +240,16 @@ fn an_invalid_or_partly_ignored_address_gets_a_warning() {
 }
 
 #[test]
+fn a_warning_explains_why_it_names_an_address_by_position() {
+    let warnings = check(br#"{"auths":{"canary":{"auth":"Ym9iOnB3"}}}"#).unwrap();
+    let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
+
+    assert!(warning.starts_with("payload.auths[entry 1]: matches no image"), "{warning}");
+    assert!(warning.ends_with("because the address may contain a password"), "{warning}");
+    assert!(!warning.contains("canary"), "{warning}");
+}
+
+#[test]
 fn an_address_that_can_match_no_image_gets_a_warning() {
     let warnings = |address: &str| {
         check(serde_json::json!({"auths": {address: {"auth": "Ym9iOnB3"}}}).to_string().as_bytes()).unwrap()
