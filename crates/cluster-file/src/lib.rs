@@ -18,6 +18,7 @@ mod host;
 mod kubernetes;
 pub mod plan;
 mod ports;
+pub mod restore;
 pub mod stages;
 #[cfg(test)]
 mod tests;

@@ -185,6 +185,13 @@ impl Observed {
     pub fn voters(&self) -> BTreeSet<u64> {
         self.members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect()
     }
+
+    /// Whether most voters keep running if the nodes `stopping` stop.
+    pub fn has_majority_without(&self, stopping: &[u64]) -> bool {
+        let voters = self.voters();
+        let staying = voters.iter().filter(|id| self.members[id].is_up && !stopping.contains(id));
+        stopping.is_empty() || 2 * staying.count() > voters.len()
+    }
 }
 
 impl Member {

@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod cert;
+mod describe;
 mod log;
 mod pod;
 mod seal;
@@ -19,6 +20,7 @@ use pi_runtime::{config, console, errln, process, reload, server};
 
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
+use self::describe::Describe;
 use self::log::with_node_targets;
 use self::pod::Pod;
 use self::seal::Seal;
@@ -76,6 +78,9 @@ enum Command {
     /// Runs in the pods of the Helm chart.
     #[command(subcommand)]
     Pod(Pod),
+    /// Prints what `pi cluster deploy` and `pi cluster restore` need to know, as JSON.
+    #[command(subcommand, hide = true)]
+    Describe(Describe),
 }
 
 /// Runs the program. On failure, prints the cause to stderr and returns a non-zero exit code.
@@ -103,6 +108,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Recover(command) => return print_output(|| command.run()),
         Command::Cert(command) => return print_output(|| command.run()),
         Command::Pod(command) => return print_output(|| command.run()),
+        Command::Describe(command) => return print_output(|| command.run()),
         Command::Seal(command) => return print_output(|| command.run()),
     };
     let loaded: Config = source.load(ENV_PREFIX)?;

@@ -6,7 +6,7 @@
 //! Prometheus (`clients.rs`). [`rotate`] changes a key before it generates. On each machine,
 //! [`install`] puts the bundle in place, and [`machine`] handles owners and systemd. For a region
 //! in Kubernetes, `kubernetes.rs` turns the bundles into Secrets and Helm values, and [`pod`]
-//! prepares a volume.
+//! prepares a volume. [`restore`] describes a backup and a machine for `pi cluster restore`.
 //!
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
@@ -26,6 +26,7 @@ mod kubernetes;
 pub(crate) mod machine;
 mod output;
 pub(crate) mod pod;
+pub(crate) mod restore;
 pub(crate) mod rotate;
 mod servers;
 mod shipped;

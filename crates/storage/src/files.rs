@@ -10,6 +10,8 @@
 //! | `incoming/` | snapshots being received; removed at open |
 //! | `reserve` | preallocated space, released so that an open works on a full disk |
 //! | `.before-restore/` | earlier data that an operator has set aside; never read or changed |
+//! | `.set-aside/` | the data of earlier nodes, which `pi-region install --set-aside` has moved |
+//! | `restored-from` | names the backup that `pi-region restore` has filled the directory with |
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};

@@ -49,6 +49,14 @@ impl Contents {
         Ok(Self { about: about.context(shown.clone())?, inventory: inventory.finish().context(shown)? })
     }
 
+    /// Identifies the backup's data: backups with equal ids restore the same region.
+    pub(crate) fn id(&self) -> String {
+        format!(
+            "Raft group {}, revision {}, taken at {}\n",
+            self.about.group, self.about.revision, self.about.time_ms
+        )
+    }
+
     /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
     pub(crate) fn what_comes_back(&self, now_ms: i64) -> String {
         let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;

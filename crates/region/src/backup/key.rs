@@ -17,7 +17,12 @@ pub(crate) enum Error {
     Unavailable(String),
 }
 
-/// Decrypts (unwraps) the active seed and every seed that has payloads. Blocks.
+/// The active seed and every seed that has payloads.
+pub(crate) fn needed(seeds: &Seeds) -> impl Iterator<Item = &Seed> {
+    seeds.seeds.iter().filter(|seed| seed.payloads > 0 || Some(seed.id) == seeds.active)
+}
+
+/// Decrypts (unwraps) the [`needed`] seeds. Blocks.
 pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
     let runtime = pi_runtime::build(Some(1)).map_err(|error| Error::Unavailable(error.to_string()))?;
     runtime.block_on(async {
@@ -31,7 +36,7 @@ pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> 
 
         let mut unreadable = 0;
         let mut wrong = None;
-        for seed in seeds.seeds.iter().filter(|seed| seed.payloads > 0 || Some(seed.id) == seeds.active) {
+        for seed in needed(seeds) {
             match refusal(&*kms, seed).await {
                 Ok(None) => {}
                 Ok(Some(cause)) => {

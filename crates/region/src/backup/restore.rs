@@ -18,8 +18,8 @@ use pi_node::parsers::backup::Backup;
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
 use pi_raft::{GroupId, Member, NodeId, StoreId, rebootstrap};
-use pi_runtime::errln;
 use pi_runtime::time::now_ms;
+use pi_runtime::{errln, files};
 use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
 use uuid::Uuid;
@@ -27,6 +27,9 @@ use uuid::Uuid;
 use super::contents::Contents;
 use super::key;
 use crate::setup::install::MARKER_FILE;
+
+/// The file in a restored data directory with the backup's [`Contents::id`].
+pub(crate) const RESTORED_FROM_FILE: &str = "restored-from";
 
 /// The members of the new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +93,8 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
     // This marks the directory, so that no node starts on it until the new Raft group is complete.
     let store = RocksStore::begin_restore(dir, &expected, new_group())?;
     fill(&store, path)?;
+    files::replace(&dir.join(RESTORED_FROM_FILE), contents.id().as_bytes(), &|_| Ok(()))
+        .with_context(|| format!("cannot write to {}", dir.display()))?;
 
     // This node's entry has the id of its new store, and its configured addresses.
     members.insert(config.identity.node_id, Member { store: store.id(), ..config.member.clone() });

@@ -39,6 +39,13 @@ pub(crate) struct Generate {
     /// for a node that has never joined its region, or after a restore. Can be repeated.
     #[arg(long, value_name = "[REGION/]ID")]
     format: Vec<NodeChoice>,
+    /// Prepare the restore of this backup: check it against the keys, and give the nodes the
+    /// retired seal keys that it needs.
+    #[arg(long, value_name = "BACKUP", conflicts_with_all = ["new", "import"])]
+    backup: Option<PathBuf>,
+    /// Write everything below this directory, with a copy of `keys`. For the dry runs of `pi`.
+    #[arg(long, value_name = "DIR", hide = true, conflicts_with = "import")]
+    preview: Option<PathBuf>,
 }
 
 impl Generate {
@@ -50,6 +57,8 @@ impl Generate {
             ca_key: self.ca_key.as_deref(),
             renews_all: self.renew,
             format: &self.format,
+            backup: self.backup.as_deref(),
+            preview: self.preview.as_deref(),
         };
         generate::run(&self.file, &options)
     }
@@ -108,6 +117,10 @@ pub(crate) struct Install {
     /// step is refused.
     #[arg(long)]
     replace_seal_keys: bool,
+    /// If the data directory belongs to one of these removed nodes, stop that node, and move its
+    /// data into the subdirectory `.set-aside`. Only if a majority runs without it, or for a restore.
+    #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+    set_aside: Vec<u64>,
     /// Show what would change on this machine, and change nothing. No key is shown.
     #[arg(long)]
     dry_run: bool,
@@ -123,6 +136,7 @@ impl Install {
             takes_over: self.take_over,
             replaces_seal_keys: self.replace_seal_keys,
             is_dry_run: self.dry_run,
+            set_aside: &self.set_aside,
         };
         match self.root {
             Some(_) => install::run(&bundle, &options, &machine::Directory)?,

@@ -42,6 +42,20 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Copies the files below `from`, with their modes, into a directory with mode 0700.
+pub(super) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+    create_dir(to)?;
+    for path in entries(from) {
+        let copy = to.join(path.file_name().unwrap_or_default());
+        if path.is_dir() {
+            copy_dir(&path, &copy)?;
+        } else if path.is_file() {
+            fs::copy(&path, &copy).with_context(|| format!("cannot copy {}", path.display()))?;
+        }
+    }
+    Ok(())
+}
+
 /// A callback that makes the server's user the owner of a new file.
 pub(super) type HandOver<'a> = dyn Fn(&Path) -> io::Result<()> + 'a;
 

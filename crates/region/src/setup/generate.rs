@@ -25,7 +25,7 @@ use super::keys::Keys;
 use super::kubernetes::Release;
 use super::output::Output;
 use super::stages::{Rotated, unsaved_seal_keys};
-use super::{clients, disk, import, kubernetes, servers, shipped};
+use super::{clients, disk, import, kubernetes, restore, servers, shipped};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
 const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml"];
@@ -41,6 +41,10 @@ pub(crate) struct Options<'a> {
     pub renews_all: bool,
     /// The nodes that may be formatted again.
     pub format: &'a [NodeChoice],
+    /// A backup that the nodes must be able to decrypt.
+    pub backup: Option<&'a Path>,
+    /// The directory that gets all output instead of the cluster file's.
+    pub preview: Option<&'a Path>,
 }
 
 /// A node on the command line: `ID` or `REGION/ID`.
@@ -78,8 +82,16 @@ impl NodeChoice {
 
 /// Generates everything for the cluster file at `file`. Returns the command's output.
 pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
-    let directory = Directory::open(file, options)?;
-    let mut text = directory.generate(options)?;
+    let mut directory = Directory::open(file, options)?;
+    if let Some(preview) = options.preview {
+        directory.keys = directory.keys.copy_to(preview.join("keys"))?;
+    }
+
+    let mut text = match options.backup {
+        Some(backup) => restore::add_retired_keys(&directory.cluster, &directory.keys, backup)?,
+        None => String::new(),
+    };
+    text += &directory.generate(options)?;
     if text.is_empty() {
         return Ok("Nothing changed.\n".to_owned());
     }
@@ -141,7 +153,9 @@ impl<'a> Directory<'a> {
     /// Completes the keys, and writes all other files. Returns one line for each change.
     pub(super) fn generate(&self, options: &Options<'_>) -> Result<String> {
         let Self { file, cluster, keys, sealed_by_file } = self;
-        ignore_in_git(file, cluster)?;
+        if options.preview.is_none() {
+            ignore_in_git(file, cluster)?;
+        }
         if options.creates_keys {
             keys.create_cluster(&cluster.name)?;
         }
@@ -164,11 +178,14 @@ impl<'a> Directory<'a> {
         let mut certificates = generator.certificates;
         let scraper = certificates.ensure_scraper(&keys.scraper())?;
 
-        let mut output = Output { dir: self.dir().to_owned(), changes: Vec::new() };
+        let mut output =
+            Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes: Vec::new() };
         if let Some(release) = Release::of(cluster) {
             release.write(&mut output, &bundles, &certificates.trusted, scraper.as_ref())?;
         } else {
-            edit.save_records()?;
+            if options.preview.is_none() {
+                edit.save_records()?;
+            }
             write_hosts(&mut output, bundles)?;
             clients::write_prometheus(&mut output, cluster, &certificates.trusted, scraper.as_ref())?;
         }

@@ -2,10 +2,12 @@
 //!
 //! All [`checks`], also those of [`certificates`], run before the first change. The configuration
 //! is written last, so that an interrupted run can be repeated. [`report`] names what changes.
+//! [`set_aside`] moves the data of a removed node out of a new node's way.
 
 mod certificates;
 mod checks;
 mod report;
+mod set_aside;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -16,6 +18,7 @@ use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
+use self::set_aside::EarlierNode;
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
 use super::disk::{self, Content, HandOver, Stamp};
 use super::machine::{Activated, Machine, Process};
@@ -51,6 +54,8 @@ pub(crate) struct Options<'a> {
     pub takes_over: bool,
     pub replaces_seal_keys: bool,
     pub is_dry_run: bool,
+    /// The ids of the removed nodes whose data may be set aside.
+    pub set_aside: &'a [u64],
 }
 
 /// Installs and activates the servers of a bundle, and prints a line about each.
@@ -89,6 +94,8 @@ struct Plan<'a> {
     warnings: Vec<String>,
     /// `None` for a gateway.
     node: Option<(Checked, Data)>,
+    /// The removed node whose data is in the new node's data directory.
+    earlier: Option<EarlierNode>,
     /// The node's directories outside of [`UNIT_DIRS`].
     extra_dirs: Vec<PathBuf>,
 }
@@ -120,6 +127,7 @@ impl<'a> Plan<'a> {
             config_path,
             warnings: Vec::new(),
             node: None,
+            earlier: None,
             extra_dirs: Vec::new(),
         };
         plan.files.remove(SERIAL_FILE);
@@ -129,6 +137,7 @@ impl<'a> Plan<'a> {
         plan.check_dates()?;
         if server.program == Program::Node {
             let config = load_node_config("the new configuration", &plan.config)?.check()?;
+            plan.earlier = EarlierNode::find(&config, plan.old_config.as_ref(), options.set_aside);
             let data = plan.inspect_data(&config)?;
             plan.check_empty_node(&config, data, machine)?;
 
@@ -204,6 +213,12 @@ impl<'a> Plan<'a> {
 
     fn carry_out(&self, host: &str, machine: &dyn Machine) -> Result<()> {
         let program = self.server.program;
+        if let Some(earlier) = &self.earlier {
+            machine.disable(program)?;
+            let kept = earlier.set_aside()?;
+            outln!("{host}: node {} was stopped, and its data is kept in {}", earlier.id(), kept.display());
+        }
+
         // Enable first: once the files are written, a rerun would no longer see a new server.
         if self.is_new() {
             machine.enable(program)?;

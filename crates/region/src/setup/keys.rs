@@ -40,6 +40,12 @@ impl Pair {
 }
 
 impl Keys {
+    /// Copies the directory, if it exists, with its modes.
+    pub(super) fn copy_to(&self, dir: PathBuf) -> Result<Self> {
+        disk::copy_dir(&self.dir, &dir)?;
+        Ok(Self { dir })
+    }
+
     pub(super) fn ca(&self) -> Pair {
         Pair::new(&self.dir.join("ca"), "ca")
     }

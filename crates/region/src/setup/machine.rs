@@ -41,6 +41,11 @@ pub(crate) trait Machine {
         Ok(())
     }
 
+    /// Stops the server, and keeps it from starting at a boot.
+    fn disable(&self, _: Program) -> Result<()> {
+        Ok(())
+    }
+
     /// Makes the server use the installed files, but starts no disabled one. Returns what was done.
     fn activate(&self, program: Program, process: Process) -> Result<Activated>;
 
@@ -146,6 +151,11 @@ impl Machine for Systemd {
 
     fn enable(&self, program: Program) -> Result<()> {
         change_unit("enable", program.name())
+    }
+
+    fn disable(&self, program: Program) -> Result<()> {
+        change_unit("disable", program.name())?;
+        change_unit("stop", program.name())
     }
 
     fn activate(&self, program: Program, process: Process) -> Result<Activated> {

@@ -145,7 +145,7 @@ fn claim(data_dir: &Path, expect: &Expect) -> Result<(Layout, File, Marker)> {
 }
 
 /// Allows only the files that an interrupted format or a new file system leaves, and the data that
-/// an operator has set aside for a restore.
+/// was set aside for a restore or a replacement.
 fn check_empty(layout: &Layout) -> Result<()> {
     if layout.marker.exists() {
         return Err(Error::HoldsNode { path: layout.root.clone() });
@@ -155,7 +155,7 @@ fn check_empty(layout: &Layout) -> Result<()> {
     for path in list(&layout.root)? {
         let entry = path.file_name().unwrap_or_default().to_string_lossy();
         match &*entry {
-            "LOCK" | "FORMATTING.tmp" | "lost+found" | ".before-restore" => {}
+            "LOCK" | "FORMATTING.tmp" | "lost+found" | ".before-restore" | ".set-aside" => {}
             "FORMATTING" | "db" | "high-water" | "marker.tmp" if interrupted => {}
             _ => return Err(Error::NotEmpty { path: layout.root.clone(), entry: entry.into_owned() }),
         }

@@ -108,7 +108,7 @@ impl Plan<'_> {
                 config.plain.data_dir.display()
             );
         }
-        if data == Data::ToFormat && config.plain.data_dir.exists() {
+        if data == Data::ToFormat && self.earlier.is_none() && config.plain.data_dir.exists() {
             RocksStore::check_empty(&config.plain.data_dir).context("cannot format `data_dir`")?;
         }
         Ok(())
@@ -116,13 +116,15 @@ impl Plan<'_> {
 
     pub(super) fn inspect_data(&self, config: &Checked) -> Result<Data> {
         let dir = &config.plain.data_dir;
-        if dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))? {
+        let has_marker =
+            dir.join(MARKER_FILE).try_exists().with_context(|| format!("cannot read {}", dir.display()))?;
+        if has_marker && self.earlier.is_none() {
             Marker::check(dir, &config.expected_marker()).with_context(|| {
                 format!(
                     "the file is for node {}, which cannot use the data in {}. Check that it is this \
                      machine's file. If it is outdated, generate it again. Only if the old node is being \
-                     replaced, and a majority runs without it, stop it and empty the directory. For a \
-                     restore, set the data aside (/usr/share/doc/pi-secrets/operating/backups.md)",
+                     replaced, and a majority runs without it, add `--set-aside ID` with the old node's id. \
+                     For a restore: /usr/share/doc/pi-secrets/operating/backups.md",
                     config.identity.node_id,
                     dir.display()
                 )
@@ -131,7 +133,19 @@ impl Plan<'_> {
         }
         let is_in_time = self.server.format_until.is_some_and(|until| Timestamp::now().as_second() < until);
         let used = disk::read_if_exists(&self.key_dir.join(FORMATTED_FILE))?;
-        Ok(if is_in_time && used != Some(self.used_permission(config)) { Data::ToFormat } else { Data::Lost })
+        if is_in_time && used != Some(self.used_permission(config)) {
+            return Ok(Data::ToFormat);
+        }
+
+        // Stop no node for one that cannot start.
+        let (region, id) = (&config.identity.region, config.identity.node_id);
+        ensure!(
+            self.earlier.is_none(),
+            "node {id} is not new, so it cannot take the place of the data in {}. Give the machine a new id. \
+             If node {id} has never joined the region, generate with `--format {region}/{id}`",
+            dir.display()
+        );
+        Ok(Data::Lost)
     }
 
     /// The content of `FORMATTED_FILE` once this permission to format has been used.

@@ -57,6 +57,9 @@ impl Plan<'_> {
     /// The changes that `carry_out` would make, each as the rest of a sentence with "would".
     pub(super) fn changes(&self) -> Vec<String> {
         let mut changes = Vec::new();
+        if let Some(earlier) = &self.earlier {
+            changes.push(format!("stop node {}, and set its data aside", earlier.id()));
+        }
         if let Some((config, Data::ToFormat)) = &self.node {
             changes.push(format!("format {}", config.plain.data_dir.display()));
         }

@@ -38,18 +38,17 @@ fn only_a_new_node_is_enabled_even_after_an_interruption() {
     let install = |id: u64, machine: FakeMachine| {
         let text = format!("name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.{id} = '127.0.0.1'");
         fs::write(&file, text).unwrap();
-        let new = generate::Options {
-            creates_keys: true,
-            import: None,
-            ca_key: None,
-            renews_all: false,
-            format: &[],
-        };
+        let new = generate::Options { creates_keys: true, ..Default::default() };
         generate::run(&file, &new).unwrap();
 
         let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
-        let options =
-            Options { root: &root, takes_over: false, replaces_seal_keys: false, is_dry_run: false };
+        let options = Options {
+            root: &root,
+            takes_over: false,
+            replaces_seal_keys: false,
+            is_dry_run: false,
+            set_aside: &[],
+        };
         run(&bundle, &options, &machine).map(|()| machine.is_enabled.get())
     };
 
@@ -80,7 +79,13 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
     fs::write(&file, "name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.1 = '127.0.0.1'").unwrap();
     generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
     let install = |bundle: &Bundle| {
-        let options = Options { root: &root, takes_over: false, replaces_seal_keys: true, is_dry_run: false };
+        let options = Options {
+            root: &root,
+            takes_over: false,
+            replaces_seal_keys: true,
+            is_dry_run: false,
+            set_aside: &[],
+        };
         run(bundle, &options, &FakeMachine::default()).map_err(|error| format!("{error:#}"))
     };
 
@@ -99,4 +104,46 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
     fs::write(root.join("etc/pi-region/serial"), retired.servers[0].serial().to_string()).unwrap();
     assert!(install(&activated).unwrap_err().contains("has earlier seal keys"));
     install(&retired).unwrap();
+}
+
+#[test]
+fn only_the_data_of_a_named_node_is_set_aside_also_after_an_interruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, root) = (dir.path().join("cluster.toml"), dir.path().join("root"));
+    let data = root.join("var/lib/pi-region");
+    let install = |id: u64, set_aside: &[u64]| {
+        let text = format!("name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.{id} = '127.0.0.1'");
+        fs::write(&file, text).unwrap();
+        generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
+
+        let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
+        let options = Options {
+            root: &root,
+            takes_over: false,
+            replaces_seal_keys: false,
+            is_dry_run: false,
+            set_aside,
+        };
+        run(&bundle, &options, &FakeMachine::default())
+    };
+
+    install(1, &[]).unwrap();
+    let marker = fs::read(data.join(MARKER_FILE)).unwrap();
+    install(1, &[1]).unwrap();
+    install(3, &[2]).unwrap_err();
+    assert!(!data.join(".set-aside").exists());
+
+    let kept = data.join(".set-aside/node-1");
+    fs::create_dir_all(&kept).unwrap();
+    fs::rename(data.join("db"), kept.join("db")).unwrap();
+    for _ in 0..2 {
+        install(3, &[1, 2]).unwrap();
+        assert_eq!(fs::read(kept.join(MARKER_FILE)).unwrap(), marker);
+    }
+
+    // Node 3 has lost its marker, and its place is taken.
+    fs::remove_file(data.join(MARKER_FILE)).unwrap();
+    fs::create_dir_all(data.join(".set-aside/node-3/db")).unwrap();
+    install(4, &[1, 2, 3]).unwrap();
+    assert!(data.join(".set-aside/node-3.2/db/CURRENT").exists() && kept.join("db/CURRENT").exists());
 }

@@ -1,0 +1,144 @@
+//! Decides what `pi cluster restore` does next, as a pure function of the cluster file, the backup
+//! and the machines. `pi-region describe` prints a [`Backup`] and an [`InstalledNode`].
+//!
+//! **Invariants:**
+//! - A restore starts only with node ids that no Raft group has had.
+//! - A restore that has created its Raft group is continued, and never started again.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::ports::{CLIENT_PORT, NODE_MONITOR_PORT, RAFT_PORT};
+use crate::{Node, Region};
+
+/// A backup that is intact, and whose seal keys are in the directory `keys`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// Equal for copies of one backup.
+    pub id: String,
+    /// The name of its region.
+    pub region: String,
+    /// The Raft addresses of the region's members at that time, by id.
+    pub members: BTreeMap<u64, String>,
+    /// One line for the operator: the region, the revision and the time.
+    pub summary: String,
+    /// A text for the operator: the credentials and secrets that a restore makes usable.
+    pub what_comes_back: String,
+    /// Whether the region has no key file, so that only a node can check the key.
+    pub uses_kms: bool,
+    /// Whether it is from before a rotation of the seal key.
+    pub needs_retired_key: bool,
+    /// Whether a rotation of the region's seal key is under way in `keys`.
+    pub is_rotating: bool,
+    /// The ids of the CAs in `keys`.
+    pub cas: BTreeSet<String>,
+}
+
+/// The node that is installed on a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstalledNode {
+    /// Its id.
+    pub id: u64,
+    /// The name of its region.
+    pub region: String,
+    /// Whether its data belongs to a Raft group.
+    pub has_joined: bool,
+    /// The [`Backup::id`], if a restore has created its data.
+    pub restored_from: Option<String>,
+    /// The ids of the CAs that it trusts, which distinguish clusters of the same name.
+    pub cas: BTreeSet<String>,
+}
+
+/// How far a restore has come.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Stage {
+    /// The file has ids of the old region, or does not list all of them in `removed`.
+    NeedsEdit(Edit),
+    /// No node of the file has joined a Raft group, so all of them can be stopped and formatted.
+    Start,
+    /// A node of the file has the restored data. The others may still have to join it.
+    Restored,
+}
+
+/// The lines `nodes` and `removed` with which a restore can start. Displays as TOML.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Edit {
+    nodes: BTreeMap<u64, Node>,
+    removed: BTreeSet<u64>,
+}
+
+/// `known` has the ids that `formed` and the running region name. `installed` has the nodes on the
+/// file's machines.
+pub fn stage(file: &Region, backup: &Backup, known: &BTreeSet<u64>, installed: &[InstalledNode]) -> Stage {
+    let joined = || installed.iter().filter(|node| node.has_joined && node.belongs_to(backup));
+    let is_restored = |node: &InstalledNode| node.restored_from.as_ref() == Some(&backup.id);
+    if joined().any(|node| file.nodes.contains_key(&node.id) && is_restored(node)) {
+        return Stage::Restored;
+    }
+
+    let old: BTreeSet<u64> =
+        known.iter().chain(backup.members.keys()).copied().chain(joined().map(|node| node.id)).collect();
+    let removed = &file.removed | &old;
+    let highest = removed.last().copied().unwrap_or_default();
+    if file.nodes.keys().any(|id| *id <= highest) {
+        return Stage::NeedsEdit(Edit::with_new_ids(file, &removed));
+    }
+    if removed == file.removed {
+        return Stage::Start;
+    }
+    Stage::NeedsEdit(Edit { nodes: file.nodes.clone(), removed })
+}
+
+impl InstalledNode {
+    /// Whether this is a node of the backup's region in this cluster.
+    pub fn belongs_to(&self, backup: &Backup) -> bool {
+        self.region == backup.region && !self.cas.is_disjoint(&backup.cas)
+    }
+}
+
+impl Edit {
+    /// Gives the file's machines the next free ids, and removes their present ones and `removed`.
+    pub fn with_new_ids(file: &Region, removed: &BTreeSet<u64>) -> Self {
+        let removed: BTreeSet<u64> = file.nodes.keys().chain(removed).copied().collect();
+        let first = removed.last().map_or(1, |highest| highest + 1);
+        Self { nodes: (first..).zip(file.nodes.values().cloned()).collect(), removed }
+    }
+}
+
+impl fmt::Display for Edit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes: Vec<_> = self.nodes.iter().map(|(id, node)| format!("{id} = {}", written(node))).collect();
+        let removed: Vec<_> = self.removed.iter().map(u64::to_string).collect();
+        write!(f, "  nodes = {{ {} }}\n  removed = [{}]", nodes.join(", "), removed.join(", "))
+    }
+}
+
+/// A node as the cluster file has it: its host, or a table with the keys that are not the default.
+fn written(node: &Node) -> Value {
+    let mut table = Table::new();
+    for (key, port, default) in [
+        ("client_port", node.client_port, CLIENT_PORT),
+        ("raft_port", node.raft_port, RAFT_PORT),
+        ("monitor_port", node.monitor_port, NODE_MONITOR_PORT),
+    ] {
+        if port != default {
+            table.insert(key.to_owned(), i64::from(port).into());
+        }
+    }
+    if !node.settings.is_empty() {
+        table.insert("settings".to_owned(), node.settings.clone().into());
+    }
+
+    let host = Value::from(node.host.as_str());
+    if table.is_empty() {
+        return host;
+    }
+    table.insert("host".to_owned(), host);
+    table.into()
+}

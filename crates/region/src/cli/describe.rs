@@ -1,0 +1,36 @@
+//! The arguments of `pi-region describe`, which `pi` runs. [`crate::setup::restore`] does the work.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::setup::restore;
+
+/// What can be described.
+#[derive(Debug, Subcommand)]
+pub(super) enum Describe {
+    /// A backup, after checking it against a cluster file and its keys.
+    Backup {
+        /// The cluster file.
+        file: PathBuf,
+        /// The backup file.
+        backup: PathBuf,
+    },
+    /// The node that is installed on this machine, or `null`.
+    Node {
+        /// The node's configuration file.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+}
+
+impl Describe {
+    /// Returns the command's output.
+    pub(super) fn run(&self) -> anyhow::Result<String> {
+        let json = match self {
+            Self::Backup { file, backup } => serde_json::to_string(&restore::describe_backup(file, backup)?),
+            Self::Node { config } => serde_json::to_string(&restore::describe_node(config)?),
+        };
+        Ok(json? + "\n")
+    }
+}

@@ -1,0 +1,98 @@
+//! Moves the data of a removed node into a subdirectory, so that a new node can use the disk.
+//!
+//! **Invariant:** nothing is deleted or overwritten. The marker, which names the data's node, moves
+//! last, so an interrupted run continues in the same subdirectory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use pi_node::config::Checked;
+use pi_node::parsers::anchors;
+use pi_runtime::files;
+use pi_storage::marker::{Expect, Marker};
+use pi_storage::rocks::RocksStore;
+use toml::Table;
+
+use super::MARKER_FILE;
+use crate::setup::disk;
+
+/// The subdirectory of the data directory, with one directory for each earlier node.
+const SET_ASIDE_DIR: &str = ".set-aside";
+/// The entries of a data directory that belong to no current node.
+const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
+/// The file with the hashes that `pi-region audit verify --heads` checks the audit trail against.
+const HEADS_FILE: &str = "heads.jsonl";
+
+/// A removed node whose data is still in the data directory.
+pub(super) struct EarlierNode {
+    owner: Expect,
+    data_dir: PathBuf,
+}
+
+impl EarlierNode {
+    /// Finds out whether the data directory of `config` belongs to one of the nodes `removed`.
+    /// `installed` is the machine's present configuration.
+    pub(super) fn find(config: &Checked, installed: Option<&Table>, removed: &[u64]) -> Option<Self> {
+        let data_dir = config.plain.data_dir.clone();
+        let installed_id = installed.and_then(|config| config.get("node_id")?.as_integer());
+
+        // A damaged disk may have lost the marker. The files are then those of the installed node.
+        let has_only_remains = !data_dir.join(MARKER_FILE).exists()
+            && data_dir.exists()
+            && RocksStore::check_empty(&data_dir).is_err();
+        let owns_data = |owner: &Expect| {
+            Marker::check(&data_dir, owner).is_ok()
+                || has_only_remains && installed_id == Some(owner.node_id.cast_signed())
+        };
+
+        let others = removed.iter().filter(|id| **id != config.identity.node_id);
+        let owner = others.map(|&node_id| Expect { node_id, ..config.expected_marker() }).find(owns_data)?;
+        Some(Self { owner, data_dir })
+    }
+
+    pub(super) const fn id(&self) -> u64 {
+        self.owner.node_id
+    }
+
+    /// Moves the data of the stopped node, and returns its new place.
+    pub(super) fn set_aside(&self) -> Result<PathBuf> {
+        let entries = disk::entries(&self.data_dir).into_iter();
+        let mut entries: Vec<_> =
+            entries.filter(|path| !STAYING.iter().any(|it| path.ends_with(it))).collect();
+        entries.sort_by_key(|path| path.ends_with(MARKER_FILE));
+
+        let target = self.free_directory(&entries);
+        disk::create_dir(&target)?;
+        if let Some(heads) = self.audit_heads() {
+            disk::write(&target.join(HEADS_FILE), &heads)?;
+        }
+
+        for path in entries {
+            let moved = in_directory(&target, &path);
+            fs::rename(&path, &moved)
+                .and_then(|()| files::sync_dir(&target))
+                .and_then(|()| files::sync_dir(&self.data_dir))
+                .with_context(|| format!("cannot move {} to {}", path.display(), moved.display()))?;
+        }
+        Ok(target)
+    }
+
+    /// The first of `node-ID`, `node-ID.2`, … in which none of `entries` would replace anything.
+    fn free_directory(&self, entries: &[PathBuf]) -> PathBuf {
+        let first = self.data_dir.join(SET_ASIDE_DIR).join(format!("node-{}", self.id()));
+        let further = (2..u64::MAX).map(|number| first.with_extension(number.to_string()));
+        let is_free = |dir: &PathBuf| !entries.iter().any(|entry| in_directory(dir, entry).exists());
+        [first.clone()].into_iter().chain(further).find(is_free).expect("a disk has finitely many files")
+    }
+
+    /// The output of `pi-region audit heads`. `None` if the database is damaged or already moved.
+    fn audit_heads(&self) -> Option<String> {
+        let state = RocksStore::read_only(&self.data_dir, &self.owner).ok()?;
+        Some(anchors(&state).ok()?.iter().map(|anchor| anchor.line() + "\n").collect())
+    }
+}
+
+fn in_directory(dir: &Path, entry: &Path) -> PathBuf {
+    dir.join(entry.file_name().unwrap_or_default())
+}

@@ -1,0 +1,146 @@
+//! The parts of `pi cluster restore` that read backups, keys and data directories: describes a
+//! backup and an installed node, and brings back the retired seal keys that a backup needs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use pi_auth::pki::Description;
+use pi_cluster_file::Cluster;
+use pi_cluster_file::restore::{Backup, InstalledNode};
+use pi_node::parsers::wrapped;
+use pi_runtime::time::now_ms;
+use pi_seal::kms::key_file::{self, Key};
+use pi_storage::marker::{Expect, Marker};
+use pi_types::RegionName;
+use toml::{Table, Value};
+
+use super::bundle::CA_FILE;
+use super::disk;
+use super::keys::Keys;
+use super::stages::ca_id;
+use crate::backup::contents::Contents;
+use crate::backup::key;
+use crate::backup::restore::RESTORED_FROM_FILE;
+
+/// A verified backup of one of a cluster file's regions.
+struct Source<'a> {
+    path: &'a Path,
+    region: &'a RegionName,
+    contents: Contents,
+}
+
+impl<'a> Source<'a> {
+    fn read(cluster: &'a Cluster, path: &'a Path) -> Result<Self> {
+        let contents = Contents::read(path)?;
+        let manifest = &contents.about.manifest;
+
+        let mut regions = cluster.regions.keys().filter(|_| manifest.cluster == cluster.name.as_str());
+        let Some(region) = regions.find(|name| name.as_str() == manifest.region) else {
+            bail!(
+                "{} is a backup of region {:?} of cluster {:?}, which the cluster file does not describe. \
+                 Choose a backup of one of its regions",
+                path.display(),
+                manifest.region,
+                manifest.cluster
+            );
+        };
+        Ok(Self { path, region, contents })
+    }
+
+    /// The retired seal keys that the backup needs. Fails if `keys` lacks a key altogether.
+    fn retired_keys(&self, keys: &Keys) -> Result<Vec<Arc<Key>>> {
+        let seeds = key::needed(&self.contents.inventory.seeds).filter_map(wrapped::decode);
+        let needed: BTreeSet<_> =
+            seeds.filter(|seed| seed.provider == key_file::NAME).map(|seed| seed.key_id).collect();
+
+        let dir = keys.region(self.region);
+        let mut retired = Vec::new();
+        for id in needed {
+            let find_in = |path: &Path| read_keys(path).ok()?.into_iter().find(|key| key.id == id);
+            if let Some(key) = find_in(&dir.join(format!("retired-{id}.keys"))) {
+                retired.push(key);
+            } else if !read_keys(&keys.seal(self.region))?.iter().any(|key| key.id == id) {
+                bail!(
+                    "{} needs the seal key {id}, which is neither in seal.keys nor in retired-{id}.keys of {}. \
+                     Either the backup is from another installation with the same names, or `keys` is not \
+                     the latest copy. Choose another backup, or get that key's file",
+                    self.path.display(),
+                    dir.display()
+                );
+            }
+        }
+        Ok(retired)
+    }
+}
+
+fn read_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
+    Ok(key_file::parse(path, disk::read_key(path)?.as_bytes())?)
+}
+
+/// Appends the retired keys that a backup needs to its region's `seal.keys`, where they only
+/// decrypt. Returns a line for each.
+pub(super) fn add_retired_keys(cluster: &Cluster, keys: &Keys, backup: &Path) -> Result<String> {
+    let source = Source::read(cluster, backup)?;
+    let path = keys.seal(source.region);
+
+    let mut text = String::new();
+    for key in source.retired_keys(keys)? {
+        let mut held = read_keys(&path)?;
+        if !held.iter().any(|it| it.id == key.id) {
+            text += &format!("Region {} gets the retired seal key {} back.\n", source.region, key.id);
+            held.push(key);
+            disk::write_key(&path, &key_file::to_text(&held))?;
+        }
+    }
+    Ok(text)
+}
+
+/// Checks a backup against the cluster file at `file` and its keys.
+pub(crate) fn describe_backup(file: &Path, backup: &Path) -> Result<Backup> {
+    let cluster = Cluster::load(file)?;
+    let keys = Keys { dir: file.with_file_name("keys") };
+    let source = Source::read(&cluster, backup)?;
+    let Source { region, contents, .. } = &source;
+
+    let members = contents.about.manifest.meta.last_membership.membership().nodes();
+    Ok(Backup {
+        id: contents.id(),
+        region: region.to_string(),
+        members: members.map(|(id, member)| (*id, member.raft_address.clone())).collect(),
+        summary: contents.about.to_string(),
+        what_comes_back: contents.what_comes_back(now_ms()),
+        uses_kms: !keys.seal(region).exists(),
+        needs_retired_key: !source.retired_keys(&keys)?.is_empty(),
+        is_rotating: keys.next_seal(region).exists(),
+        cas: ca_ids(&disk::read(&keys.ca().certificate)?),
+    })
+}
+
+/// Describes the node with the configuration at `path`. `None` if no node is installed.
+pub(crate) fn describe_node(path: &Path) -> Result<Option<InstalledNode>> {
+    let Some(text) = disk::read_if_exists(path)? else { return Ok(None) };
+
+    // The node's keys or certificates may be lost, so the configuration is not validated.
+    let config: Table = text.parse().unwrap_or_default();
+    let missing = |key: &str| format!("{} has no valid setting `{key}`", path.display());
+    let setting = |key| config.get(key).and_then(Value::as_str).with_context(|| missing(key));
+    let id = config.get("node_id").and_then(Value::as_integer).with_context(|| missing("node_id"))?;
+    let owner = Expect::new(&setting("cluster")?.parse()?, &setting("region")?.parse()?, id.cast_unsigned());
+
+    let data_dir = Path::new(setting("data_dir")?);
+    let marker = Marker::check(data_dir, &owner);
+    let cas = disk::read_if_exists(&path.with_extension("").join(CA_FILE))?;
+    Ok(Some(InstalledNode {
+        id: owner.node_id,
+        region: owner.region.to_string(),
+        has_joined: marker.is_ok_and(|marker| marker.check_not_joined(data_dir).is_err()),
+        restored_from: disk::read_if_exists(&data_dir.join(RESTORED_FROM_FILE))?,
+        cas: ca_ids(&cas.unwrap_or_default()),
+    }))
+}
+
+fn ca_ids(pem: &str) -> BTreeSet<String> {
+    Description::all(pem).map(|ca| ca_id(&ca)).collect()
+}
