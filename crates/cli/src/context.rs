@@ -22,6 +22,9 @@ use crate::output::labelled;
 /// limit, but keeps a wrong file from exhausting memory.
 pub(crate) const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
 
+/// Maximum size of the answer to a question, which may be a region's name.
+const ANSWER_BYTES_MAX: usize = 128;
+
 /// The surroundings of one command. Copies share the streams, so concurrent work can print.
 #[derive(Clone, Default)]
 pub(crate) struct Context {
@@ -93,6 +96,12 @@ impl Context {
         Context { global, ..self.clone() }
     }
 
+    /// A copy that acts as if the command line had `--config` with this file.
+    pub(crate) fn with_config(&self, path: PathBuf) -> Context {
+        let typed = self.typed.with_config(&path.to_string_lossy()).into();
+        Context { global: GlobalArgs { config: Some(path), ..self.global.clone() }, typed, ..self.clone() }
+    }
+
     /// Whether the user chose the regions of this run, so that they do not come from the context.
     pub(crate) fn has_chosen_regions(&self) -> bool {
         !self.global.region.is_empty() || self.global.all_regions || self.var("PI_REGION").is_some()
@@ -119,17 +128,25 @@ impl Context {
 
     /// Prompts on the terminal. Returns true for `y` or `yes`.
     pub(crate) fn confirm(&self, question: &str) -> bool {
+        matches!(self.ask(&format!("{question} [y/N]")).as_str(), "y" | "yes")
+    }
+
+    /// Prompts on the terminal. Returns the answer in lower case, without spaces around it.
+    pub(crate) fn ask(&self, question: &str) -> String {
         let Streams { stdin, err, .. } = &mut *self.streams.borrow_mut();
-        let _ = write!(err, "{} [y/N] ", escaped(question));
+        let _ = write!(err, "{} ", escaped(question));
         let _ = err.flush();
 
         let mut answer = Vec::new();
         let mut byte = [0];
         // Read byte by byte, so that input after the newline is not consumed.
-        while answer.len() < 16 && stdin.read(&mut byte).is_ok_and(|count| count == 1) && byte != *b"\n" {
+        while answer.len() < ANSWER_BYTES_MAX
+            && stdin.read(&mut byte).is_ok_and(|count| count == 1)
+            && byte != *b"\n"
+        {
             answer.push(byte[0].to_ascii_lowercase());
         }
-        matches!(answer.trim_ascii(), b"y" | b"yes")
+        String::from_utf8_lossy(answer.trim_ascii()).into_owned()
     }
 
     /// The time in milliseconds since the Unix epoch. Used only for display.

@@ -103,6 +103,13 @@ impl CommandLine {
         }
     }
 
+    /// A copy whose suggested commands also have `--config` with this file.
+    pub(crate) fn with_config(&self, path: &str) -> Self {
+        let option = format!(" --config {}", shell_word(path));
+        let connection = format!("{option}{}", self.connection);
+        Self { command: self.command.clone(), connection, config: option.into(), server: OnceCell::new() }
+    }
+
     /// Stores the addresses of the cluster that the command line has selected.
     pub(crate) fn set_servers(&self, servers: &[String]) {
         self.server.get_or_init(|| format!(" --server {}", shell_word(&servers.join(","))));

@@ -19,7 +19,10 @@ use pi_client::settings::Side;
 use pi_types::TenantId;
 
 use self::file::ClusterFile;
+use self::file::deploy::DeployArgs;
 use self::file::form::Forming;
+use self::file::restart::RestartArgs;
+use self::file::restore::RestoreArgs;
 use self::history::ClusterHistoryArgs;
 use super::api_credential::tenants::NewTenant;
 use crate::args::{self, DataOutput, output_file};
@@ -42,9 +45,35 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         ignore_warnings: bool,
     },
+    /// Make the machines and the regions' nodes match a cluster file
+    ///
+    /// Run this command after each edit of the file, and after each step of `pi-region rotate`. It
+    /// generates the machines' files, installs them over ssh as root or with sudo, and then adds,
+    /// replaces and removes nodes. It never forms a region, and deletes no data. The exit code is 0
+    /// only if every machine is done. If it is interrupted, run it again.
+    ///
+    /// It uses the configuration `config` beside the file, unless you choose another one.
+    Deploy(DeployArgs),
+    /// Restart all servers of a cluster file in a safe order
+    ///
+    /// The nodes of each region restart one at a time, the leader last, and then the gateways. The
+    /// command stops at the first server that does not return. To upgrade, install the new packages
+    /// on all machines, run this command, and then `pi cluster upgrade finalize`.
+    ///
+    /// It reaches the machines and the regions as `pi cluster deploy` does.
+    Restart(RestartArgs),
+    /// Replace a region by a backup, on the same machines or on new ones
+    ///
+    /// Every change after the backup is lost. The command checks the backup and the machines, and
+    /// asks before it stops a node. It keeps the old nodes' data on their disks. The restored region
+    /// needs new node ids, and the command prints the lines to write into the file. If it is
+    /// interrupted, run it again.
+    ///
+    /// It reaches the machines and the region as `pi cluster deploy` does.
+    Restore(RestoreArgs),
     /// Form the new regions of a cluster file
     ///
-    /// Run this command once, after `pi-region install`. It waits for the gateway and the nodes,
+    /// Run this command once, after `pi cluster deploy`. It waits for the gateway and the nodes,
     /// and does not change a region that is already formed. It records each region in the directory
     /// `formed` beside the file, and refuses to form a recorded region again.
     ///
@@ -71,9 +100,10 @@ pub(crate) enum ClusterCommand {
     },
     /// Add, replace and remove nodes to match a cluster file
     ///
-    /// Run this command after `pi-region generate` and `pi-region install`. It adds nodes before it
-    /// removes any, removes only the ids in `removed`, and never forms a region. It refuses an
-    /// outdated file before the first step. If it is interrupted, run it again.
+    /// This is the last step of `pi cluster deploy`. Run it yourself after `pi-region generate` and
+    /// `pi-region install`. It adds nodes before it removes any, removes only the ids in `removed`,
+    /// and never forms a region. It refuses an outdated file before the first step. If it is
+    /// interrupted, run it again.
     Apply {
         /// The cluster file. All its regions are changed, unless -r names some
         #[arg(short = 'f', long = "filename", value_name = "FILE")]
@@ -185,15 +215,14 @@ pub(crate) enum ClusterCommand {
     },
     /// Finish upgrading a region to a new version
     ///
-    /// Upgrade one node at a time: run `pi cluster drain`, then restart it with the new version.
-    /// Continue once `pi cluster status` is healthy. After the last node, run `pi cluster upgrade
-    /// finalize`.
+    /// Install the new packages on all machines, and run `pi cluster restart`. Then run `pi cluster
+    /// upgrade finalize` for each region.
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
     /// Back up a region to a file
     ///
     /// The region keeps accepting writes, and payloads stay encrypted in the file. To restore
-    /// the backup, run `pi-region restore` on a node.
+    /// the backup, run `pi cluster restore`.
     Backup {
         /// File to write. An earlier backup is replaced once the new one is complete. Any other
         /// file is refused
@@ -260,6 +289,9 @@ pub(crate) struct SetQuotaArgs {
 /// Runs `pi cluster …`.
 pub(super) async fn run(command: ClusterCommand, cx: &Context) -> Result {
     match command {
+        ClusterCommand::Deploy(args) => file::deploy::run(&args, cx).await,
+        ClusterCommand::Restart(args) => file::restart::run(&args, cx).await,
+        ClusterCommand::Restore(args) => file::restore::run(&args, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             let file = ClusterFile::load(&path, wait, cx)?;
@@ -290,7 +322,11 @@ async fn run_in_session(command: ClusterCommand, cx: &Context) -> Result {
             return status::run(output.format, ignore_warnings, session).await;
         }
         ClusterCommand::Form { nodes, .. } => members::form(region()?, nodes).await,
-        ClusterCommand::Apply { .. } | ClusterCommand::Rollout { .. } => {
+        ClusterCommand::Apply { .. }
+        | ClusterCommand::Deploy(_)
+        | ClusterCommand::Restart(_)
+        | ClusterCommand::Restore(_)
+        | ClusterCommand::Rollout { .. } => {
             unreachable!("`run` handles the commands with a cluster file")
         }
         ClusterCommand::AddNode { node, address, .. } => members::add(region()?, node, address, None).await,

@@ -50,11 +50,14 @@ const CHANGES: &[(&str, &str)] = &[
     ("cluster history", "off"),
 ];
 
+/// The commands that need machines. `machines.rs` tries their dry runs.
+const ON_MACHINES: [&str; 2] = ["cluster deploy", "cluster restore"];
+
 #[test]
 fn every_command_with_a_dry_run_is_tried() {
     let sections = REFERENCE.split("## `pi ").skip(1).filter(|section| section.contains("`--dry-run"));
     let commands: BTreeSet<&str> = sections.filter_map(|section| section.split('`').next()).collect();
-    assert_eq!(commands, CHANGES.iter().map(|(command, _)| *command).collect());
+    assert_eq!(commands, CHANGES.iter().map(|(command, _)| *command).chain(ON_MACHINES).collect());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,30 +1,43 @@
-//! What `pi cluster form -f` and `pi cluster apply -f` share: the regions of a cluster file, and
-//! a session for each.
+//! What the commands with a cluster file share: its regions and machines, and a session for each
+//! region.
 
 pub(super) mod apply;
 pub(super) mod credentials;
+pub(super) mod deploy;
 pub(super) mod form;
+mod installer;
+mod order;
 mod record;
+pub(super) mod restart;
+pub(super) mod restore;
 pub(super) mod rollout;
+mod ssh;
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pi_client::settings::Side;
-use pi_cluster_file::{Cluster, Region};
+use pi_cluster_file::{Cluster, Host, Region};
 use pi_types::terminal::shell_word;
 
+use self::ssh::{GATEWAY, Machine, NODE};
 use super::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// A cluster file, and the options of the command that reads it.
+#[derive(Clone)]
 pub(super) struct ClusterFile<'a> {
     path: &'a Path,
     /// Has only the regions that the command acts in.
     cluster: Cluster,
+    /// The names of all regions in the file.
+    all_regions: Vec<String>,
     has_several_regions: bool,
+    /// Whether the command also installs the machines' files.
+    installs: bool,
     /// How long the command waits without progress.
     wait: Duration,
 }
@@ -48,7 +61,75 @@ impl<'a> ClusterFile<'a> {
 
         cluster.regions.retain(|name, _| chosen.is_empty() || chosen.contains(&name.as_str()));
         let has_several_regions = cluster.regions.len() > 1;
-        Ok(Self { path, cluster, has_several_regions, wait })
+        Ok(Self { path, cluster, all_regions: names, has_several_regions, installs: false, wait })
+    }
+
+    /// Like [`Self::load`], for a command that reaches the servers with `ssh`.
+    fn load_for_machines(path: &'a Path, wait: Duration, cx: &Context) -> Result<Self> {
+        let file = Self::load(path, wait, cx)?;
+        if file.cluster.in_kubernetes().is_some() {
+            return Err(Failure::usage(format!(
+                "{} describes a region in Kubernetes, and this command is for machines. Use the Helm chart's \
+                 commands: /usr/share/doc/pi-secrets/operating/kubernetes.md",
+                path.display()
+            )));
+        }
+        Ok(Self { installs: true, ..file })
+    }
+
+    /// A copy with only the chosen regions.
+    fn only(&self, is_chosen: impl Fn(&Region) -> bool) -> Self {
+        let mut file = self.clone();
+        file.cluster.regions.retain(|_, region| is_chosen(region));
+        file
+    }
+
+    /// The path of a generated file or directory.
+    fn beside(&self, name: &str) -> PathBuf {
+        self.path.with_file_name("").join(name)
+    }
+
+    /// Whether the files show that the region was formed.
+    fn is_formed(&self, region: &Region) -> bool {
+        region.formed_record(self.path).exists() || !region.removed.is_empty()
+    }
+
+    fn machine<'h>(&self, host: &'h Host) -> Machine<'h> {
+        Machine { host, wait: self.wait }
+    }
+
+    /// Every server, as its machine and its systemd unit.
+    fn servers(&self) -> impl Iterator<Item = (&Host, &'static str)> {
+        let nodes = self.cluster.regions.values().flat_map(|region| region.nodes.values());
+        let gateways = self.cluster.gateways.iter().map(|gateway| (&gateway.host, GATEWAY));
+        nodes.map(|node| (&node.host, NODE)).chain(gateways)
+    }
+
+    /// The machines of all servers, each once.
+    fn machines(&self) -> Vec<Machine<'_>> {
+        let hosts: BTreeSet<_> = self.servers().map(|(host, _)| host).collect();
+        hosts.into_iter().map(|host| self.machine(host)).collect()
+    }
+
+    /// The systemd units of one machine's servers.
+    fn units(&self, host: &Host) -> Vec<&'static str> {
+        self.servers().filter(|(of, _)| *of == host).map(|(_, unit)| unit).collect()
+    }
+
+    /// Uses the `config` that `pi-region generate` wrote, unless the user chose a configuration.
+    fn operator_context(&self, cx: &Context) -> Context {
+        let generated = self.beside("config");
+        let has_chosen = cx.global.config.is_some() || cx.global.context.is_some();
+        if has_chosen || cx.var("PI_CONFIG").is_some() || !generated.exists() {
+            return cx.clone();
+        }
+        cx.with_config(generated)
+    }
+
+    /// Whether the configuration of `pi` exists. A new clone has none before `pi-region generate`.
+    fn is_configured(cx: &Context) -> bool {
+        let chosen = cx.global.config.as_deref().or(cx.var("PI_CONFIG").map(Path::new));
+        chosen.map_or(cx.global.context.is_some(), Path::exists)
     }
 
     /// The prefix for this region's output lines, if any.

@@ -158,6 +158,10 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("sync", "*"),
     ("cluster rollout", "*"),
     ("cluster apply", "*"),
+    // These need machines: see machines.rs.
+    ("cluster deploy", "*"),
+    ("cluster restart", "*"),
+    ("cluster restore", "*"),
     // These print a fixed text. A warning would appear in each new shell that has an alias of `pi`.
     ("completion", "*"),
     ("options", "*"),

@@ -6,6 +6,7 @@
 //! **Invariant:** it never forms a region, and changes none if the file conflicts with any.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use pi_client::admin::{
     AddNodeRequest, InspectRegionResponse, MemberChange, NodeReport, RemoveNodeRequest, ReserveNodeRequest,
@@ -21,6 +22,10 @@ use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::output::labelled;
 use crate::session::{self, Session};
+
+/// How long [`FileRegion::ask_briefly`] waits for a formed region, and for one that may be new.
+const BRIEF_WAIT: Duration = Duration::from_secs(15);
+const BRIEF_WAIT_IF_NEW: Duration = Duration::from_secs(3);
 
 /// Checks the file against all regions, then changes one after the other. A region that is down
 /// does not stop the others.
@@ -59,6 +64,27 @@ pub(super) struct FileRegion<'a> {
 }
 
 impl FileRegion<'_> {
+    /// Asks a region that may be down. `None` if it gives no answer. Only a wrong configuration of
+    /// `pi` is an error.
+    pub(super) async fn ask_briefly<T>(
+        file: &ClusterFile<'_>,
+        region: &Region,
+        cx: &Context,
+        question: impl AsyncFnOnce(&FileRegion<'_>) -> Result<T>,
+    ) -> Result<Option<T>> {
+        let ask = async {
+            match file.open(region, cx).await {
+                Ok(session) => Ok(question(&FileRegion { file, region, session }).await.ok()),
+                Err(failure) if failure.service().is_some() => Ok(None),
+                Err(failure) => Err(failure),
+            }
+        };
+
+        // Stop before `open` reaches its own limit, which is an error.
+        let limit = if file.is_formed(region) { BRIEF_WAIT } else { BRIEF_WAIT_IF_NEW };
+        tokio::time::timeout(limit.min(file.wait / 2), ask).await.unwrap_or(Ok(None))
+    }
+
     pub(super) fn target(&self) -> session::Region<'_> {
         self.session.region(&self.region.name)
     }
@@ -74,7 +100,7 @@ impl FileRegion<'_> {
         }
 
         record::matches(self.file, self.region, cx);
-        if has_extra_seeds {
+        if has_extra_seeds && !self.file.installs {
             cx.note(&format!(
                 "note: the gateways may still have the removed nodes' addresses. Run `pi-region generate {}` \
                  and install once more",

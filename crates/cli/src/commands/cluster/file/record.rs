@@ -63,7 +63,8 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
     ))
 }
 
-fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
+/// The region's record. It is empty if the file is missing or unreadable.
+pub(super) fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
     Record::read(&region.formed_record(file.path)).ok().flatten().unwrap_or_default()
 }
 

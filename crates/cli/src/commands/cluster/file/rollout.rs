@@ -1,4 +1,4 @@
-//! `pi cluster rollout`, which the Helm chart's Jobs run. `pods` talks to Kubernetes, `order`
+//! `pi cluster rollout`, which the Helm chart's Jobs run. `pods` talks to Kubernetes, [`order`]
 //! chooses the next pod to restart, `revision` cleans up after earlier Helm revisions, and
 //! [`super::apply`] changes the members.
 //!
@@ -6,7 +6,6 @@
 //!
 //! **Invariant:** it never forms a region, and of a member's objects it deletes only outdated pods.
 
-mod order;
 mod pods;
 mod revision;
 
@@ -18,11 +17,11 @@ use pi_client::{Client, reason};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
-use self::order::Next;
-use self::pods::{Namespace, Pods};
+use self::pods::{Namespace, Pod, Pods, pod_name};
 use self::revision::Revision;
 use super::ClusterFile;
 use super::apply::FileRegion;
+use super::order::{self, Next, Process, Processes};
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -73,7 +72,8 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.
     let pods = namespace.pods(target.region).await?;
-    if let Some(id) = order::stopped(&pods) {
+    let processes: Processes = pods.iter().map(|(id, pod)| (*id, process(*id, pod))).collect();
+    if let Some(id) = order::stopped(&processes) {
         return restart(id, &pods, namespace, cx).await;
     }
 
@@ -94,14 +94,14 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
     let Some(status) = target.leader_status().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
-    if let Some(id) = order::silent(&pods, &status) {
+    if let Some(id) = order::silent(&processes, &status) {
         return restart(id, &pods, namespace, cx).await;
     }
     if change.is_some() {
         return target.converge(cx).await.map(|()| Step::Changed);
     }
 
-    match order::next(&pods, &status) {
+    match order::next(&processes, &status) {
         Next::Done => Ok(Step::Done),
         Next::Wait(cause) => Ok(Step::Wait(cause)),
         Next::Restart(id) => restart(id, &pods, namespace, cx).await,
@@ -113,6 +113,14 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
             cx.line(format!("node/{node_id} drained{role}; node/{leader} leads"));
             restart(node_id, &pods, namespace, cx).await
         }
+    }
+}
+
+fn process(id: u64, pod: &Pod) -> Process {
+    Process {
+        place: format!("the pod {}", pod_name(id)),
+        is_outdated: pod.is_outdated,
+        runs_node: pod.runs_node,
     }
 }
 

@@ -1,18 +1,32 @@
-//! Chooses the next pod to restart, as a pure function of the pods and the region's status.
+//! Chooses the next node to restart, as a pure function of the nodes' processes and the region's
+//! status. A process is a pod for `pi cluster rollout`, and a systemd unit for `pi cluster restart`.
 //!
-//! **Invariant:** no pod is restarted while an updated one is down, so a broken release stops one
-//! node at most.
+//! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
+//! one node at most.
+
+use std::collections::BTreeMap;
 
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
 use pi_proto::restart;
-
-use super::pods::{Pods, pod_name};
 
 /// This alarm compares a node with the others, and may never clear. It does not delay a restart:
 /// the region refuses the drain before the restart if that is unsafe.
 const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
 /// A node has this alarm once for each issuer whose keys it lacks.
 const ISSUER_KEYS_MISSING: &str = "ISSUER_KEYS_MISSING";
+
+/// The process of each node of the cluster file.
+pub(super) type Processes = BTreeMap<u64, Process>;
+
+/// What runs a node.
+pub(super) struct Process {
+    /// Its pod or machine, as messages name it.
+    pub place: String,
+    /// Whether it still has to be restarted.
+    pub is_outdated: bool,
+    /// False if the node is stopped, or waits after a crash.
+    pub runs_node: bool,
+}
 
 /// The next step of a rolling restart.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,22 +38,22 @@ pub(super) enum Next {
     Restart(u64),
 }
 
-/// An outdated pod whose node process is not running, unless an updated pod is down too. No alarm
+/// An outdated process whose node process is not running, unless an updated process is down too. No alarm
 /// delays its restart, so a Helm rollback can repair a release that crashes.
-pub(super) fn stopped(pods: &Pods) -> Option<u64> {
-    let mut stopped = pods.iter().filter(|(_, pod)| !pod.runs_node);
-    if stopped.clone().any(|(_, pod)| !pod.is_outdated) {
+pub(super) fn stopped(processes: &Processes) -> Option<u64> {
+    let mut stopped = processes.iter().filter(|(_, process)| !process.runs_node);
+    if stopped.clone().any(|(_, process)| !process.is_outdated) {
         return None;
     }
     stopped.next().map(|(id, _)| *id)
 }
 
-/// An outdated pod that the region does not need, and that cannot be drained because its node is no
+/// An outdated process that the region does not need, and that cannot be drained because its node is no
 /// member or does not answer the leader.
-pub(super) fn silent(pods: &Pods, region: &InspectRegionResponse) -> Option<u64> {
-    let is_healthy = |id| problem(id, pods, region).is_none();
-    let waits_to_join = |id| pods[&id].runs_node && report(id, region).is_none();
-    if pods.iter().any(|(id, pod)| !pod.is_outdated && !is_healthy(*id) && !waits_to_join(*id)) {
+pub(super) fn silent(processes: &Processes, region: &InspectRegionResponse) -> Option<u64> {
+    let is_healthy = |id| problem(id, processes, region).is_none();
+    let waits_to_join = |id| processes[&id].runs_node && report(id, region).is_none();
+    if processes.iter().any(|(id, process)| !process.is_outdated && !is_healthy(*id) && !waits_to_join(*id)) {
         return None;
     }
 
@@ -47,14 +61,15 @@ pub(super) fn silent(pods: &Pods, region: &InspectRegionResponse) -> Option<u64>
     let voters = || region.nodes.iter().filter(|node| node.voter).map(id_of);
     let has_majority = voters().filter(|id| is_healthy(*id)).count() > voters().count() / 2;
     let is_spare = |node: &NodeReport| node.status.is_none() && (has_majority || !node.voter);
-    pods.keys().copied().find(|id| pods[id].is_outdated && report(*id, region).is_none_or(is_spare))
+    processes.keys().copied().find(|id| processes[id].is_outdated && report(*id, region).is_none_or(is_spare))
 }
 
-/// The next step for a region whose members are the nodes of `pods`.
-pub(super) fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
-    let ids =
-        |is_outdated| pods.iter().filter(move |(_, pod)| pod.is_outdated == is_outdated).map(|it| *it.0);
-    let problem = |id| problem(id, pods, region);
+/// The next step for a region whose members are the nodes of `processes`.
+pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Next {
+    let ids = |is_outdated| {
+        processes.iter().filter(move |(_, process)| process.is_outdated == is_outdated).map(|it| *it.0)
+    };
+    let problem = |id| problem(id, processes, region);
     if let Some(problem) = ids(false).find_map(problem) {
         return Next::Wait(problem);
     }
@@ -66,21 +81,36 @@ pub(super) fn next(pods: &Pods, region: &InspectRegionResponse) -> Next {
 
     // Restart unhealthy nodes first, because the release may repair them. Restart the leader last,
     // so that leadership moves only once.
-    let has_redundancy = pods.len() >= 3;
+    let has_redundancy = processes.len() >= 3;
     match ids(true).min_by_key(|id| (problem(*id).is_none(), *id == region.leader_id)) {
         Some(id) if has_redundancy => Next::DrainAndRestart(id),
         Some(id) => Next::Restart(id),
-        None if (region.failure_tolerance as usize) < (pods.len() - 1) / 2 => {
+        None if (region.failure_tolerance as usize) < (processes.len() - 1) / 2 => {
             Next::Wait(format!("a node has not caught up: see `pi cluster status -r {}`", region.region))
         }
         None => Next::Done,
     }
 }
 
+/// The next step on machines. `tolerance` is the number of failures that the region survived before
+/// the first restart.
+pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse, tolerance: u32) -> Next {
+    if let Some(id) = silent(processes, region) {
+        return Next::Restart(id);
+    }
+
+    match next(processes, region) {
+        Next::DrainAndRestart(_) if region.failure_tolerance < tolerance => {
+            Next::Wait(format!("a node has not caught up: see `pi cluster status -r {}`", region.region))
+        }
+        step => step,
+    }
+}
+
 /// Why a node is not healthy.
-fn problem(id: u64, pods: &Pods, region: &InspectRegionResponse) -> Option<String> {
-    if pods.get(&id).is_some_and(|pod| !pod.runs_node) {
-        return Some(format!("the pod {} does not run its node", pod_name(id)));
+fn problem(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Option<String> {
+    if let Some(process) = processes.get(&id).filter(|process| !process.runs_node) {
+        return Some(format!("{} does not run its node", process.place));
     }
 
     if let Some(alarm) = region.alarms.iter().find(|alarm| alarm.node_id == id && blocks(alarm, region)) {
@@ -122,17 +152,16 @@ fn id_of(node: &NodeReport) -> u64 {
 mod tests {
     use pi_client::admin::{Member, StatusResponse};
 
-    use super::super::pods::Pod;
     use super::*;
 
     /// One letter for each of the nodes 1, 2, …: `o`utdated or `u`pdated. A capital one is down.
-    fn pods(states: &str) -> Pods {
-        let pod = |state: char| Pod {
-            uid: String::new(),
+    fn processes(states: &str) -> Processes {
+        let process = |state: char| Process {
+            place: "its place".to_owned(),
             is_outdated: state.eq_ignore_ascii_case(&'o'),
             runs_node: state.is_lowercase(),
         };
-        (1..).zip(states.chars().map(pod)).collect()
+        (1..).zip(states.chars().map(process)).collect()
     }
 
     /// Three running nodes, which node 1 leads.
@@ -155,13 +184,13 @@ mod tests {
 
     #[test]
     fn unhealthy_nodes_are_restarted_first_and_the_leader_last() {
-        assert_eq!(next(&pods("ooo"), &region(&[])), Next::DrainAndRestart(2));
-        assert_eq!(next(&pods("ouo"), &region(&[(2, UNFIT_TO_LEAD)])), Next::DrainAndRestart(3));
-        assert_eq!(next(&pods("ouu"), &region(&[])), Next::DrainAndRestart(1));
-        assert_eq!(next(&pods("uuu"), &region(&[])), Next::Done);
+        assert_eq!(next(&processes("ooo"), &region(&[])), Next::DrainAndRestart(2));
+        assert_eq!(next(&processes("ouo"), &region(&[(2, UNFIT_TO_LEAD)])), Next::DrainAndRestart(3));
+        assert_eq!(next(&processes("ouu"), &region(&[])), Next::DrainAndRestart(1));
+        assert_eq!(next(&processes("uuu"), &region(&[])), Next::Done);
 
-        assert_eq!(next(&pods("ooo"), &region(&[(3, "DRAINED")])), Next::DrainAndRestart(3));
-        assert_eq!(next(&pods("o"), &region(&[])), Next::Restart(1));
+        assert_eq!(next(&processes("ooo"), &region(&[(3, "DRAINED")])), Next::DrainAndRestart(3));
+        assert_eq!(next(&processes("o"), &region(&[])), Next::Restart(1));
     }
 
     #[test]
@@ -171,17 +200,17 @@ mod tests {
         let lagging = InspectRegionResponse { failure_tolerance: 0, ..region(&[]) };
 
         for (states, region, cause) in [
-            ("oUo", region(&[]), "pi-node-2-0 does not run"),
+            ("oUo", region(&[]), "its place does not run"),
             ("ouo", region(&[(2, "SEAL_FAILS")]), "node 2 has the alarm SEAL_FAILS"),
             ("ouo", starting, "node 2 is starting"),
             ("uuu", lagging, "has not caught up"),
         ] {
-            let next = next(&pods(states), &region);
+            let next = next(&processes(states), &region);
             assert!(matches!(&next, Next::Wait(text) if text.contains(cause)), "{states}: {next:?}");
         }
 
         // Node 3 might recover by itself, but not with the release that stopped node 2.
-        assert_eq!(stopped(&pods("oUO")), None);
+        assert_eq!(stopped(&processes("oUO")), None);
     }
 
     #[test]
@@ -191,38 +220,38 @@ mod tests {
 
         for region in [damaged, region(&[(1, "CERTIFICATE_UNREADABLE")])] {
             for states in ["ooo", "ouu", "oo", "o"] {
-                let next = next(&pods(states), &region);
+                let next = next(&processes(states), &region);
                 assert!(matches!(&next, Next::Wait(why) if why.contains("node 1 must keep")), "{next:?}");
-                assert_eq!(silent(&pods(states), &region), None);
+                assert_eq!(silent(&processes(states), &region), None);
             }
         }
 
         // The release may repair a node's access to its KMS.
-        assert_eq!(next(&pods("ooo"), &region(&[(3, "SEAL_FAILS")])), Next::DrainAndRestart(3));
+        assert_eq!(next(&processes("ooo"), &region(&[(3, "SEAL_FAILS")])), Next::DrainAndRestart(3));
     }
 
     #[test]
     fn missing_issuer_keys_stop_a_rollout_only_if_another_node_has_them() {
         let missing =
             |ids: &[u64]| region(&ids.iter().map(|id| (*id, ISSUER_KEYS_MISSING)).collect::<Vec<_>>());
-        assert_eq!(next(&pods("ouo"), &missing(&[1, 2, 3])), Next::DrainAndRestart(3));
-        assert_eq!(next(&pods("uuu"), &missing(&[1, 2, 3])), Next::Done);
+        assert_eq!(next(&processes("ouo"), &missing(&[1, 2, 3])), Next::DrainAndRestart(3));
+        assert_eq!(next(&processes("uuu"), &missing(&[1, 2, 3])), Next::Done);
 
-        assert!(matches!(next(&pods("ouo"), &missing(&[2])), Next::Wait(_)));
-        assert!(matches!(next(&pods("ouo"), &missing(&[1, 2, 2, 3])), Next::Wait(_)));
+        assert!(matches!(next(&processes("ouo"), &missing(&[2])), Next::Wait(_)));
+        assert!(matches!(next(&processes("ouo"), &missing(&[1, 2, 2, 3])), Next::Wait(_)));
     }
 
     #[test]
-    fn only_a_pod_that_the_region_does_not_need_is_restarted_without_a_drain() {
-        assert_eq!(stopped(&pods("ooo")), None);
-        assert_eq!(stopped(&pods("uOO")), Some(2));
+    fn only_a_process_that_the_region_does_not_need_is_restarted_without_a_drain() {
+        assert_eq!(stopped(&processes("ooo")), None);
+        assert_eq!(stopped(&processes("uOO")), Some(2));
 
         let choice = |states: &str, without_status: &[usize], failures: &[(u64, &str)]| {
             let mut region = region(failures);
             for id in without_status {
                 region.nodes[id - 1].status = None;
             }
-            silent(&pods(states), &region)
+            silent(&processes(states), &region)
         };
         assert_eq!(choice("ooo", &[], &[]), None);
         assert_eq!(choice("ooou", &[3], &[]), Some(3));
@@ -237,5 +266,24 @@ mod tests {
         // The release may have broken node 2.
         assert_eq!(choice("ouoo", &[2], &[]), None);
         assert_eq!(choice("ouoo", &[], &[(2, "SEAL_FAILS")]), None);
+    }
+
+    #[test]
+    fn machines_restart_the_next_node_only_when_the_region_survives_as_many_failures_as_before() {
+        let lagging = InspectRegionResponse { failure_tolerance: 0, ..region(&[]) };
+        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1), Next::Wait(_)));
+        assert_eq!(on_machines(&processes("ouo"), &region(&[]), 1), Next::DrainAndRestart(3));
+        assert_eq!(on_machines(&processes("ouu"), &region(&[]), 1), Next::DrainAndRestart(1));
+        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1), Next::Done);
+    }
+
+    #[test]
+    fn machines_first_restart_a_node_that_hangs_or_that_an_interrupted_run_has_drained() {
+        let drained = region(&[(3, "DRAINED")]);
+        assert_eq!(on_machines(&processes("ooo"), &drained, 1), Next::DrainAndRestart(3));
+
+        let mut hanging = region(&[(3, "NODE_SILENT")]);
+        hanging.nodes[2].status = None;
+        assert_eq!(on_machines(&processes("ooo"), &hanging, 0), Next::Restart(3));
     }
 }

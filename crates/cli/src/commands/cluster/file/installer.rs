@@ -1,0 +1,244 @@
+//! The steps that `pi cluster deploy` and `restore` share: run `pi-region generate` on this machine
+//! and `pi-region install` on the cluster's machines, and list what is left for the operator.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::SystemTime;
+
+use pi_cluster_file::Host;
+use pi_cluster_file::restore::InstalledNode;
+use serde::de::DeserializeOwned;
+use tokio::process::Command;
+
+use super::ClusterFile;
+use super::ssh::{self, Machine, NODE, Printed, Unit};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// The configuration of an installed node.
+pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
+/// Where a dry run generates, beside the cluster file. Git ignores `hosts`, which has keys too.
+const PREVIEW_DIR: &str = "hosts/.dry-run";
+/// The words with which `pi-region install` of every release asks for a restart.
+const ASKS_FOR_RESTART: [&str; 2] = ["needs a restart", "until its next restart"];
+
+/// Generates and installs the files of one cluster file.
+pub(super) struct Installer<'a> {
+    pub file: &'a ClusterFile<'a>,
+    ca_key: Option<&'a Path>,
+    keys_before: Versions,
+    formed_before: Versions,
+    needs_restart: Cell<bool>,
+}
+
+/// The options of `pi-region install`.
+#[derive(Default)]
+pub(super) struct Install<'a> {
+    /// For every machine.
+    pub flags: Vec<&'static str>,
+    /// The removed nodes whose data a machine may set aside.
+    pub set_aside: BTreeMap<&'a Host, Vec<u64>>,
+}
+
+/// When each file below a directory was last written.
+type Versions = BTreeMap<PathBuf, Option<SystemTime>>;
+
+impl<'a> Installer<'a> {
+    pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
+        let (keys_before, formed_before) = (versions(&file.beside("keys")), versions(&file.beside("formed")));
+        Self { file, ca_key, keys_before, formed_before, needs_restart: Cell::new(false) }
+    }
+
+    /// Runs a subcommand of `pi-region` that generates, and prints its output.
+    pub(super) async fn generate(&self, command: &[&str], options: &[OsString], cx: &Context) -> Result {
+        let before = versions(&self.file.beside("keys"));
+        let printed = self.run_generate(command, options).await;
+        if versions(&self.file.beside("keys")) != before {
+            cx.changes.record();
+        }
+
+        // The next step that `pi-region` suggests is the command that is running.
+        let printed = printed?;
+        let is_shown =
+            |line: &&str| !["Next:", "Nothing changed"].iter().any(|start| line.starts_with(start));
+        printed.err.lines().filter(is_shown).for_each(|line| cx.show(line));
+        for line in printed.out.lines().filter(is_shown) {
+            cx.changes.record();
+            cx.line(line.to_owned());
+        }
+        Ok(())
+    }
+
+    async fn run_generate(&self, command: &[&str], options: &[OsString]) -> Result<Printed> {
+        let mut words: Vec<&OsStr> = command.iter().map(OsStr::new).collect();
+        words.extend(options.iter().map(OsString::as_os_str));
+        words.extend(self.ca_key.iter().flat_map(|path| [OsStr::new("--ca-key"), path.as_os_str()]));
+        words.extend([OsStr::new("--"), self.file.path.as_os_str()]);
+        pi_region(&words).await
+    }
+
+    /// Generates without options. Returns whether a machine's file has changed.
+    pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
+        let before = versions(&self.file.beside("hosts"));
+        self.generate(&["generate"], &[], cx).await?;
+        Ok(versions(&self.file.beside("hosts")) != before)
+    }
+
+    /// Installs the generated files on all machines, and prints the result of each.
+    pub(super) async fn install(&self, install: &Install<'_>, cx: &Context) -> Result {
+        let work = async |machine| self.install_on(machine, install, cx).await;
+        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
+    }
+
+    /// Like [`Self::install`], and fails for each machine on which a server does not run afterwards.
+    pub(super) async fn install_and_check(&self, install: &Install<'_>, cx: &Context) -> Result {
+        let work = async |machine: Machine<'_>| {
+            self.install_on(machine, install, cx).await?;
+            for unit in self.file.units(machine.host) {
+                match machine.unit(unit).await? {
+                    Unit::Running => {}
+                    Unit::Disabled => return Err(machine.disabled(unit)),
+                    Unit::Stopped => {
+                        return Err(Failure::local(format!(
+                            "{unit} has stopped. For the cause: `ssh {} sudo journalctl -u {unit}`",
+                            machine.host
+                        )));
+                    }
+                }
+            }
+            Ok(())
+        };
+        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
+    }
+
+    async fn install_on(&self, machine: Machine<'_>, install: &Install<'_>, cx: &Context) -> Result {
+        cx.changes.record();
+        let printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
+
+        let asks = |words: &&str| printed.out.contains(words) || printed.err.contains(words);
+        self.needs_restart.set(self.needs_restart.get() || ASKS_FOR_RESTART.iter().any(asks));
+        show(machine.host, &printed, cx);
+        Ok(())
+    }
+
+    /// Generates with a copy of `keys`, and lets every machine check its file. Changes nothing.
+    /// Returns what each machine would change.
+    pub(super) async fn preview(
+        &self,
+        options: &[OsString],
+        install: &Install<'_>,
+        cx: &Context,
+    ) -> Result<BTreeMap<&'a Host, Printed>> {
+        // An interrupted run may have left the directory.
+        let dir = self.file.beside(PREVIEW_DIR);
+        _ = fs::remove_dir_all(&dir);
+
+        let previews = async {
+            let options = [options, &["--preview".into(), dir.clone().into()]].concat();
+            let generated = self.run_generate(&["generate"], &options).await?;
+            generated.err.lines().filter(|line| !line.starts_with("Next:")).for_each(|line| cx.show(line));
+
+            let work = async |machine| install.run(machine, &dir.join("hosts"), &["--dry-run"]).await;
+            ssh::on_each(self.file.machines(), cx, work).await
+        };
+        let previews = previews.await;
+
+        _ = fs::remove_dir_all(&dir);
+        // This succeeds only if `hosts` is empty, because the preview has created it.
+        _ = fs::remove_dir(self.file.beside("hosts"));
+        previews
+    }
+
+    /// The operator's tasks that follow from this run's changes.
+    pub(super) fn tasks(&self) -> Vec<String> {
+        let (keys, formed) = (self.file.beside("keys"), self.file.beside("formed"));
+        let mut tasks = Vec::new();
+        if self.needs_restart.get() {
+            tasks.push(format!("Restart the servers: `pi cluster restart -f {}`", self.file.word()));
+        }
+        if versions(&keys) != self.keys_before {
+            tasks.push(format!(
+                "Save a new copy of {}, apart from the nodes and their backups",
+                keys.display()
+            ));
+        }
+        if versions(&formed) != self.formed_before {
+            tasks.push(format!("Commit {} and {}", self.file.path.display(), formed.display()));
+        }
+        tasks
+    }
+}
+
+impl Install<'_> {
+    /// Sends a machine its file from the directory `hosts`.
+    async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<Printed> {
+        let ids = self.set_aside.get(machine.host).into_iter().flatten();
+        let ids = ids.map(u64::to_string).collect::<Vec<_>>().join(",");
+        let set_aside: &[&str] = if ids.is_empty() { &[] } else { &["--set-aside", &ids] };
+
+        // With `--replace-seal-keys`, outdated keys are an error. Without it, they only warn.
+        let command = [NODE, "install", "--replace-seal-keys"];
+        let words = [&command, self.flags.as_slice(), set_aside, more, &["-"]].concat();
+        machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await
+    }
+}
+
+/// Prints a machine's output, with its name in every line.
+pub(super) fn show(host: &Host, printed: &Printed, cx: &Context) {
+    let named = |line: &str| {
+        if line.contains(&format!("{host}: ")) { line.to_owned() } else { format!("{host}: {line}") }
+    };
+    printed.err.lines().for_each(|line| cx.note(&named(line)));
+    cx.lines(printed.out.lines().map(named));
+}
+
+/// Prints the operator's remaining tasks, if there are any.
+pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
+    if !tasks.is_empty() {
+        cx.note(&format!("Next steps:\n- {}", tasks.join("\n- ")));
+    }
+}
+
+/// Asks a machine which node it has.
+pub(super) async fn installed_node(machine: Machine<'_>) -> Result<Option<InstalledNode>> {
+    description(&machine.run(&[NODE, "describe", "node", "--config", NODE_CONFIG], None).await?)
+}
+
+/// Parses the output of `pi-region describe`. A login script may have printed lines before it.
+pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
+    serde_json::from_str(printed.out.lines().last().unwrap_or_default()).map_err(|cause| {
+        Failure::local(format!(
+            "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
+        ))
+    })
+}
+
+/// Runs `pi-region` on this machine: the one beside `pi`, or else the one on `PATH`.
+pub(super) async fn pi_region(words: &[&OsStr]) -> Result<Printed> {
+    let beside = std::env::current_exe().ok().map(|pi| pi.with_file_name(NODE)).filter(|path| path.exists());
+    let mut command = Command::new(beside.unwrap_or_else(|| NODE.into()));
+    let output = command.args(words).stdin(Stdio::null()).output().await.map_err(|cause| {
+        Failure::local(format!(
+            "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
+            pi_client::plain(&cause)
+        ))
+    })?;
+
+    let printed = Printed::from(&output);
+    if output.status.success() { Ok(printed) } else { Err(Failure::local(printed.err.trim())) }
+}
+
+fn versions(dir: &Path) -> Versions {
+    let mut found = Versions::new();
+    for entry in dir.read_dir().into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => found.extend(versions(&entry.path())),
+            metadata => _ = found.insert(entry.path(), metadata.and_then(|it| it.modified()).ok()),
+        }
+    }
+    found
+}

@@ -1,0 +1,260 @@
+//! `pi cluster restart`: restarts the nodes of one region after the other, and then the gateways.
+//! [`order`] chooses the next node, as it does for the Helm chart.
+//!
+//! The command keeps no state, so a second run restarts every server again.
+//!
+//! **Invariant:** it stops at the first server that does not return.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use pi_client::Client;
+use pi_client::admin::{DrainNodeRequest, InspectRegionResponse};
+use pi_client::settings::Side;
+use pi_cluster_file::{Gateway, Host, Region, plan};
+
+use super::ClusterFile;
+use super::apply::FileRegion;
+use super::order::{self, Next, Process, Processes};
+use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
+use crate::commands::cluster::wait::RetryDeadline;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+use crate::output::labelled;
+use crate::session::Session;
+use crate::{args, config};
+
+/// How long a gateway may take to list its regions.
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `pi cluster restart`.
+#[derive(Debug, Args)]
+pub(crate) struct RestartArgs {
+    /// The cluster file. With -r, only the nodes of those regions are restarted
+    #[arg(short = 'f', long = "filename", value_name = "FILE")]
+    file: PathBuf,
+    /// Restart only the gateways
+    #[arg(long)]
+    gateways: bool,
+    /// How long to wait for each server to return
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = args::timeout)]
+    wait: Duration,
+}
+
+/// The servers that do not run, each as its machine and its unit.
+type Stopped<'a> = BTreeSet<(&'a Host, &'static str)>;
+
+/// Runs the command.
+pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
+    let has_regions = !cx.global.region.is_empty();
+    if args.gateways && has_regions {
+        return Err(Failure::usage("gateways serve all regions. Use either --gateways or -r"));
+    }
+    let mut file = ClusterFile::load_for_machines(&args.file, args.wait, cx)?.only(|_| !args.gateways);
+    file.cluster.gateways.retain(|_| !has_regions);
+    let (file, cx) = (&file, &file.operator_context(cx));
+
+    // A gateway that is down comes first: the regions may be reachable only through it.
+    let stopped = stopped_servers(file, cx).await?;
+    let (down, up): (Vec<_>, Vec<_>) =
+        file.cluster.gateways.iter().partition(|gateway| stopped.contains(&(&gateway.host, GATEWAY)));
+    for gateway in down {
+        restart_gateway(file, gateway, cx).await?;
+    }
+
+    for region in file.cluster.regions.values() {
+        let target = FileRegion { file, region, session: file.open(region, cx).await? };
+        restart_region(&target, &stopped, cx).await?;
+    }
+
+    for gateway in up {
+        restart_gateway(file, gateway, cx).await?;
+    }
+    Ok(())
+}
+
+/// Checks every machine before the first restart.
+async fn stopped_servers<'a>(file: &'a ClusterFile<'_>, cx: &Context) -> Result<Stopped<'a>> {
+    let look = async |machine: Machine<'a>| {
+        let mut stopped = Vec::new();
+        for unit in file.units(machine.host) {
+            match machine.unit(unit).await? {
+                Unit::Running => {}
+                Unit::Stopped => stopped.push((machine.host, unit)),
+                Unit::Disabled => return Err(machine.disabled(unit)),
+            }
+        }
+        Ok(stopped)
+    };
+    let stopped = ssh::on_each(file.machines(), cx, look).await;
+    let stopped = stopped.map_err(|failure| Failure::local(format!("{failure}. No server was restarted")))?;
+    Ok(stopped.into_values().flatten().collect())
+}
+
+async fn restart_region(target: &FileRegion<'_>, stopped: &Stopped<'_>, cx: &Context) -> Result {
+    let FileRegion { file, region, .. } = target;
+    let process = |host: &Host| Process {
+        place: format!("the machine {host}"),
+        is_outdated: true,
+        runs_node: !stopped.contains(&(host, NODE)),
+    };
+    let mut processes: Processes = region.nodes.iter().map(|(id, node)| (*id, process(&node.host))).collect();
+
+    // Start the stopped nodes first. That needs no answer from the region, which may be down.
+    while let Some(id) = order::stopped(&processes) {
+        restart_node(target, id, &mut processes, cx).await?;
+    }
+    check_members(target, cx).await?;
+    if region.nodes.len() < 3 {
+        cx.warn(&format!("region {} has fewer than 3 nodes, so it stops during each restart", region.name));
+    }
+
+    let mut retry = RetryDeadline::new(file.wait);
+    let mut tolerance_before = None;
+    loop {
+        let status = match target.leader_status().await {
+            Ok(Some(status)) => status,
+            Ok(None) => {
+                retry
+                    .pause(&format!("the gateway does not reach the leader of region {}", region.name))
+                    .await?;
+                continue;
+            }
+            Err(failure) => {
+                retry.wait_after(failure, cx).await?;
+                continue;
+            }
+        };
+
+        let tolerance = *tolerance_before.get_or_insert(status.failure_tolerance);
+        let id = match order::on_machines(&processes, &status, tolerance) {
+            Next::Done => return finish(region, &status, cx),
+            Next::Restart(id) => id,
+            Next::DrainAndRestart(id) => match drain(target, id, cx).await {
+                Ok(()) => id,
+                Err(failure) => {
+                    retry.wait_after(failure, cx).await?;
+                    continue;
+                }
+            },
+            Next::Wait(cause) => {
+                retry.pause(&labelled(file.label(region), &cause)).await?;
+                retry.note(format!("waiting: {cause}"), cx);
+                continue;
+            }
+        };
+        restart_node(target, id, &mut processes, cx).await?;
+        retry.restart();
+    }
+}
+
+/// Refuses a file with other nodes than the region has, because the order would overlook a member.
+async fn check_members(target: &FileRegion<'_>, cx: &Context) -> Result {
+    let FileRegion { file, region, .. } = target;
+    let seen = target.observe(&mut RetryDeadline::new(file.wait), cx).await.map_err(|failure| {
+        Failure::local(format!(
+            "cannot ask region {} for a safe order: {failure}\nIf the gateways need the restart first: `pi \
+             cluster restart -f {} --gateways`. To restart nodes without asking the region: \
+             /usr/share/doc/pi-secrets/reference/machines.md",
+            region.name,
+            file.word()
+        ))
+    })?;
+
+    match plan::next(region, &seen) {
+        Ok(None) => Ok(()),
+        Ok(Some(_)) => Err(Failure::local(format!(
+            "region {} does not have the nodes of {} yet. First run `pi cluster deploy -f {}`",
+            region.name,
+            file.path.display(),
+            file.word()
+        ))),
+        Err(refusal) => Err(Failure::local(target.refused(&refusal))),
+    }
+}
+
+async fn drain(target: &FileRegion<'_>, node_id: u64, cx: &Context) -> Result {
+    let request = DrainNodeRequest { region: target.region.name.to_string(), node_id, validate_only: false };
+    let leader = target.target().step(Client::drain_node, request).await?.leader_id;
+    cx.line(labelled(
+        target.file.label(target.region),
+        &format!("node/{node_id} drained; node/{leader} leads"),
+    ));
+    Ok(())
+}
+
+async fn restart_node(target: &FileRegion<'_>, id: u64, processes: &mut Processes, cx: &Context) -> Result {
+    let FileRegion { file, region, .. } = target;
+    let server = format!("node {id} of {}", region.name);
+    restart_unit(file.machine(&region.nodes[&id].host), NODE, &server, cx).await?;
+    cx.line(labelled(file.label(region), &format!("node/{id} restarted")));
+
+    if let Some(process) = processes.get_mut(&id) {
+        (process.is_outdated, process.runs_node) = (false, true);
+    }
+    Ok(())
+}
+
+/// Restarts a server. systemd returns once the server listens.
+async fn restart_unit(machine: Machine<'_>, unit: &str, server: &str, cx: &Context) -> Result {
+    cx.changes.record();
+    machine.systemctl(&["restart"], unit).await.map_err(|failure| {
+        Failure::local(format!(
+            "{}: {server} did not return: {failure}\nNo further server was restarted. Remove the cause, for \
+             example with the previous packages, and repeat the command",
+            machine.host
+        ))
+    })
+}
+
+/// Reports the nodes' versions, which show whether an upgrade has reached every machine.
+fn finish(region: &Region, status: &InspectRegionResponse, cx: &Context) -> Result {
+    let name = &region.name;
+    let nodes: Vec<_> = status.nodes.iter().filter_map(|node| node.status.as_ref()).collect();
+    let versions = Vec::from_iter(BTreeSet::from_iter(nodes.iter().map(|node| node.version.as_str())));
+    cx.line(format!("region/{name} restarted: version {}", versions.join(" and ")));
+
+    if versions.len() > 1 {
+        cx.warn(&format!("the nodes run different versions. To see which: `pi cluster status -r {name}`"));
+    } else if nodes.iter().all(|node| node.log_format > node.region_log_format) {
+        cx.note(&format!("note: to finish the upgrade: `pi cluster upgrade finalize -r {name}`"));
+    }
+    Ok(())
+}
+
+/// Restarts a gateway, and waits until it serves the regions that it served before.
+async fn restart_gateway(file: &ClusterFile<'_>, gateway: &Gateway, cx: &Context) -> Result {
+    let host = &gateway.host;
+    let before = served_regions(gateway, cx).await;
+    restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
+
+    // A region may have left the gateway's file. An empty list means that the gateway cannot be
+    // reached from here, for example behind a load balancer.
+    let expected: Vec<_> = before.iter().filter(|name| file.all_regions.contains(name)).collect();
+    let retry = RetryDeadline::new(file.wait);
+    while !expected.is_empty() {
+        let served = served_regions(gateway, cx).await;
+        let Some(missing) = expected.iter().find(|name| !served.contains(name)) else { break };
+        let cause =
+            format!("{host}: the gateway does not serve region {missing}. No further server was restarted");
+        retry.pause(&cause).await?;
+    }
+
+    cx.line(format!("gateway/{host} restarted"));
+    Ok(())
+}
+
+/// The regions whose leaders this gateway reaches. Empty if it does not answer.
+async fn served_regions(gateway: &Gateway, cx: &Context) -> Vec<String> {
+    let mut cx = cx.in_regions(Vec::new());
+    cx.global.server = Some(gateway.address());
+    let ask = async {
+        let session = Session::anonymous(config::complete_settings(Side::Operator, &cx).ok()?, &cx).ok()?;
+        session.describe_cluster().await.ok()
+    };
+
+    let cluster = tokio::time::timeout(GATEWAY_TIMEOUT, ask).await.ok().flatten().unwrap_or_default();
+    cluster.regions.into_iter().filter(|region| region.available).map(|region| region.name).collect()
+}
