@@ -7,6 +7,7 @@
 //! - PyJWT signs the tokens of an OIDC issuer.
 //! - The guides search payloads with jq.
 //! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
+//! - `pi cluster deploy` is tested with a real sshd.
 //! - The static clients are tested with dnsmasq, tinyproxy and an old CPU that qemu emulates.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 //! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node. Its
@@ -24,8 +25,10 @@ use crate::step;
 
 const REGISTRY: &str = "docker-registry";
 const PROMETHEUS: &str = "prometheus";
-/// Packages whose service listens on all interfaces. Setup disables it; tests start their own.
-const SERVICES: [&str; 2] = [REGISTRY, PROMETHEUS];
+const SSH: &str = "openssh-server";
+/// Packages whose service listens on all interfaces, each with that service. Setup disables the
+/// service of a package that it installs; tests start their own.
+const SERVICES: [(&str, &str); 3] = [(REGISTRY, REGISTRY), (PROMETHEUS, PROMETHEUS), (SSH, "ssh")];
 /// Not in [`SERVICES`], because its service is idle unless it is used.
 const RUNTIME: &str = "containerd";
 
@@ -92,6 +95,7 @@ const NEEDS: &[Need] = &[
         present: || has_module("cryptography"),
     },
     Need { purpose: Test, what: "strace", package: "strace", present: || step::on_path("strace") },
+    Need { purpose: Test, what: "sshd", package: SSH, present: || is_program("sshd") },
     Need { purpose: Test, what: "jq", package: "jq", present: || step::on_path("jq") },
     Need { purpose: Test, what: "openssl", package: "openssl", present: || step::on_path("openssl") },
     Need { purpose: Test, what: "busybox", package: "busybox-static", present: || step::on_path("busybox") },
@@ -141,7 +145,8 @@ pub fn run(purpose: Purpose) -> Result<()> {
     );
 
     let runs_services = Path::new("/run/systemd/system").exists();
-    let services: Vec<_> = SERVICES.into_iter().filter(|it| runs_services && packages.contains(it)).collect();
+    let services = SERVICES.into_iter().filter(|(package, _)| runs_services && packages.contains(package));
+    let services: Vec<_> = services.map(|(_, service)| service).collect();
     // Recommended packages would add unwanted services and timers.
     let mut install = vec!["install", "-y", "--no-install-recommends"];
     install.extend(&packages);

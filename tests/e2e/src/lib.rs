@@ -35,6 +35,7 @@ pub mod released;
 mod replicas;
 pub mod request;
 pub mod shell;
+pub mod ssh;
 pub mod status;
 mod supervised;
 pub mod sync_pod;

@@ -29,6 +29,7 @@ mod kubelets;
 mod later_fields;
 mod lifecycle;
 mod limits;
+mod machines;
 mod malformed;
 mod monitoring;
 mod name_servers;

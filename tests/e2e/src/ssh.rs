@@ -1,0 +1,151 @@
+//! The machines of a [`Generated`] cluster behind a real `sshd`, for `pi cluster deploy`, `restart`
+//! and `restore`. `machine.sh` takes the place of systemd. `deploy/systemd/check.sh` tests the same
+//! commands with systemd, `sudo` and the packages.
+
+use std::fs::{self, Permissions};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use pi_dev::{bin_dir, eventually};
+
+use crate::command::{output_of, succeed};
+use crate::generated::GATEWAY;
+use crate::{CommandOutput, Generated, Supervised};
+
+const SSHD: &str = "/usr/sbin/sshd";
+const PORT: u16 = 7122;
+/// The machines that accept logins. All others are dead.
+const MACHINES: [u8; 9] = [1, 2, 3, 4, 5, 6, UNKNOWN_KEY, GATEWAY, GATEWAY + 1];
+
+/// A machine whose host key the operator does not know.
+pub const UNKNOWN_KEY: u8 = 7;
+
+/// Machines that have the programs, and nothing else. Dropping it kills all servers.
+pub struct Machines {
+    /// The first process of a PID namespace, so that the servers end with it.
+    _sshd: Supervised,
+    /// The operator's directory, and the machines' files.
+    pub cluster: Generated,
+    /// Has the files of `ssh` and `sshd`.
+    dir: PathBuf,
+}
+
+impl Machines {
+    /// Starts the machines. Skips the test without root or `sshd`.
+    pub async fn start() -> Option<Self> {
+        if !rustix::process::geteuid().is_root() || !Path::new(SSHD).exists() {
+            pi_test_report::skip("it needs root and the package openssh-server");
+            return None;
+        }
+        let cluster = Generated::empty().unwrap();
+        let dir = cluster.root(0);
+        write_files(&cluster, &dir);
+
+        fs::create_dir_all("/run/sshd").unwrap();
+        let config = dir.join("sshd_config").display().to_string();
+        let arguments = ["--pid", "--kill-child", SSHD, "-De", "-f", &config];
+        let sshd = Supervised::start(&dir.join("sshd.log"), Path::new("unshare"), &arguments).unwrap();
+        for machine in MACHINES {
+            let listens = || async { TcpStream::connect((cluster.host(machine), PORT)).ok() };
+            assert!(eventually("sshd listens", listens).await.is_ok(), "{}", sshd.output());
+        }
+        Some(Self { _sshd: sshd, cluster, dir })
+    }
+
+    /// Runs `pi cluster` with these words and `-f cluster.toml` in the operator's directory, without
+    /// naming a configuration.
+    pub async fn run(&self, words: &str) -> CommandOutput {
+        let mut command = self.cluster.operator().command(&["cluster"]).unwrap();
+        command.args(words.split(' ')).args(["-f", "cluster.toml"]).current_dir(self.cluster.path(""));
+        command.env("PATH", self.dir.join("operator-bin")).env_remove("PI_CONFIG");
+        output_of(command).await.unwrap()
+    }
+
+    /// Runs `systemctl` on a machine, which must succeed.
+    pub fn systemctl(&self, machine: u8, words: &str) {
+        let mut ssh = Command::new(self.dir.join("operator-bin/ssh"));
+        succeed(ssh.arg(self.cluster.host(machine)).arg(format!("systemctl {words}")));
+    }
+
+    /// The process id of a machine's server. `None` if the server was stopped.
+    #[must_use]
+    pub fn pid(&self, machine: u8, unit: &str) -> Option<String> {
+        fs::read_to_string(self.cluster.root(machine).join(format!("run/{unit}.pid"))).ok()
+    }
+
+    /// Gives a machine a fault until the result is dropped.
+    #[must_use]
+    pub fn inject(&self, machine: u8, fault: Fault<'_>) -> Injected {
+        let (name, text) = match fault {
+            Fault::Hangs => ("hangs", ""),
+            Fault::DisconnectsAt(words) => ("fails-at", words),
+            Fault::ServersCrash => ("etc/crashes", ""),
+        };
+        let root = self.cluster.root(machine);
+        fs::create_dir_all(root.join("etc")).unwrap();
+        fs::write(root.join(name), text).unwrap();
+        Injected(root.join(name))
+    }
+}
+
+/// What can be wrong with a machine.
+#[derive(Clone, Copy)]
+pub enum Fault<'a> {
+    /// No command ends.
+    Hangs,
+    /// The connection breaks before each command that contains these words.
+    DisconnectsAt(&'a str),
+    /// No server starts.
+    ServersCrash,
+}
+
+/// A fault, which ends when this is dropped.
+pub struct Injected(PathBuf);
+
+impl Drop for Injected {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Writes the keys, configurations and programs of both sides.
+fn write_files(cluster: &Generated, dir: &Path) {
+    let write = |name: &str, text: &str| {
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(path, Permissions::from_mode(0o700)).unwrap();
+    };
+    let here = dir.display();
+    write("bin/login", include_str!("machine.sh"));
+    write("bin/systemctl", include_str!("machine.sh"));
+    write("operator-bin/ssh", &format!("#!/bin/sh\nexec /usr/bin/ssh -F '{here}/ssh_config' \"$@\"\n"));
+
+    // The same key serves as the user's and as the hosts'.
+    succeed(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(dir.join("key")));
+    let key = fs::read_to_string(dir.join("key.pub")).unwrap();
+    let known = MACHINES.iter().filter(|machine| **machine != UNKNOWN_KEY);
+    let known: Vec<_> = known.map(|machine| format!("[{}]:{PORT} {key}", cluster.host(*machine))).collect();
+    write("known_hosts", &known.concat());
+
+    // The default key exchange is slow enough to matter for hundreds of logins.
+    write(
+        "ssh_config",
+        &format!(
+            "Port {PORT}\nUser root\nIdentityFile {here}/key\nUserKnownHostsFile {here}/known_hosts\n\
+             KexAlgorithms curve25519-sha256\n"
+        ),
+    );
+    let addresses =
+        MACHINES.map(|machine| format!("ListenAddress {}:{PORT}\n", cluster.host(machine))).concat();
+    write(
+        "sshd_config",
+        &format!(
+            "{addresses}HostKey {here}/key\nAuthorizedKeysFile {here}/key.pub\nStrictModes no\nPidFile none\n\
+             AuthenticationMethods publickey\nSetEnv HOME={here}\nForceCommand {here}/bin/login {here} '{}'\n",
+            bin_dir().unwrap().display()
+        ),
+    );
+}

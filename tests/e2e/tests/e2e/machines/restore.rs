@@ -1,0 +1,112 @@
+//! `pi cluster restore`: its refusals, its interruptions, and two restores in a row.
+
+use std::fs;
+
+use pi_e2e::assert_has;
+use pi_e2e::generated::GATEWAY;
+use pi_e2e::ssh::{Fault, Machines};
+
+use super::{assert_changes_nothing, create, formed, node_pids, run, secrets};
+
+const RESTORE: &str = "restore -r us-central1 us.pibackup";
+const CONFIRMED: &str = "restore -r us-central1 us.pibackup --yes";
+/// Lets the nodes notice a changed key file quickly.
+const POLLS: &str = "settings.seal = { poll_ms = 200, poll_failing_ms = 200 }";
+
+async fn back_up(machines: &Machines, name: &str) {
+    let path = machines.cluster.path(name).display().to_string();
+    machines.cluster.operator().ok(&["cluster", "backup", "--output", &path]).await;
+}
+
+/// Writes the lines that a refusal has printed into the cluster file.
+fn follow_advice(machines: &Machines, printed: &str) {
+    let (_, lines) = printed.split_once("repeat the command:\n").expect(printed);
+    machines.cluster.write_file(&format!("{lines}\n{POLLS}")).unwrap();
+}
+
+#[tokio::test]
+async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repeated() {
+    let Some((machines, alice)) = formed(POLLS).await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create(&alice, "given-up").await;
+    for step in ["add", "activate", "retire"] {
+        cluster.pi_region(&["rotate", "seal-key", step, "cluster.toml"]).await.unwrap().succeeded();
+        run(&machines, "deploy", 0).await;
+    }
+    let seal_keys = || fs::read_to_string(cluster.root(1).join("etc/pi-region/seal.keys")).unwrap();
+    let keys_before = seal_keys();
+
+    follow_advice(&machines, &assert_changes_nothing(&machines, CONFIRMED, 1).await);
+    let printed = assert_changes_nothing(&machines, RESTORE, 1).await;
+    assert_has(&printed, &["tenant alice: 1 secret(s)", "changes after the backup are lost", "add --yes"]);
+    assert_changes_nothing(&machines, &format!("{CONFIRMED} --dry-run"), 0).await;
+
+    // Each run gets one step further.
+    for (machine, step) in
+        [(3, "disable --now"), (2, "--set-aside 1,2,3 -"), (1, "pi-region restore"), (3, "enable --now")]
+    {
+        let _fault = machines.inject(machine, Fault::DisconnectsAt(step));
+        assert_has(&run(&machines, CONFIRMED, 3).await, &[&format!("error: {}: ", cluster.host(machine))]);
+    }
+    let fault = machines.inject(GATEWAY, Fault::DisconnectsAt("install"));
+    assert_has(&run(&machines, CONFIRMED, 3).await, &["nodes 4, 5, 6"]);
+    drop(fault);
+    assert_has(&run(&machines, CONFIRMED, 0).await, &["region/us-central1 restored from us.pibackup"]);
+
+    assert_eq!(secrets(&alice).await, ["first"]);
+    assert_eq!(seal_keys(), keys_before, "the retired key must leave the nodes again");
+
+    create(&alice, "later").await;
+    let printed = assert_changes_nothing(&machines, CONFIRMED, 0).await;
+    assert_has(&printed, &["an earlier run has restored this backup", "removed = [1, 2, 3, 4, 5, 6]"]);
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+}
+
+#[tokio::test]
+async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_machines() {
+    let Some((machines, alice)) = formed(POLLS).await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create(&alice, "second").await;
+    back_up(&machines, "later.pibackup").await;
+
+    cluster.write_file("nodes = { 4 = '@1', 5 = '@4', 6 = '@5' }\nremoved = [1, 2, 3]").unwrap();
+    let unreachable = machines.inject(3, Fault::DisconnectsAt("describe"));
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["the old node 3", "cannot stop it"]);
+    drop(unreachable);
+
+    run(&machines, CONFIRMED, 0).await;
+    assert_eq!(node_pids(&machines)[1..], [None, None]);
+    assert_eq!(secrets(&alice).await, ["first"]);
+
+    let other = "restore -r us-central1 later.pibackup --yes";
+    follow_advice(&machines, &assert_changes_nothing(&machines, other, 1).await);
+    assert_has(&run(&machines, other, 0).await, &["nodes 7, 8, 9"]);
+    assert_eq!(secrets(&alice).await, ["first", "second"]);
+    for node in ["node-1", "node-4"] {
+        let kept = cluster.root(1).join("var/lib/pi-region/.set-aside").join(node);
+        assert!(kept.join("marker.json").exists() && kept.join("db").exists(), "{node}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_refuses_the_backup_and_the_machine_of_another_cluster_with_the_same_names() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+
+    // Another team's keys, and a file that names this cluster's machines by mistake.
+    let seal_keys = cluster.path("keys/regions/us-central1/seal.keys");
+    let own_seal_keys = fs::read(&seal_keys).unwrap();
+    for name in ["keys", "formed", "hosts"] {
+        fs::remove_dir_all(cluster.path(name)).unwrap();
+    }
+    fs::remove_file(cluster.path("config")).unwrap();
+    cluster.write_file("nodes = { 4 = '@1', 5 = '@2', 6 = '@3' }\nremoved = [1, 2, 3]").unwrap();
+    cluster.generate(&["--new"]).await.unwrap().succeeded();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["from another installation"]);
+
+    fs::write(&seal_keys, own_seal_keys).unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["trusts another CA"]);
+}
