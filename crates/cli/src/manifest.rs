@@ -8,6 +8,7 @@ pub mod import;
 mod scalar;
 mod secret;
 mod source;
+pub(crate) mod values;
 pub(crate) mod yaml;
 
 use std::path::PathBuf;

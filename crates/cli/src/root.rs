@@ -32,7 +32,7 @@ Exit codes:
   4  `pi cluster status` found a failure alarm
   5  outcome unknown; the error message shows how to complete the change
   6  `pi cluster status` found only warnings
-  7  `pi diff` or `pi secret compare` found differences";
+  7  `pi diff`, `pi secret compare` or `pi secret outdated` found differences";
 
 /// Manage registry pull secrets and pods in the regions of a Pi cluster
 #[derive(Debug, Parser)]

@@ -8,12 +8,16 @@ use super::create::SecretCreateArgs;
 use super::history::{SecretHistoryArgs, SecretRollbackArgs};
 use super::import::SecretImportArgs;
 use super::input::Names;
+use super::outdated::SecretOutdatedArgs;
 use super::read::{ReadOptions, Style};
 use super::readers::SecretReadersArgs;
+use super::rotate::SecretRotateArgs;
 use super::update::SecretUpdateArgs;
 use super::verify::SecretVerifyArgs;
 use super::watch::WatchArgs;
-use super::{compare, create, delete, history, import, read, readers, update, verify, watch};
+use super::{
+    compare, create, delete, history, import, outdated, read, readers, rotate, update, verify, watch,
+};
 use crate::args::{DeleteOptions, SelectArgs};
 use crate::context::Context;
 use crate::failure::Result;
@@ -50,6 +54,26 @@ pub(crate) enum SecretCommand {
     /// it. With --docker-username, --from-file or --from-docker-config, all stored logins are
     /// replaced. With --labels, all labels are replaced. To keep the existing ones, add --merge.
     Update(SecretUpdateArgs),
+    /// Replace a registry's password in every secret that has it
+    ///
+    /// The old login is the one that NAME has for --docker-server. The command replaces it in each
+    /// entry with the same user, password, host and port, under any path. It covers all namespaces,
+    /// and all regions unless -r names some. It prints each change, the logins that are left, and
+    /// the commands that undo the changes.
+    ///
+    /// NAME is changed last, and only if nothing has failed. After a failure or Ctrl-C, repeat the
+    /// command. Requires the "read", "access" and "write" roles.
+    Rotate(SecretRotateArgs),
+    /// List the logins that lack a secret's current password
+    ///
+    /// Lists the logins of NAME's user at any registry, and those of other users at NAME's
+    /// registry. Covers all namespaces, and all regions unless -r names some. No password is
+    /// printed.
+    ///
+    /// The exit code is 7 if a login of the same user is left, or if NAME differs between regions.
+    /// It is 1 or 3 if a region could not be read. Requires the "access" role, and "read" unless
+    /// you pass -f. The reads are audited.
+    Outdated(SecretOutdatedArgs),
     /// Delete secrets
     #[command(alias = "rm")]
     Delete {
@@ -118,6 +142,8 @@ pub(super) async fn run(command: SecretCommand, cx: &Context) -> Result {
         }
         SecretCommand::Describe { names, select } => read::describe(secrets(names)?, &select, cx).await,
         SecretCommand::Update(args) => update::run(&args, cx).await,
+        SecretCommand::Rotate(args) => rotate::run(&args, cx).await,
+        SecretCommand::Outdated(args) => outdated::run(&args, cx).await,
         SecretCommand::Delete { names, delete } => delete::run(&[secrets(names)?], &delete, cx).await,
         SecretCommand::History(args) => history::list(&args, cx).await,
         SecretCommand::Rollback(args) => history::roll_back(&args, cx).await,

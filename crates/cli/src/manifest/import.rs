@@ -14,11 +14,11 @@ use crate::failure::{Failure, Result};
 use crate::object::Kind;
 
 /// The type of pull secrets in the format of `~/.dockercfg`.
-const LEGACY_TYPE: &str = "kubernetes.io/dockercfg";
+pub(super) const LEGACY_TYPE: &str = "kubernetes.io/dockercfg";
 
 /// Maximum file size. kubectl prints all Secrets as one list, in which 5,000 ECR tokens with their
 /// last-applied annotations take about 65 MiB.
-const LIST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub(super) const LIST_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// An object of the files.
 pub(crate) struct Candidate {

@@ -133,7 +133,7 @@ fn read_payload(document: &Field<'_>, name: &str) -> Result<(String, Accepted), 
 }
 
 /// Decodes padded standard base64. Ignores all whitespace, where Kubernetes ignores line breaks.
-fn decode(text: &str, field: &Field<'_>) -> Result<Vec<u8>, Invalid> {
+pub(super) fn decode(text: &str, field: &Field<'_>) -> Result<Vec<u8>, Invalid> {
     let compact: Zeroizing<String> = Zeroizing::new(text.split_ascii_whitespace().collect());
     base64::engine::general_purpose::STANDARD.decode(compact.as_bytes()).map_err(|_| {
         field.invalid(

@@ -17,7 +17,7 @@ const OFFLINE: &str = "context request-timeout";
 /// The command lines that use `--request-id`, as patterns for [`matches_any`].
 const CHANGES: &str = "create, update, delete, rollback, label, apply, diff, secret import, enable, disable, \
      set-roles, set-quota, on, off, --nodes, rotate-key, finalize, drain, undrain, transfer-leader, \
-     move-node, add-node !--node, replace-node !--new";
+     secret rotate, move-node, add-node !--node, replace-node !--new";
 
 /// Patterns of command lines (see [`matches_any`]), each with the options that have no effect.
 const RULES: &[(&str, &[&str])] = &[

@@ -39,7 +39,8 @@ pub struct Fake {
     pub history_off: Arc<Mutex<Vec<String>>>,
     /// If set, resuming a watch fails with `WATCH_TOO_OLD`.
     pub forgets_changes: Arc<AtomicBool>,
-    /// Set when a request to create the secret `hangs` arrives. That request never completes.
+    /// Set when a request to create the secret `hangs` arrives, or the first one to update the
+    /// secret `stalls`. That request never completes.
     pub hanging: Arc<AtomicBool>,
     /// While a test holds this lock, the first region answers no list request.
     pub first_region: Arc<tokio::sync::Mutex<()>>,
@@ -284,6 +285,9 @@ impl Secrets for Fake {
 
     async fn update(&self, request: Request<secrets::UpdateRequest>) -> Reply<secrets::UpdateResponse> {
         let (metadata, _, request) = request.into_parts();
+        if request.name == "stalls" && !self.hanging.swap(true, Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
         let revision = self.next_revision();
         self.with(&metadata, &request.region, |stored| {
             let found = find(stored, &request.namespace, &request.name)?;
@@ -305,6 +309,7 @@ impl Secrets for Fake {
             let changed = after != *found;
             if changed {
                 after.0.revision = revision;
+                after.0.update_time_ms = jiff::Timestamp::now().as_millisecond() - HOUR_MS;
                 after.0.generation += u64::from(after.1 != found.1);
             }
             if !request.validate_only {

@@ -24,6 +24,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("secret import", "--filename=~/new.yaml"),
     ("secret update", "old --from-file=~/new.json"),
     ("secret update", "old --purge --from-file=~/new.json"),
+    ("secret rotate", "old --docker-server=127.0.0.1:1 --docker-password=second"),
     ("secret delete", "old"),
     ("secret delete", "--all --purge"),
     ("pod create", "new --image=127.0.0.1:1/app"),

@@ -53,6 +53,7 @@ mod replaced_files;
 mod restricted;
 mod resume;
 mod retries;
+mod rotate;
 mod rotation;
 mod scale;
 mod sealing;

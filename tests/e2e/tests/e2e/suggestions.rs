@@ -54,6 +54,8 @@ const ONLY_PARSED: &[&str] = &[
     "pi config import --allow-exec",
     // `compare.rs` runs this one, which exits with 7 after the mistake.
     "pi secret compare",
+    // The list of exit codes names this one, and suggests no command.
+    "pi secret outdated",
     // This needs a node that has lost a file. `replaced_files.rs` runs it.
     "pi cluster backup --output",
     // These need a registry.

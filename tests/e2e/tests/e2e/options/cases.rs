@@ -11,6 +11,8 @@ pub const LINES: &[&str] = &[
     "secret list --watch",
     "secret describe",
     "secret update db --labels=a=b",
+    "secret rotate db --docker-server=*.example.com --docker-password=a",
+    "secret outdated db",
     "secret delete db",
     "secret delete --all --all-namespaces",
     "secret history db",
@@ -170,6 +172,8 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("config import", "--allow-exec"),
     // These need a registry: see verify.rs.
     ("secret verify", "--insecure-registries --token-servers"),
+    // This needs a second user: see the tests of `pi-cli`.
+    ("secret outdated", "--old-username"),
     // These ask for what the line already does.
     ("secret get db", "--sort-by"),
     ("pod get web", "--sort-by"),
@@ -180,6 +184,8 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("apply --filename=quota.yaml", "--force"),
     ("credential", "--all-regions"),
     ("secret compare", "--all-regions"),
+    ("secret rotate", "--all-regions"),
+    ("secret outdated", "--all-regions"),
     ("version", "--all-regions"),
 ];
 

@@ -1,0 +1,132 @@
+//! Reads the secrets that may hold a login, for `pi secret rotate` and `pi secret outdated`.
+//!
+//! `login` reads and compares their logins, and `search` decides which of those are outdated.
+
+pub(super) mod login;
+pub(super) mod search;
+
+use pi_client::admin::GetCallerRequest;
+use pi_client::secrets::Secret;
+use pi_client::{Client, reason};
+use pi_types::RegionName;
+use pi_types::docker_config::same_registry;
+use zeroize::Zeroizing;
+
+use self::login::Login;
+use crate::failure::{Failure, Result, Tally};
+use crate::object::{Id, Kind};
+use crate::session::{Filter, Region, Session};
+
+/// A secret with its payload, as one region stores it.
+pub(super) struct Holder {
+    pub region: RegionName,
+    pub id: Id,
+    pub secret: Secret,
+    pub payload: Zeroizing<Vec<u8>>,
+    pub logins: Vec<Login>,
+}
+
+impl Holder {
+    /// Returns `None` if the region lacks the secret.
+    pub(super) async fn read(region: Region<'_>, id: &Id) -> Result<Option<Holder>> {
+        let (secret, payload) = match region.access(id).await {
+            Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => return Ok(None),
+            accessed => accessed?,
+        };
+        let logins = Login::all_in(&payload);
+        Ok(Some(Holder { region: region.name.clone(), id: id.clone(), secret, payload, logins }))
+    }
+
+    /// The login that `server` names: by its spelling, else by its address, else by its host.
+    pub(super) fn login_for(&self, server: &str) -> Result<Option<&Login>> {
+        let rules: [fn(&Login, &str) -> bool; 3] = [
+            |login, server| login.key.as_str() == server,
+            |login, server| same_registry(&login.key, server),
+            Login::has_host_of,
+        ];
+
+        for rule in rules {
+            let named = Vec::from_iter(self.logins.iter().filter(|login| rule(login, server)));
+            match named.first() {
+                None => {}
+                Some(first) if named.iter().all(|login| login.equals(first)) => return Ok(Some(first)),
+                Some(_) => return Err(self.ambiguous(named)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// The error if the command could mean each of these logins.
+    pub(super) fn ambiguous<'a>(&self, logins: impl IntoIterator<Item = &'a Login>) -> Failure {
+        Failure::usage(format!(
+            "secret \"{}\" in {} has different logins. Choose one with --docker-server ({})",
+            self.id.name,
+            self.region,
+            addresses(logins)
+        ))
+    }
+}
+
+/// Reads one secret in each region that has it. Removes the regions that fail from the session, so
+/// that the command neither waits for them nor reports them a second time.
+pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<(Vec<Holder>, Tally)> {
+    let (answers, tally) = session.read_each(async |region| Holder::read(region, id).await).await;
+    session.targets.regions.retain(|name| answers.iter().any(|(answered, _)| answered == name));
+    if answers.is_empty() {
+        return Err(Failure::Counted(tally));
+    }
+
+    let copies = Vec::from_iter(answers.into_iter().filter_map(|(_, copy)| copy));
+    if copies.is_empty() {
+        return Err(Failure::local(format!(
+            "secret \"{}\" not found in {}, namespace {}. To see the secrets: `pi secret list -A -r {}`",
+            id.name,
+            session.targets.join(", "),
+            id.namespace,
+            session.targets.join(",")
+        )));
+    }
+    Ok((copies, tally))
+}
+
+/// The error if no copy of a secret has a login for `--docker-server`.
+pub(super) fn no_login(id: &Id, copies: &[Holder]) -> Failure {
+    Failure::usage(format!(
+        "secret \"{}\" has no login for the registry in --docker-server, only for {}",
+        id.name,
+        addresses(copies.iter().flat_map(|copy| &copy.logins))
+    ))
+}
+
+fn addresses<'a>(logins: impl IntoIterator<Item = &'a Login>) -> String {
+    let mut shown = Vec::from_iter(logins.into_iter().map(|login| login.shown.as_str()));
+    shown.sort_unstable();
+    shown.dedup();
+    shown.join(", ")
+}
+
+/// Reads every secret of the session's regions, because any address may have the user's password.
+pub(super) async fn all(session: &Session) -> (Vec<Holder>, Tally) {
+    let (answers, tally) = session.read_each(all_of_region).await;
+    (answers.into_iter().flat_map(|(_, holders)| holders).collect(), tally)
+}
+
+async fn all_of_region(region: Region<'_>) -> Result<Vec<Holder>> {
+    let mut holders = Vec::new();
+    for listed in region.list(Kind::Secret, &Filter::default()).await? {
+        holders.extend(Holder::read(region, &listed.id()).await?);
+        region.session.has_progressed.set(true);
+    }
+
+    // A list of all namespaces silently leaves out those that the credential cannot use.
+    match region.read(Client::get_caller, GetCallerRequest { region: region.to_string() }).await {
+        Ok(caller) if !caller.namespaces.is_empty() => region.cx().warn_once(&format!(
+            "your credential is limited to the namespaces {}, so others may still have the old password. \
+             Ask the tenant's admin to search them",
+            caller.namespaces.join(", ")
+        )),
+        Err(failure) if failure.retryable() => return Err(failure),
+        _ => {}
+    }
+    Ok(holders)
+}

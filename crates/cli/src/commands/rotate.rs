@@ -1,0 +1,202 @@
+//! `pi secret rotate`: replaces one login in every secret that holds it. `old` decides which login
+//! that is, and `replace` changes one secret.
+//!
+//! **Invariant:** the new password goes only into entries that have the named host, and the old
+//! user and password.
+//! **Invariant:** the named secret changes only after all others, and only if nothing has failed.
+//! No region returns an earlier payload, so a second run can learn the old login nowhere else.
+
+mod old;
+mod replace;
+
+use clap::Args;
+use pi_types::terminal::{escaped, shell_word};
+
+use self::old::Sources;
+use self::replace::{NewLogin, Replacement};
+use super::holders::login::Login;
+use super::holders::search::{self, Search};
+use super::holders::{self, Holder};
+use super::input;
+use super::precheck::{Precheck, VerifyArgs};
+use crate::args::ServerDryRun;
+use crate::context::Context;
+use crate::credential::{self, PayloadArgs};
+use crate::failure::{Failure, Result, Tally};
+use crate::hint::Audience;
+use crate::object::{Id, Kind};
+use crate::session::{Region, Session};
+
+/// `pi secret rotate`.
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("docker_server", |arg| arg.help("Registry that gets the new password (required)")),
+    mut_arg("docker_username", |arg| arg.help("User of the new password. Default: the old password's user")),
+    mut_arg("from_file", |arg| arg.hide(true)),
+    mut_arg("from_docker_config", |arg| arg.hide(true))
+)]
+pub(crate) struct SecretRotateArgs {
+    /// Name of a secret that has the old password
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    preview: ServerDryRun,
+    #[command(flatten)]
+    credential: PayloadArgs,
+    #[command(flatten)]
+    verify: VerifyArgs,
+}
+
+/// Replaces the login in all regions, or in those of `-r`.
+pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
+    let name = input::only_secret(&args.names, "pi secret rotate")?;
+    let server = named_server(&args.credential, cx)?;
+    let precheck = Precheck::new(&args.verify, cx)?;
+
+    let mut session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
+    session.warn_of_empty_options();
+    let id = session.id(Kind::Secret, &name);
+    let (copies, found) = holders::copies(&mut session, &id).await?;
+    let sources = Sources::find(&id, &copies, server)?;
+
+    let new = read_new_login(&args.credential, &sources, &precheck, cx).await?;
+    let old = sources.old_login(&new.login)?;
+
+    // The other secrets are read after the prompt, which may have waited for a long time.
+    let (holders, listed) = holders::all(&session).await;
+    let searched = Tally::default().with_failures_of(found).with_failures_of(listed);
+
+    let Some(old) = old else {
+        cx.note(&format!("note: secret \"{name}\" already has this login, so nothing was changed"));
+        print_left(&holders, None, &new.login, |_| false, cx);
+        return searched.outcome();
+    };
+
+    let replacement = Replacement::new(old, &new);
+    let affected = Vec::from_iter(holders.iter().filter(|holder| replacement.applies_to(holder)));
+    check_sizes(&affected, &replacement, cx)?;
+
+    let (last, first): (Vec<_>, Vec<_>) = affected.into_iter().partition(|it| sources.depend_on(it, old));
+    let changes = async {
+        let tally = replace_in(&first, &replacement, &session).await.with_failures_of(searched);
+        if tally.failed > 0 {
+            return tally;
+        }
+        let named = replace_in(&last, &replacement, &session).await;
+        Tally { done: tally.done + named.done, ..named }
+    };
+    let tally = cx.changes.protect(changes).await;
+
+    print_left(&holders, Some(old), &new.login, |login| replacement.replaces(login), cx);
+    replacement.print_undo(cx);
+    print_next_step(tally, &id, old, &new.login, cx);
+    tally.outcome()
+}
+
+/// Returns the registry of `--docker-server`, and refuses the options that a rotation cannot use.
+fn named_server<'a>(options: &'a PayloadArgs, cx: &Context) -> Result<&'a str> {
+    if cx.global.request_id.is_some() {
+        return Err(Failure::usage("a rotation needs no --request-id, because it is safe to repeat"));
+    }
+    if options.from_file.is_some() || options.from_docker_config {
+        return Err(Failure::usage(
+            "a rotation takes one password, not a Docker configuration. Use --docker-password-stdin or \
+             --docker-password-file",
+        ));
+    }
+
+    credential::check_one_server(options)?;
+    options.docker_server.as_deref().filter(|server| !server.is_empty()).ok_or_else(|| {
+        Failure::usage("--docker-server is missing or empty. Specify the registry that gets the new password")
+    })
+}
+
+/// Reads the new password, and with `--verify` tests it at the registry.
+async fn read_new_login(
+    options: &PayloadArgs,
+    sources: &Sources<'_>,
+    precheck: &Precheck,
+    cx: &Context,
+) -> Result<NewLogin> {
+    let mut options = options.clone();
+    if options.docker_username.is_none() {
+        let Login { shown, username, .. } = sources.with_common_user()?;
+        cx.note(&format!("note: the new password is for {shown} (user {})", escaped(username)));
+        options.docker_username = Some(username.clone());
+    }
+
+    let prepared = credential::prepare(&options, cx).await?;
+    prepared.warnings.iter().for_each(|warning| cx.warn(warning));
+    precheck.one(&prepared.payload, cx).await?;
+
+    NewLogin::of(&prepared.payload)
+        .ok_or_else(|| Failure::usage("invalid --docker-server: expected HOST or HOST:PORT"))
+}
+
+/// Fails before the first change if the new login does not fit into each of the secrets.
+fn check_sizes(holders: &[&Holder], replacement: &Replacement<'_>, cx: &Context) -> Result {
+    let mut tally = Tally::default();
+    for holder in holders {
+        tally.record(cx, Some(holder.region.as_str()), replacement.payload_for(holder));
+    }
+
+    if tally.failed > 0 {
+        return Err(Failure::local(
+            "nothing was changed. Use a shorter password, or first move other logins out of these secrets",
+        ));
+    }
+    Ok(())
+}
+
+async fn replace_in(holders: &[&Holder], replacement: &Replacement<'_>, session: &Session) -> Tally {
+    let find = async |region: Region<'_>| {
+        holders.iter().copied().filter(|holder| holder.region == *region.name).map(Ok).collect()
+    };
+    session.change_found(find, None, async |region, holder| replacement.apply(region, holder).await).await
+}
+
+/// Lists the logins of the user or the registry that the rotation does not replace.
+fn print_left(
+    holders: &[Holder],
+    old: Option<&Login>,
+    new: &Login,
+    is_replaced: impl Fn(&Login) -> bool,
+    cx: &Context,
+) {
+    let search = Search { current: vec![new], former_user: old.map(|old| old.username.as_str()), old };
+    let mut rows = search.rows(holders, |holder| &holder.logins);
+    rows.retain(|row| !is_replaced(row.login));
+
+    if !rows.is_empty() {
+        cx.warn(
+            "these logins are left unchanged. If one needs the new password, rotate it with its own name, \
+             namespace and registry:",
+        );
+        cx.text(&search::table(&rows));
+    }
+}
+
+/// Prints how to finish a failed rotation, or how to search Kubernetes after a complete one.
+fn print_next_step(tally: Tally, Id { namespace, name, .. }: &Id, old: &Login, new: &Login, cx: &Context) {
+    if tally.failed > 0 {
+        return cx.warn(&format!(
+            "the rotation is incomplete, so do not revoke the old password. Secret \"{name}\" is changed \
+             last, because a second run needs its old login. To finish, repeat this command. To skip a \
+             region that keeps failing, name the others with -r"
+        ));
+    }
+
+    let mut search =
+        format!("pi secret outdated {name} -n {namespace} --docker-server={}", shell_word(&old.shown));
+    if old.username != new.username && !old.username.is_empty() {
+        search += &format!(" --old-username={}", shell_word(&old.username));
+    }
+    if !cx.global.region.is_empty() {
+        search += &format!(" -r {}", cx.global.region.join(","));
+    }
+
+    if !cx.dry_run.is_set() {
+        let search = cx.typed.complete(&search, Audience::User);
+        cx.note(&format!("note: to search Kubernetes: `kubectl get secrets -A -o json | {search} -f -`"));
+    }
+}

@@ -1,0 +1,109 @@
+//! `pi secret rotate` and `pi secret outdated` with real regions: outages, the undo, roles and
+//! `--verify`. The tests of `pi-cli` cover which logins they select.
+
+use pi_dev::Role;
+use pi_e2e::{EU, Pi, Registry, TestCluster};
+use serde_json::Value;
+
+const SERVER: &str = "--docker-server=127.0.0.1:1";
+const ROTATE: &str = "secret rotate db --docker-server=127.0.0.1:1 --docker-password=new-pw";
+
+/// Two regions. Only `us-central1` has `db`, and both have `pull` with the same login.
+async fn start(name: &str, server: &str) -> (TestCluster, Pi) {
+    let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    for place in ["db", "pull -n shop --all-regions"] {
+        pi.line(&format!("secret create {place} {server} --docker-username=bob --docker-password=old-pw"), 0)
+            .await;
+    }
+    (cluster, pi)
+}
+
+async fn password(pi: &Pi, place: &str) -> String {
+    let line = format!("secret get {place} --reveal");
+    let stored: Value = serde_json::from_str(&pi.ok(&Vec::from_iter(line.split(' '))).await.out).unwrap();
+    let (_, login) = stored["auths"].as_object().unwrap().iter().next().unwrap();
+    login["password"].as_str().unwrap().to_owned()
+}
+
+/// The passwords of `db`, of `pull` in `us-central1`, and of `pull` in [`EU`].
+async fn passwords(pi: &Pi) -> [String; 3] {
+    let in_eu = format!("pull -n shop -r {EU}");
+    [password(pi, "db").await, password(pi, "pull -n shop").await, password(pi, &in_eu).await]
+}
+
+/// Runs the commands that a rotation has printed for its undo.
+async fn undo(pi: &Pi, printed: &str) {
+    for command in printed.lines().filter_map(|line| line.strip_prefix("  pi ")) {
+        pi.line(command, 0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_failed_region_a_second_run_finishes_and_the_printed_commands_undo_both() {
+    let (mut cluster, pi) = start("rotate-outage", SERVER).await;
+    cluster.stop(Role::Region, EU, 1).await.unwrap();
+    let first = pi.line(ROTATE, 3).await;
+    assert!(first.contains("do not revoke the old password"), "{first}");
+    assert_eq!([password(&pi, "db").await, password(&pi, "pull -n shop").await], ["old-pw", "new-pw"]);
+
+    cluster.start(Role::Region, EU, 1).unwrap();
+    pi.eventually_ok(&["secret", "list", "--all-regions"]).await;
+    let second = pi.line(&format!("{ROTATE} --request-timeout=2m"), 0).await;
+    assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
+    pi.line("secret outdated db --request-timeout=2m", 0).await;
+
+    // The commands are safe to repeat.
+    for _ in 0..2 {
+        undo(&pi, &format!("{first}{second}")).await;
+        assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+    }
+
+    pi.line(&format!("cluster history off -r {EU}"), 0).await;
+    let third = pi.line(&format!("{ROTATE} --request-timeout=2m"), 0).await;
+    assert!(third.contains(&format!("{EU}: the region keeps no history")), "{third}");
+    undo(&pi, &third).await;
+    assert_eq!(passwords(&pi).await, ["old-pw", "old-pw", "new-pw"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
+    let (cluster, pi) = start("rotate-roles", SERVER).await;
+    let user = async |name: &str, options: &str| {
+        let file = cluster.dir().join(format!("{name}.yaml"));
+        pi.line(&format!("credential create {name} --tenant=acme {options} --output={}", file.display()), 0)
+            .await;
+        Pi::with_config(file)
+    };
+
+    for (name, roles) in [("a", "read,access"), ("b", "read,write"), ("c", "access,write")] {
+        let refused = user(name, &format!("--role={roles}")).await.line(ROTATE, 1).await;
+        assert!(refused.contains("permission denied") && !refused.contains("rollback"), "{refused}");
+    }
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+
+    let limited = user("d", "--role=read,access,write --namespaces=default").await;
+    for line in [ROTATE, "secret outdated db"] {
+        assert_eq!(limited.line(line, 0).await.matches("limited to the namespaces default").count(), 1);
+    }
+    assert_eq!(passwords(&pi).await, ["new-pw", "old-pw", "old-pw"]);
+    assert!(!pi.line("secret outdated db", 7).await.contains("Warning"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_password_replaces_nothing_and_a_personal_login_stays_personal() {
+    let registry = Registry::start(&[("bob", "new-pw")]).await.unwrap();
+    let server = format!("--docker-server={}", registry.address());
+    let (_cluster, pi) = start("rotate-verify", &server).await;
+    let personal = format!("--annotation=secrets.pi/personal-logins={}", registry.address());
+    pi.line(&format!("secret update pull -n shop {personal}"), 0).await;
+
+    let rotate = format!("secret rotate db {server} --verify --registry-ca={}", registry.ca().display());
+    assert!(pi.line(&format!("{rotate} --docker-password=wrong-pw"), 1).await.contains("--verify failed"));
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+
+    assert!(pi.line(&format!("{rotate} --docker-password=new-pw"), 0).await.contains("the login works"));
+    assert_eq!(passwords(&pi).await, ["new-pw"; 3]);
+    let stored = pi.json(&["secret", "get", "pull", "-n", "shop"]).await;
+    assert_eq!(stored["metadata"]["annotations"]["secrets.pi/personal-logins"], registry.address());
+}
