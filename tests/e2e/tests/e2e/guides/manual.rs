@@ -59,12 +59,16 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
             "rotating.md" => {
                 registry.set_password("bob", "rotated").unwrap();
                 reader.must_run("echo rotated >new-password");
+
+                // The tutorial has changed the password in one region only.
+                let update = "pi secret update regcred --docker-server=registry.example.com --all-regions";
+                reader.must_run(&format!("echo {PASSWORD} | {update} --docker-password-stdin"));
                 let revision = reader.must_run("pi secret history regcred | awk '/ current / {printf $1}'");
                 reader.substitute("--to-revision REVISION", &format!("--to-revision {revision}"));
-                // The rotation and its undo are two procedures. `rotation.rs` has Kubernetes.
+                // The rotation and its undo are two procedures. `rotation.rs` has the searches.
                 for is_undo in [false, true] {
                     let is_chosen = |step: &Step| {
-                        step.commands.contains("rollback") == is_undo && !step.commands.contains("kubectl")
+                        step.commands.contains("rollback") == is_undo && !step.commands.contains("outdated")
                     };
                     follow_some(&page, reader, is_chosen);
                     repeat_some(&page, reader, is_chosen);

@@ -14,13 +14,12 @@ use super::shell::Shell;
 use super::{run, shell_in};
 
 const PAGE: &str = "docs/rotating.md";
-/// What the guide tells the reader to add for a new user.
-const AS_NEW_USER: &str = "--docker-password-stdin --docker-username=second --merge";
 /// The Kubernetes namespaces, each named after the fate of its Secret `regcred`.
-const NAMESPACES: [&str; 5] = ["synced", "own", "unlabelled", "stuck", "default"];
+const NAMESPACES: [&str; 7] = ["synced", "own", "unlabelled", "stuck", "default", "legacy", "mixed"];
 
 /// In `default`, a user's login is older than `regcred`, which also has the password under a path.
-/// In `ci`, a restored secret has lost its place. `carol` is another account, and stays valid.
+/// In `ci`, a restored secret has lost its place, and another has a mirror. `carol` is another
+/// account, and stays valid.
 const HOLDERS_IN_PI: &str = r#"
 log_in() {
     printf '{"ServerURL":"registry.example.com","Username":"%s","Secret":"%s"}' $2 $3 |
@@ -34,18 +33,24 @@ for _ in {1..30}; do log_in carol-logins carol her-password && break; done
 
 store create puller -n ci --docker-server=registry.example.com
 store create pusher -n ci --docker-server=https://registry.example.com/v1/
+store create mirror -n ci --docker-server=127.0.0.1:1
 pi secret delete puller -n ci
 pi secret rollback puller -n ci"#;
 
-const HOLDERS_IN_KUBERNETES: &str = "
-for name in synced own unlabelled stuck; do kubectl create namespace $name; done
+const HOLDERS_IN_KUBERNETES: &str = r#"
+for name in synced own unlabelled stuck legacy mixed; do kubectl create namespace $name; done
 kubectl label namespace synced own unlabelled pull=yes
 kubectl create secret docker-registry regcred -n own --docker-server=registry.example.com \
     --docker-username=bob --docker-password=old-password
+kubectl label secret regcred -n own team=own
+bob='"registry.example.com": {"auth": "'$(printf bob:old-password | base64)'"}'
+kubectl create secret generic regcred -n legacy --type=kubernetes.io/dockercfg --from-literal=.dockercfg="{$bob}"
+kubectl create secret generic regcred -n mixed --type=kubernetes.io/dockerconfigjson \
+    --from-literal=.dockerconfigjson='{"auths": {'"$bob"', "127.0.0.1:2": {"username": "dave", "password": "his"}}}'
 pi secret get regcred --reveal -o kubernetes | kubectl apply --server-side -f -
 for name in sync stuck; do
     pi credential create $name --tenant acme --role read,access -r us-central1 --output $name.yaml
-done";
+done"#;
 
 /// Each function writes the logins with which `pull` runs Skopeo.
 const PULLS: &str = r#"
@@ -56,7 +61,10 @@ plugin() {
             image: "registry.example.com/team/app:v1"}' | pi-credential-provider |
         jq '{auths: .auth | map_values({auth: "\(.username):\(.password)" | @base64})}'
 }
-copy() { kubectl get secret -n $1 $2 -o jsonpath='{.data.\.dockerconfigjson}' | base64 -d; }"#;
+copy() {
+    kubectl get secret -n $1 $2 -o json |
+        jq '.data[] | @base64d | fromjson | {auths: (.auths // .)}'
+}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_the_guide_every_holder_pulls_without_the_old_password() {
@@ -89,7 +97,8 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
     shell.must_run("kubectl label namespace unlabelled pull- && pi credential disable acme:stuck");
 
     registry.set_password("second", "new-password").unwrap();
-    shell.must_run("echo new-password >new-password");
+    // Windows tools save a file with a byte-order mark.
+    shell.must_run(r"printf '\xef\xbb\xbfnew-password\r\n' >new-password");
     for step in page::steps(&part("## 2.", "## 5.")) {
         follow_and_act(&step, &mut shell);
     }
@@ -100,6 +109,8 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
         shell.must_run(&step.commands);
     }
     shell.must_run("pi secret get carol-logins --reveal | grep -q her-password");
+    shell.must_run("copy mixed regcred | grep -q dave");
+    shell.must_run("kubectl get secrets -n own -l team=own -o name | grep -q regcred");
 }
 
 fn start_sync(home: &Path, kube: &ControlPlane, credential: &str, options: &[&str]) -> Supervised {
@@ -116,29 +127,53 @@ fn part(from: &str, to: &str) -> String {
     page[page.find(from).unwrap()..page.find(to).unwrap()].to_owned()
 }
 
-/// Runs a step, and then the command of each warning, and the guide's remedy for each found login.
+/// Runs a step with the options for a new user, and then the guide's remedy for each found login.
+/// A search must then succeed.
 fn follow_and_act(step: &Step, shell: &mut Shell) {
-    let ran = shell.run(&step.commands.replace("--docker-password-stdin", AS_NEW_USER));
-    println!("$ {}{}", step.commands, ran.output);
-    assert!(ran.failures.is_empty() || ran.failures == [7], "only `compare` may report a difference");
-
-    for suggested in ran.output.split('`').filter(|part| part.starts_with("pi secret update")) {
-        shell.must_run(&format!("{} <new-password", suggested.replace("USER", "second")));
+    let commands =
+        as_new_user(&step.commands).replace("outdated regcred", "outdated regcred --old-username=bob");
+    let ran = shell.run(&commands);
+    println!("$ {commands}{}", ran.output);
+    if !commands.contains("outdated") {
+        return assert!(ran.failures.is_empty());
     }
-    for line in ran.output.lines() {
-        let [region, namespace, name, address, "same user"] = Vec::from_iter(line.split('\t'))[..] else {
-            continue;
+    assert_eq!(ran.failures, [7], "each search has something to find");
+
+    for row in ran.output.lines().filter_map(|line| line.strip_suffix("same user")) {
+        let (remedy, region, namespace, name, registry) = match Vec::from_iter(row.split_whitespace())[..] {
+            [region, namespace, name, registry] => {
+                (as_new_user(&block_with("rotate NAME")), region, namespace, name, registry)
+            }
+            [namespace, name, key, entries, registry] => {
+                (repair(key, entries), "", namespace, name, registry)
+            }
+            _ => panic!("unknown row: {row}"),
         };
-        let remedy = block_with(if region == "kubernetes" { "kubectl replace" } else { "update NAME" });
         let values = [
             ("NAMESPACE", namespace),
             ("NAME", name),
-            ("ADDRESS", address),
+            ("REGISTRY", registry),
             ("REGION", region),
             ("USER", "second"),
-            ("--docker-password-stdin", AS_NEW_USER),
         ];
         shell.must_run(&values.iter().fold(remedy, |text, (word, value)| text.replace(word, value)));
+    }
+    shell.must_run(&commands);
+}
+
+fn as_new_user(commands: &str) -> String {
+    commands.replace("--docker-password-stdin", "--docker-password-stdin --docker-username=second")
+}
+
+/// The guide's commands for a Secret in Kubernetes.
+fn repair(key: &str, entries: &str) -> String {
+    const DELETE: &str = "kubectl delete secret NAME -n NAMESPACE";
+    assert!(read(PAGE).contains(DELETE));
+
+    match (key, entries) {
+        (".dockercfg", "1") => format!("{DELETE}\n{}", block_with("create NAME --docker-server")),
+        (_, "1") => block_with("create NAME --docker-server"),
+        _ => block_with("create repair"),
     }
 }
 
