@@ -254,7 +254,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the certificate or CA certificate of pi-region on 1 expires in 9d 23h 59m 0s"
-              action: &renew "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+              action: &renew "renew it with `pi cluster deploy -f FILE`, or with Helm. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - eval_time: 1m
         alertname: PiCertificateEndsThisWeek
   - name: long-lived certificates get a ticket when their servers warn
@@ -471,14 +471,14 @@ tests:
           - exp_labels: { region: "us", instance: "b", severity: "ticket" }
             exp_annotations:
               summary: "1 seed address(es) of the gateway on b belong to no member of us"
-              action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
       - eval_time: 16m
         alertname: PiGatewaySeedsAllOutdated
         exp_alerts:
           - exp_labels: { region: "us", instance: "c", severity: "page" }
             exp_annotations:
               summary: "no seed address of the gateway on c leads to us: after a restart, the gateway cannot find the region"
-              action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
   - name: one sync has lost its region, one cannot write, and one is healthy
     interval: 1m
     input_series:

@@ -215,14 +215,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} seed address(es) of the gateway on {{ $labels.instance }} belong to no member of {{ $labels.region }}"
-          action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
+          action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
       - alert: PiGatewaySeedsAllOutdated
         expr: (pi_gateway_region_seeds_outdated > 0) >= pi_gateway_region_seeds
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "no seed address of the gateway on {{ $labels.instance }} leads to {{ $labels.region }}: after a restart, the gateway cannot find the region"
-          action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
+          action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
       - alert: PiRequestsFail
         expr: >-
           sum by (region) (rate(pi_gateway_requests_total{code=~"UNAVAILABLE|DEADLINE_EXCEEDED|INTERNAL|UNKNOWN|DATA_LOSS"}[5m]))
@@ -333,7 +333,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "the certificate or CA certificate of {{ $labels.job }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          action: "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+          action: "renew it with `pi cluster deploy -f FILE`, or with Helm. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - alert: PiCertificateEndsThisWeek
         expr: >-
           (pi_region_certificate_end_timestamp_seconds > 0) - time() < 7 * 86400
@@ -341,7 +341,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the certificate or CA certificate of {{ $labels.job }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}; new connections then fail"
-          action: "renew it with `pi-region generate` and `pi-region install`. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+          action: "renew it with `pi cluster deploy -f FILE`, or with Helm. For a gateway's `tls.user_certificate`, first get a new one from its CA; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
       - alert: PiCertificateUnreadable
         expr: pi_region_certificate_files_failing > 0 or pi_gateway_certificate_files_failing > 0
         for: 5m

@@ -45,7 +45,7 @@ fn set_outdated(region: &Region, outdated: &[String]) {
     let before = std::mem::replace(&mut region.seeds.lock().outdated, outdated.to_vec());
     if !outdated.is_empty() && before != outdated {
         let members: Vec<_> = region.route().nodes.iter().map(|node| node.address.clone()).collect();
-        let advice = "run `pi-region generate` and `pi-region install` with the current cluster file. \
+        let advice = "run `pi cluster deploy -f FILE` with the current cluster file. \
              Without one, set `seeds` to the members' addresses and reload the gateway";
         tracing::warn!(
             region = region.name(),

@@ -23,7 +23,7 @@ impl Setup {
             Self::SingleCommands => {
                 "reload the changed servers (`systemctl reload pi-region`, or `pi-gateway`)"
             }
-            Self::ClusterFile => "run `pi-region generate FILE`, and `pi-region install` on each machine",
+            Self::ClusterFile => "run `pi cluster deploy -f FILE`",
             Self::Chart => "run `pi-region generate FILE`, apply secrets.yaml, and run `helm upgrade`",
         }
     }
@@ -49,12 +49,9 @@ impl Region<'_> {
     pub(crate) fn change(self, verb: &str, edit: &str) -> String {
         match self.setup {
             Setup::SingleCommands => format!("run `pi cluster {verb} -r {self}`"),
-            Setup::ClusterFile => {
-                format!(
-                    "{edit} in the cluster file, then generate, install, and run `pi cluster apply -f FILE`"
-                )
+            Setup::ClusterFile | Setup::Chart => {
+                format!("{edit} in the cluster file, then {}", self.setup.deliver())
             }
-            Setup::Chart => format!("{edit} in the cluster file, then {}", self.setup.deliver()),
         }
     }
 

@@ -18,7 +18,7 @@ struct Server<'a> {
 pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let servers = servers(seen);
     let of = |it: &Server<'_>| {
-        [it.check_reload(seen.setup), it.check_restart(), it.check_trust(&servers, seen.setup)]
+        [it.check_reload(seen.setup), it.check_restart(seen.setup), it.check_trust(&servers, seen.setup)]
     };
     let of_region = [check_same_cas(&servers, seen.setup), check_seal_keys(seen)];
     servers.iter().flat_map(of).flatten().chain(of_region.into_iter().flatten()).collect()
@@ -93,11 +93,14 @@ impl Server<'_> {
         Some(self.alarm(Name::ReloadRefused, &text, &remedy))
     }
 
-    fn check_restart(&self) -> Option<Alarm> {
+    fn check_restart(&self, setup: Setup) -> Option<Alarm> {
         let Loaded { needs_restart, reload_failure, .. } = self.loaded;
         (!needs_restart.is_empty() && reload_failure.is_empty()).then(|| {
             let text = format!("runs with the earlier values of {}", needs_restart.join(", "));
-            let remedy = "restart one server at a time (/usr/share/doc/pi-secrets/operating/restarting.md)";
+            let remedy = match setup {
+                Setup::ClusterFile => "restart one server at a time: `pi cluster restart -f FILE`",
+                _ => "restart one server at a time (/usr/share/doc/pi-secrets/operating/restarting.md)",
+            };
             self.alarm(Name::RestartNeeded, &text, remedy)
         })
     }

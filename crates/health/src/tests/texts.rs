@@ -66,9 +66,12 @@ fn a_remedy_has_the_commands_of_the_regions_setup() {
             drained,
             ["`systemctl restart pi-region`", "`systemctl restart", "`kubectl delete pod pi-node-2-0`"],
         ),
-        (expiring, ["`pi-region cert node --region eu --node-id 2", "`pi-region install`", "`helm upgrade`"]),
-        (full, ["`pi cluster replace-node 2 -r eu`", "`pi cluster apply -f FILE`", "move 2 to `removed`"]),
-        (refused, ["`systemctl reload pi-region`", "`pi-region install`", "`helm upgrade`"]),
+        (
+            expiring,
+            ["`pi-region cert node --region eu --node-id 2", "`pi cluster deploy -f FILE`", "`helm upgrade`"],
+        ),
+        (full, ["`pi cluster replace-node 2 -r eu`", "`pi cluster deploy -f FILE`", "move 2 to `removed`"]),
+        (refused, ["`systemctl reload pi-region`", "`pi cluster deploy -f FILE`", "`helm upgrade`"]),
     ] {
         for (setup, part) in [Setup::SingleCommands, Setup::ClusterFile, Setup::Chart].into_iter().zip(parts)
         {

@@ -107,7 +107,7 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
     let next = match &others[..] {
         [] => {
             "start this node (`pi-region serve`). It is the region's only member. Then add more nodes with \
-             empty data directories (`pi cluster apply -f FILE`, or without a cluster file `pi cluster add-node`)"
+             empty data directories (`pi cluster deploy -f FILE`, or without a cluster file `pi cluster add-node`)"
                 .to_owned()
         }
         others => format!(

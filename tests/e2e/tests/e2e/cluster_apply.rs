@@ -343,7 +343,7 @@ async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
     };
     let raised = eventually("gateway and node warn", || warnings(2)).await.unwrap();
     let gateway = format!("on gateway {} expires in", cluster.host(GATEWAY));
-    assert_has(&raised.concat(), &[&gateway, "on node 1 expires in", "`pi-region generate FILE`"]);
+    assert_has(&raised.concat(), &[&gateway, "on node 1 expires in", "`pi cluster deploy -f FILE`"]);
 
     std::fs::write(cluster.file(), lasting).unwrap();
     cluster.roll_out(&["--renew"]).await.unwrap();

@@ -182,4 +182,5 @@ impl<'a> ClusterFile<'a> {
 
 /// The advice for a region that has had data, although its nodes have none.
 const RESTORE: &str = "If other nodes still have their disks, start them. If all disks are lost, restore a backup \
-     with `pi-region restore` (/usr/share/doc/pi-secrets/operating/backups.md)";
+     with `pi cluster restore -f FILE -r REGION BACKUP`, or in Kubernetes with `pi-region restore` \
+     (/usr/share/doc/pi-secrets/operating/backups.md)";

@@ -138,8 +138,8 @@ pub(super) async fn move_node(region: Region<'_>, node_id: u64, address: &str) -
     }
 
     let note = format!(
-        "the node's client address is {seed}. In each gateway's configuration, make sure that \
-         `seeds` lists this address"
+        "the node's client address is {seed}. With a cluster file, finish with `pi cluster deploy -f FILE`. \
+         Without one, make sure that `seeds` lists this address in each gateway's configuration"
     );
     Ok(Done { note: Some(note), ..Done::line(format!("node/{node_id} moved to {address}")) })
 }

@@ -54,7 +54,7 @@ impl Operations {
             Err(why) => {
                 return not_ready(format!(
                     "node {id} does not answer at {address}: {why}. Start it and retry. With a cluster file: \
-                     `pi-region generate`, then `pi-region install` on its machine. Without one, give it its \
+                     `pi cluster deploy -f FILE`, or `pi-region install` for a moved node. Without one, give it its \
                      own certificate, and run `pi-region init`, then `pi-region serve`"
                 ));
             }

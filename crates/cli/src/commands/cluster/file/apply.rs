@@ -102,8 +102,8 @@ impl FileRegion<'_> {
         record::matches(self.file, self.region, cx);
         if has_extra_seeds && !self.file.installs {
             cx.note(&format!(
-                "note: the gateways may still have the removed nodes' addresses. Run `pi-region generate {}` \
-                 and install once more",
+                "note: the gateways may still have the removed nodes' addresses. To remove them: \
+                 `pi cluster deploy -f {}`",
                 self.file.word()
             ));
         }

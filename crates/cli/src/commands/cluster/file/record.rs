@@ -43,8 +43,10 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
 
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
         format!(
-            "{} may still have it. Start those nodes, and install the gateways' latest files",
-            nodes.join(", ")
+            "{} may still have it. Start those nodes, and give the gateways their latest files: `pi cluster \
+             deploy -f {}`",
+            nodes.join(", "),
+            file.word()
         )
     } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
         format!(
