@@ -50,8 +50,9 @@ enum Command {
     Install(Install),
     /// Takes one step of replacing the seal keys or the CA of a cluster file.
     ///
-    /// Run `add`, `activate` and `retire`, and install the generated files after each. A step can
-    /// be repeated. It first waits until the running servers have loaded the previous one.
+    /// Run `add`, `activate` and `retire`, and `pi cluster deploy` after each. A step can be
+    /// repeated. It first waits until the running servers have loaded the previous one. `abandon`
+    /// takes a step back, and deletes no key.
     Rotate(Rotate),
     /// Formats the data directory of a new node. Refuses a directory that is not empty.
     Init(Source),

@@ -1,17 +1,19 @@
 //! From a cluster file to running servers.
 //!
 //! On the operator's machine, [`generate`] checks an edit of the file (`edit.rs`), keeps the
-//! cluster's keys (`keys.rs`, `certificates.rs`, `import.rs`), works out what each server needs
-//! (`servers.rs`, `shipped.rs`), and writes a [`bundle`] for each machine and the files of `pi` and
-//! Prometheus (`clients.rs`). [`rotate`] changes a key before it generates. On each machine,
-//! [`install`] puts the bundle in place, and [`machine`] handles owners and systemd. For a region
-//! in Kubernetes, `kubernetes.rs` turns the bundles into Secrets and Helm values, and [`pod`]
-//! prepares a volume. [`restore`] describes a backup and a machine for `pi cluster restore`.
+//! cluster's keys (`keys.rs`, `certificates.rs`, `operator.rs`, `import.rs`), works out what each
+//! server needs (`servers.rs`, `shipped.rs`), and writes a [`bundle`] for each machine and the
+//! files of `pi` and Prometheus (`clients.rs`). [`rotate`] changes a key before it generates. On
+//! each machine, [`install`] puts the bundle in place, and [`machine`] handles owners and systemd.
+//! For a region in Kubernetes, `kubernetes.rs` turns the bundles into Secrets and Helm values, and
+//! [`pod`] prepares a volume. [`restore`] describes a backup and a machine for
+//! `pi cluster restore`.
 //!
 //! - **Invariant:** `generate` never overwrites or deletes a key.
 //! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
 //! - **Invariant:** `install` never removes the key that a node encrypts with.
-//! - **Invariant:** `install` never undoes a step in the rotation of a key or CA (`stages.rs`).
+//! - **Invariant:** `install` never undoes a step in the rotation of a key or CA (`stages.rs`),
+//!   except on request after `rotate KEY abandon` (`steps_back.rs`).
 
 pub(crate) mod bundle;
 mod certificates;
@@ -24,6 +26,7 @@ pub(crate) mod install;
 mod keys;
 mod kubernetes;
 pub(crate) mod machine;
+mod operator;
 mod output;
 pub(crate) mod pod;
 pub(crate) mod restore;
@@ -31,6 +34,7 @@ pub(crate) mod rotate;
 mod servers;
 mod shipped;
 mod stages;
+mod steps_back;
 
 use std::path::Path;
 

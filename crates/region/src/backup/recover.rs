@@ -1,9 +1,9 @@
 //! `pi-region recover`: restarts a region from one node after its majority is permanently lost.
 //!
-//! That node must have the longest log of all survivors, and only the operator knows which nodes
-//! survived. The command prints a one-line summary on each ([`Survivor`]), and the operator passes
-//! these to the chosen node. Recovery is refused if another log is longer, or if the survivors are
-//! a majority and nothing is lost.
+//! That node must have the latest log of all survivors: its last entry has the highest term, and
+//! then the highest index. Only the operator knows which nodes survived. The command prints a
+//! one-line summary on each ([`Survivor`]), and the operator passes these to the chosen node.
+//! Recovery is refused if another log is later, or if the survivors are a majority.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -112,7 +112,7 @@ pub(crate) fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyh
          lost. The voters are {:?}.\n\
          next:\n\
          1. Run `pi-region recover` on every surviving node. Each node prints a JSON line.\n\
-         2. Choose the node with the longest Raft log.\n\
+         2. Choose the node with the highest term. If several have it, choose the one with the highest index.\n\
          3. On that node, run `pi-region recover` again with --accept-loss. Add one --survivor option for \
          each other node's JSON line.\n",
         me.voters
@@ -172,15 +172,16 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
         me.voters
     );
 
-    // Recovery keeps only this node's log, so it must be the longest.
-    let Some(longer) = others.iter().find(|other| other.log() > me.log()) else { return Ok(()) };
-    let Survivor { node, term, index, .. } = longer;
+    // Recovery keeps only this node's log, so it must be the latest.
+    let latest = others.iter().max_by_key(|other| other.log());
+    let Some(later) = latest.filter(|other| other.log() > me.log()) else { return Ok(()) };
+    let Survivor { node, term, index, .. } = later;
     bail!(
-        "recovering from this node would lose writes, because node {node} has a longer Raft log. Run the \
-         recovery on node {node} instead.\n\
+        "recovering from this node would lose writes, because node {node} has a later Raft log: a \
+         higher term, or the same term and a higher index. Run the recovery on node {node} instead.\n\
          Last log entry on node {node}: index {index}, term {term} (last write at {})\n\
          Last log entry on this node: index {}, term {} (last write at {})",
-        longer.last_written(),
+        later.last_written(),
         me.index,
         me.term,
         me.last_written()
@@ -210,7 +211,7 @@ fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<S
          1. Start this node: `pi-region serve`\n\
          2. Save the audit trails of the other nodes, then empty their data directories. Do not start those \
          nodes with their old data.\n\
-         3. Add them as new nodes: `pi cluster apply -f FILE`, or without a cluster file `pi cluster add-node`\n\
+         3. Add them as new nodes: `pi cluster deploy -f FILE`, or without a cluster file `pi cluster add-node`\n\
          4. The lost writes may include revocations and purges. Review the credentials: `pi credential \
          list`\n",
         config.identity.node_id, group.at.index
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_requires_the_longest_log_and_a_lost_majority() {
+    fn recovery_requires_the_highest_term_then_index_and_a_lost_majority() {
         let refused =
             |me, others: &[Survivor]| check_survivors(&me, others).err().map(|error| error.to_string());
         assert_eq!(refused(node(1, 5, 9), &[]), None);
@@ -243,6 +244,8 @@ mod tests {
         assert_eq!(refused(node(1, 5, 9), &[node(2, 4, 90)]), None, "a later term outweighs more entries");
         let longer = refused(node(1, 5, 9), &[node(2, 5, 10)]).unwrap();
         assert!(longer.contains("Run the recovery on node"), "{longer}");
+        let shorter = refused(node(1, 4, 90), &[node(9, 4, 91), node(2, 5, 9)]).unwrap();
+        assert!(shorter.contains("Run the recovery on node 2 "), "{shorter}");
         let most = refused(node(1, 5, 9), &[node(2, 5, 8), node(3, 5, 8)]).unwrap();
         assert!(most.contains("nothing is lost"), "{most}");
         // Learners and duplicates do not count towards a majority.

@@ -49,7 +49,7 @@ pub(crate) struct Generate {
 }
 
 impl Generate {
-    /// Returns the command's output.
+    /// Prints its output itself, because a hint on standard error follows it.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
         let options = generate::Options {
             creates_keys: self.new,
@@ -60,7 +60,8 @@ impl Generate {
             backup: self.backup.as_deref(),
             preview: self.preview.as_deref(),
         };
-        generate::run(&self.file, &options)
+        generate::run(&self.file, &options)?;
+        Ok(String::new())
     }
 }
 
@@ -121,6 +122,9 @@ pub(crate) struct Install {
     /// data into the subdirectory `.set-aside`. Only if a majority runs without it, or for a restore.
     #[arg(long, value_name = "ID,…", value_delimiter = ',')]
     set_aside: Vec<u64>,
+    /// Take the step back of `pi-region rotate KEY abandon`. An outdated file is still refused.
+    #[arg(long)]
+    step_back: bool,
     /// Show what would change on this machine, and change nothing. No key is shown.
     #[arg(long)]
     dry_run: bool,
@@ -135,6 +139,7 @@ impl Install {
             root: &root,
             takes_over: self.take_over,
             replaces_seal_keys: self.replace_seal_keys,
+            steps_back: self.step_back,
             is_dry_run: self.dry_run,
             set_aside: &self.set_aside,
         };

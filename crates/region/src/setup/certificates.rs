@@ -147,8 +147,8 @@ impl Certificates {
             && let Some(lost) = lost_names(&old, &new)
         {
             errln!(
-                "warning: the certificate of {holder} loses {lost}. If clients connect there, install nothing: \
-                 correct `gateway_names` in the cluster file, and generate again"
+                "warning: the certificate of {holder} loses {lost}. If clients connect there, correct \
+                 `gateway_names` in the cluster file, and repeat the command"
             );
         }
 

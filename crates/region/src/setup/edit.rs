@@ -32,6 +32,38 @@ struct Formed<'a> {
     record: Record,
     /// The configurations that were last generated for its nodes.
     previous: Vec<Table>,
+    /// Whether the region itself has reported the addresses in `record`.
+    is_confirmed: bool,
+}
+
+impl Formed<'_> {
+    /// The ids of the voters that have other addresses in the cluster file, if they are so many
+    /// that no majority is left to record the new addresses.
+    fn too_many_moved(&self) -> Option<Vec<u64>> {
+        let Self { region, record, .. } = self;
+        let listed = region.voters();
+        let moved =
+            record.voters.iter().filter(|it| region.nodes.contains_key(&it.id) && !listed.contains(it));
+        let moved: Vec<_> = moved.map(|node| node.id).collect();
+
+        let mut settings = region.nodes.values().map(|node| &node.settings).chain([&region.settings]);
+        let is_announced = settings.any(|settings| setting(settings, "raft.moved").is_some());
+        let is_one_of_several = moved.len() == 1 && record.voters.len() > 1;
+        let is_safe = moved.is_empty() || is_one_of_several || 2 * moved.len() < record.voters.len();
+        (!is_safe && !is_announced).then_some(moved)
+    }
+
+    /// Takes the voters' addresses from the region, if it answers. `pi cluster move-node` and
+    /// `raft.moved` change them without updating the record.
+    fn confirm_addresses(&mut self, file: &Path, cluster: &Cluster) {
+        for member in running::members(file, cluster, &self.region.name).unwrap_or_default() {
+            if let Some(voter) = self.record.voters.iter_mut().find(|voter| voter.id == member.id) {
+                voter.client_address = member.client_address;
+                voter.raft_address = member.raft_address;
+                self.is_confirmed = true;
+            }
+        }
+    }
 }
 
 impl<'a> Edit<'a> {
@@ -53,7 +85,12 @@ impl<'a> Edit<'a> {
                 record.voters = previous.iter().filter_map(voter).collect();
                 record.voters.sort();
             }
-            formed.push(Formed { region, path, record, previous });
+
+            let mut known = Formed { region, path, record, previous, is_confirmed: false };
+            if known.too_many_moved().is_some() {
+                known.confirm_addresses(file, cluster);
+            }
+            formed.push(known);
         }
         Ok(Self { file, cluster, formed })
     }
@@ -83,7 +120,7 @@ impl<'a> Edit<'a> {
                 ids.filter(|id| keys.is_new_node(name, *id) && !formatted.contains(&(name, *id))).collect();
 
             self.check_provider(formed)
-                .and_then(|()| self.check_addresses(formed))
+                .and_then(|()| Self::check_addresses(formed))
                 .and_then(|()| self.check_machines(formed, &new))
                 .with_context(|| {
                     format!("{} would stop region {name}, so nothing was generated", self.file.display())
@@ -92,10 +129,11 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Writes the voters that were read from `hosts/` to the records, before `hosts/` is rewritten.
+    /// Writes the voters that were read from `hosts/` or from a region to the records, before
+    /// `hosts/` is rewritten.
     pub(super) fn save_records(&self) -> Result<()> {
         for Formed { path, record, .. } in
-            self.formed.iter().filter(|it| it.record.voters != it.region.voters())
+            self.formed.iter().filter(|it| it.is_confirmed || it.record.voters != it.region.voters())
         {
             record.write(path).with_context(|| format!("cannot write {}", path.display()))?;
         }
@@ -119,24 +157,19 @@ impl<'a> Edit<'a> {
     }
 
     /// Refuses to move so many nodes that no majority is left to record their new addresses.
-    fn check_addresses(&self, Formed { region, record, .. }: &Formed<'_>) -> Result<()> {
-        let listed = region.voters();
-        let moved =
-            record.voters.iter().filter(|it| region.nodes.contains_key(&it.id) && !listed.contains(it));
-        let moved: Vec<_> = moved.map(|node| node.id).collect();
-
-        let mut settings = region.nodes.values().map(|node| &node.settings).chain([&region.settings]);
-        let is_announced = settings.any(|settings| setting(settings, "raft.moved").is_some());
-        let is_one_of_several = moved.len() == 1 && record.voters.len() > 1;
-        ensure!(
-            moved.is_empty() || is_one_of_several || 2 * moved.len() < record.voters.len() || is_announced,
-            "the nodes {moved:?} get other addresses, and the rest is no majority. For new machines, use new \
-             ids, and add the old ones to `removed`. To move nodes with their data, move one at a time, and run \
-             `pi cluster apply -f {}` after each. For a region's only node, or if they have moved already, set \
-             `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md)",
-            self.file.display()
-        );
-        Ok(())
+    fn check_addresses(formed: &Formed<'_>) -> Result<()> {
+        let Some(moved) = formed.too_many_moved() else { return Ok(()) };
+        let unconfirmed = if formed.is_confirmed {
+            ""
+        } else {
+            " The region did not answer, so a finished move counts too."
+        };
+        bail!(
+            "the nodes {moved:?} get other addresses, and the rest is no majority.{unconfirmed} For new \
+             machines, use new ids, and add the old ones to `removed`. To move nodes with their data, change \
+             one address in the file, and finish that move before the next. For a region's only node, or if \
+             they have moved already, set `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md)"
+        )
     }
 
     /// Refuses `new` nodes that take over so many machines that no majority is left to copy from.
@@ -146,12 +179,12 @@ impl<'a> Edit<'a> {
         }
         let options: Vec<_> = new.iter().map(|id| format!("--format {}/{id}", region.name)).collect();
         let otherwise = format!("Only if their data is already lost, add `{}`", options.join(" "));
-        let apply = format!("`pi cluster apply -f {}`", self.file.display());
+        let deploy = format!("`pi cluster deploy -f {}`", self.file.display());
 
         if record.voters.is_empty() && new.len() == region.nodes.len() {
             bail!(
-                "all its nodes are new, and {} does not name the present ones. Run `pi-region generate` and \
-                 {apply} with the previous nodes first. {otherwise}",
+                "all its nodes are new, and {} does not name the present ones. Run {deploy} \
+                 with the previous nodes first. {otherwise}",
                 path.display()
             );
         }
@@ -166,7 +199,7 @@ impl<'a> Edit<'a> {
                 || 2 * displaced.len() < record.voters.len()
                 || self.runs_without(region, &displaced),
             "new nodes take the machines of the nodes {displaced:?}, and the rest is no majority. Use other \
-             machines, or replace one node at a time, and run {apply} after each. {otherwise}"
+             machines, or replace one node at a time, and run {deploy} after each. {otherwise}"
         );
         Ok(())
     }
@@ -175,7 +208,7 @@ impl<'a> Edit<'a> {
     fn runs_without(&self, region: &Region, nodes: &[u64]) -> bool {
         let stays = |id: &u64| region.nodes.contains_key(id) && !nodes.contains(id);
         running::members(self.file, self.cluster, &region.name)
-            .is_ok_and(|members| !members.is_empty() && members.iter().all(stays))
+            .is_ok_and(|members| !members.is_empty() && members.iter().all(|it| stays(&it.id)))
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Except for a serial number in a changed machine's file, the output depends only on the cluster
 //! file and the directories `keys` and `formed` (the existing regions). A rerun changes no byte.
+//! Only `edit.rs` and `operator.rs` may ask the regions, to correct those directories.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -12,9 +13,10 @@ use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
-use pi_runtime::{errln, files, git};
+use pi_runtime::{console, errln, files, git};
 use pi_seal::kms::key_file::key_ids;
 use pi_types::RegionName;
+use pi_types::terminal::shell_word;
 
 use super::bundle::{self, Bundle, CA_FILE, NAMES_KEY_FILE, SEAL_FILE, Server, setting};
 use super::certificates::{Certificates, Pem};
@@ -25,7 +27,7 @@ use super::keys::Keys;
 use super::kubernetes::Release;
 use super::output::Output;
 use super::stages::{Rotated, unsaved_seal_keys};
-use super::{clients, disk, import, kubernetes, restore, servers, shipped};
+use super::{clients, disk, import, kubernetes, operator, restore, servers, shipped};
 
 /// The generated files that contain keys, as lines of `.gitignore`.
 const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml"];
@@ -80,8 +82,8 @@ impl NodeChoice {
     }
 }
 
-/// Generates everything for the cluster file at `file`. Returns the command's output.
-pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
+/// Generates everything for the cluster file at `file`, and prints what has changed.
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<()> {
     let mut directory = Directory::open(file, options)?;
     if let Some(preview) = options.preview {
         directory.keys = directory.keys.copy_to(preview.join("keys"))?;
@@ -93,7 +95,8 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     };
     text += &directory.generate(options)?;
     if text.is_empty() {
-        return Ok("Nothing changed.\n".to_owned());
+        console::print("Nothing changed.\n");
+        return Ok(());
     }
 
     let keys = &directory.keys;
@@ -112,7 +115,16 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
             );
         }
     }
-    Ok(text + &directory.next_steps("install"))
+    console::print(text);
+
+    // `pi cluster deploy` shows the standard output, and is itself the next step for machines.
+    let next = directory.next_steps("");
+    if directory.cluster.in_kubernetes().is_some() {
+        console::print(next);
+    } else {
+        console::eprint(next);
+    }
+    Ok(())
 }
 
 /// A checked cluster file, and the keys next to it.
@@ -161,6 +173,10 @@ impl<'a> Directory<'a> {
         }
         let certificates = Certificates::open(cluster, keys, options.ca_key, options.renews_all)?;
 
+        let mut output =
+            Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes: Vec::new() };
+        self.review_operator(options, &certificates.trusted, &mut output)?;
+
         // Create seal keys first. If a run stops after recording a node, no later run creates them.
         for region in sealed_by_file {
             keys.seal_keys(region)?;
@@ -178,8 +194,6 @@ impl<'a> Directory<'a> {
         let mut certificates = generator.certificates;
         let scraper = certificates.ensure_scraper(&keys.scraper())?;
 
-        let mut output =
-            Output { dir: options.preview.unwrap_or(self.dir()).to_owned(), changes: Vec::new() };
         if let Some(release) = Release::of(cluster) {
             release.write(&mut output, &bundles, &certificates.trusted, scraper.as_ref())?;
         } else {
@@ -196,14 +210,37 @@ impl<'a> Directory<'a> {
         Ok(certificates.issued.iter().chain(&output.changes).map(|line| format!("{line}\n")).collect())
     }
 
-    /// The commands that copy the files to the servers. `install` is the subcommand with options.
-    pub(super) fn next_steps(&self, install: &str) -> String {
+    /// Reviews the configured operator if an existing cluster gets a region without data.
+    fn review_operator(&self, options: &Options<'_>, trusted: &str, output: &mut Output) -> Result<()> {
+        let Self { file, cluster, keys, .. } = self;
+        let formatted: Vec<_> = options.format.iter().map(|it| it.find(cluster)).collect::<Result<_>>()?;
+        let is_empty = |Region { name, nodes, .. }: &&Region| {
+            nodes.keys().all(|id| keys.is_new_node(name, *id) || formatted.contains(&(name, *id)))
+        };
+        let empty: Vec<_> = cluster.regions.values().filter(is_empty).map(|region| &region.name).collect();
+        if empty.is_empty() || !cluster.regions.values().any(|region| region.formed_record(file).exists()) {
+            return Ok(());
+        }
+
+        // Use only the generated `config`: that of `pi` may be for another cluster.
+        let config = file.with_file_name("config");
+        if !config.exists() {
+            clients::write_pi_config(output, cluster, keys, trusted)?;
+        }
+        if config.exists() {
+            output.changes.extend(operator::review(file, cluster, keys, &empty)?);
+        }
+        Ok(())
+    }
+
+    /// The line with the command that brings the files to the servers. `options` ends the command
+    /// for machines.
+    pub(super) fn next_steps(&self, options: &str) -> String {
         if let Some(release) = Release::of(&self.cluster) {
             return release.next_steps(self.dir());
         }
-        let hosts = self.dir().join("hosts");
-        let hosts = hosts.display();
-        format!("Next: for h in $(ls {hosts}); do ssh root@$h pi-region {install} - <{hosts}/$h; done\n")
+        let file = self.file.to_string_lossy();
+        format!("Next: `pi cluster deploy -f {}{options}`\n", shell_word(&file))
     }
 }
 
@@ -341,6 +378,7 @@ impl Generator<'_> {
             server.files.insert(SEAL_FILE.to_owned(), self.keys.seal_keys(name)?);
             let stages = Rotated::SealKeys.in_keys(&self.keys.seal(name), &self.keys.next_seal(name))?;
             server.files.insert(Rotated::SealKeys.record().to_owned(), toml::to_string(&stages)?);
+            add_if_exists(&mut server, Rotated::SealKeys.steps_back(), &self.keys.seal_steps_back(name))?;
         }
         server.files.insert(NAMES_KEY_FILE.to_owned(), self.keys.audit_names_key(name)?);
 
@@ -357,7 +395,7 @@ impl Generator<'_> {
             self.keys.allow_format(name, id)?;
         }
         server.format_until = self.keys.format_until(name, id)?.map(jiff::Timestamp::as_second);
-        Ok(self.with_certificate(server, &servers::node_stem(region, id), pem))
+        self.with_certificate(server, &servers::node_stem(region, id), pem)
     }
 
     fn gateway(&mut self, gateway: &Gateway) -> Result<Server> {
@@ -371,22 +409,29 @@ impl Generator<'_> {
         let pem =
             self.certificates.ensure(&pair, Subject::Peer(&identity, &names), &format!("gateway {host}"))?;
         let stem = format!("gateway-{name}");
-        Ok(self.with_certificate(
+        self.with_certificate(
             servers::gateway(self.file, self.cluster, &self.seeds, gateway, &stem)?,
             &stem,
             pem,
-        ))
+        )
     }
 
-    fn with_certificate(&self, mut server: Server, stem: &str, pem: Pem) -> Server {
+    fn with_certificate(&self, mut server: Server, stem: &str, pem: Pem) -> Result<Server> {
         server.files.extend([
             (CA_FILE.to_owned(), self.certificates.trusted.clone()),
             (Rotated::Cas.record().to_owned(), self.ca_stages.clone()),
             (format!("{stem}.crt"), pem.certificate),
             (format!("{stem}.key"), pem.key),
         ]);
-        server
+        add_if_exists(&mut server, Rotated::Cas.steps_back(), &self.keys.ca_steps_back())?;
+        Ok(server)
     }
+}
+
+/// Adds the file at `path` to a server's files.
+fn add_if_exists(server: &mut Server, name: &str, path: &Path) -> Result<()> {
+    server.files.extend(disk::read_if_exists(path)?.map(|text| (name.to_owned(), text)));
+    Ok(())
 }
 
 /// Writes each machine's file, and deletes those of machines that left the cluster file. Their keys

@@ -40,8 +40,7 @@ const RESTART_FILE: &str = "needs-restart";
 /// The directories that `pi-region.service` makes writable.
 const UNIT_DIRS: [&str; 2] = ["var/lib/pi-region", "var/backups/pi-region"];
 /// The remedy for every outdated file.
-const LATEST: &str =
-    "get the latest cluster file and `keys`, run `pi-region generate FILE`, and install again";
+const LATEST: &str = "get the latest cluster file and `keys`, and run `pi cluster deploy -f FILE`";
 
 /// The content of the files in a server's key directory, by name.
 type Files = BTreeMap<String, String>;
@@ -53,6 +52,8 @@ pub(crate) struct Options<'a> {
     /// Whether a configuration that a person wrote or changed is replaced.
     pub takes_over: bool,
     pub replaces_seal_keys: bool,
+    /// Whether a step back of `pi-region rotate KEY abandon` is accepted.
+    pub steps_back: bool,
     pub is_dry_run: bool,
     /// The ids of the removed nodes whose data may be set aside.
     pub set_aside: &'a [u64],
@@ -133,7 +134,7 @@ impl<'a> Plan<'a> {
         plan.files.remove(SERIAL_FILE);
 
         plan.check_same_cluster()?;
-        plan.check_cas()?;
+        plan.check_cas(options)?;
         plan.check_dates()?;
         if server.program == Program::Node {
             let config = load_node_config("the new configuration", &plan.config)?.check()?;
@@ -384,9 +385,9 @@ fn lost_data(config: &Checked) -> String {
          does not format or start it.\n  \
          If its disk is not mounted: mount it, and repeat the command.\n  \
          If its disk is lost: in the cluster file, give the machine a new id, and add {id} to `removed`.\n  \
-         If the disks of most nodes are lost: use `pi-region restore` or `pi-region recover` \
-         (/usr/share/doc/pi-secrets/operating/backups.md).\n  \
-         If it has never joined the region: run `pi-region generate FILE --format {region}/{id}`, and install again",
+         If the disks of most nodes are lost: use `pi-region recover`, or `pi cluster restore -f FILE -r \
+         {region} BACKUP` (/usr/share/doc/pi-secrets/operating/backups.md).\n  \
+         If it has never joined the region: run `pi cluster deploy -f FILE --format {region}/{id}`",
         config.plain.data_dir.display()
     )
 }

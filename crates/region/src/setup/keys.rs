@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
-use pi_auth::{Grant, pki};
+use pi_auth::{Grant, PublicKey, pki};
 use pi_client::KeyFile;
 use pi_cluster_file::Host;
 use pi_seal::kms::key_file;
@@ -14,6 +14,7 @@ use toml::Table;
 
 use super::bundle::{NAMES_KEY_FILE, SEAL_FILE};
 use super::disk;
+use super::stages::Rotated;
 
 /// How long a new node's directory may be formatted. See adr/0022.
 const FORMAT_WINDOW: SignedDuration = SignedDuration::from_hours(24);
@@ -55,12 +56,22 @@ impl Keys {
         Pair::new(&self.dir.join("ca/next"), "ca")
     }
 
+    /// The list of the CAs' steps back.
+    pub(super) fn ca_steps_back(&self) -> PathBuf {
+        self.dir.join("ca").join(Rotated::Cas.steps_back())
+    }
+
+    /// The list of the steps back of a region's seal keys.
+    pub(super) fn seal_steps_back(&self, region: &RegionName) -> PathBuf {
+        self.region(region).join(Rotated::SealKeys.steps_back())
+    }
+
     /// The first operator's credential. It may be kept elsewhere.
     pub(super) fn credential(&self) -> PathBuf {
         self.dir.join(format!("{OPERATOR}.yaml"))
     }
 
-    /// The section `[operator]` of the nodes, with the public half of [`Self::credential`].
+    /// The section `[operator]` of the nodes, at first for [`Self::credential`].
     pub(super) fn operator(&self) -> PathBuf {
         self.dir.join("operator.toml")
     }
@@ -152,13 +163,18 @@ impl Keys {
                 self.credential().display()
             );
             let credential = KeyFile::read(&self.credential())?;
-            let (id, key) = (credential.access_key, credential.public_key());
-            disk::write(&path, &format!("[operator]\naccess_key_id = \"{id}\"\npublic_key = \"{key}\"\n"))?;
+            self.set_operator(credential.access_key.as_str(), &credential.public_key())?;
         }
         let mut section: Table = disk::read(&path)?.parse().unwrap_or_default();
         section.retain(|key, _| key == "operator");
         ensure!(!section.is_empty(), "{}: expected a section `[operator]`", path.display());
         Ok(section)
+    }
+
+    /// Writes the section `[operator]` for the credential with this access key.
+    pub(super) fn set_operator(&self, id: &str, key: &PublicKey) -> Result<()> {
+        let section = format!("[operator]\naccess_key_id = \"{id}\"\npublic_key = \"{key}\"\n");
+        disk::write(&self.operator(), &section).map(drop)
     }
 
     /// Returns the text of a region's seal keys, and creates the file if it is missing.

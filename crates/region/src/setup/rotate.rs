@@ -1,4 +1,5 @@
-//! `pi-region rotate`: replaces the seal keys (`seal.rs`) or the CA (`ca.rs`) in three steps.
+//! `pi-region rotate`: replaces the seal keys (`seal.rs`) or the CA (`ca.rs`) in three steps, or
+//! abandons a replacement.
 //!
 //! A step waits until the running servers have loaded the previous one (`running.rs`), changes the
 //! directory `keys`, and generates. Repeating a step completes it, and changes nothing else.
@@ -19,6 +20,11 @@ use pi_types::terminal::shell_word;
 
 use super::generate::{self, Directory};
 
+const KUBERNETES_KEYS: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
+/// The refusal of `abandon` outside of a rotation.
+const NO_ROTATION: &str = "no rotation is under way, so nothing was changed. After `retire` there is no way \
+     back: to replace the new key, rotate again";
+
 /// What is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -28,7 +34,7 @@ pub(crate) enum Kind {
     Ca,
 }
 
-/// The steps, in order.
+/// The three steps in their order, and the step back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
     /// Create the new key. Servers accept it, but do not use it.
@@ -37,6 +43,8 @@ pub(crate) enum Step {
     Activate,
     /// Stop accepting the old key.
     Retire,
+    /// After `add`, drop the new key. After `activate` of a CA, return to the old CA.
+    Abandon,
 }
 
 /// The options of the command line.
@@ -64,16 +72,19 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let generating = generate::Options { ca_key: options.ca_key, ..generate::Options::default() };
     let rotation = Rotation { directory: Directory::open(file, &generating)?, options };
 
-    let advice = match options.kind {
-        Kind::SealKey => seal::take_step(&rotation)?,
+    let (mut advice, reached) = match options.kind {
+        Kind::SealKey => (seal::take_step(&rotation)?, options.step),
         Kind::Ca => ca::take_step(&rotation)?,
     };
+    if reached == Step::Abandon {
+        advice += &format!("Save a new copy of {}.\n", rotation.directory.keys.dir.display());
+    }
     let text = rotation.directory.generate(&generating)? + &advice + &rotation.install();
 
-    let next = match options.step {
+    let next = match reached {
         Step::Add => Step::Activate,
         Step::Activate => Step::Retire,
-        Step::Retire => return Ok(text),
+        Step::Retire | Step::Abandon => return Ok(text),
     };
     Ok(format!(
         "{text}Then: {}. It is safe once every server has loaded this step, and checks that.\n",
@@ -99,9 +110,15 @@ impl Rotation<'_> {
 
     /// The line with the commands that bring a step to the servers.
     fn install(&self) -> String {
-        self.directory.next_steps(match self.options.kind {
-            Kind::SealKey => "install --replace-seal-keys",
-            Kind::Ca => "install",
-        })
+        match self.options.step {
+            Step::Abandon if self.directory.cluster.in_kubernetes().is_some() => {
+                format!(
+                    "First remove the chart's check: {KUBERNETES_KEYS}\n{}",
+                    self.directory.next_steps("")
+                )
+            }
+            Step::Abandon => self.directory.next_steps(" --step-back"),
+            _ => self.directory.next_steps(""),
+        }
     }
 }

@@ -25,9 +25,9 @@ pub(super) fn ca_id(ca: &Description) -> String {
     format!("{:016x}", ca.ca_id())
 }
 
-/// Whether `name` is a record of stages. Only `install` reads those, no server does.
+/// Whether `name` is a record of stages or of steps back. Only `install` reads those.
 pub(super) fn is_record(name: &str) -> bool {
-    [Rotated::SealKeys, Rotated::Cas].iter().any(|it| it.record() == name)
+    [Rotated::SealKeys, Rotated::Cas].iter().any(|it| it.record() == name || it.steps_back() == name)
 }
 
 /// The ids of the unsaved seal keys (see [`Rotated::in_keys`]) in a node's generated files.
@@ -51,6 +51,23 @@ impl Rotated {
         match self {
             Self::SealKeys => "seal.stages",
             Self::Cas => "ca.stages",
+        }
+    }
+
+    /// The file that lists the steps back, among a server's files and in `keys`. `install` writes
+    /// files in the order of their names, and must write this one after the keys and their record.
+    pub(super) const fn steps_back(self) -> &'static str {
+        match self {
+            Self::SealKeys => "seal.step-back",
+            Self::Cas => "ca.step-back",
+        }
+    }
+
+    /// The keys' name in messages.
+    pub(super) const fn noun(self) -> &'static str {
+        match self {
+            Self::SealKeys => "seal key",
+            Self::Cas => "CA",
         }
     }
 

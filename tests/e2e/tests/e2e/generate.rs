@@ -1,10 +1,12 @@
 //! `pi-region generate` and `install` with running servers: lost disks, old files, renewal, and a
 //! region that was set up by hand. `generate/files.rs` has the tests that need no server.
 
+mod abandon;
 mod certificates;
 mod closed_output;
 mod edits;
 mod files;
+mod first_operator;
 mod outdated;
 mod rotate;
 
@@ -97,7 +99,7 @@ async fn a_reinstall_keeps_the_data_and_empty_disks_are_not_formatted_after_a_da
     end_format_window(&cluster).await;
     for machine in NODES {
         cluster.wipe(machine).unwrap();
-        assert_ends(&install(&cluster, machine, &[]).await, 1, "`pi-region restore`");
+        assert_ends(&install(&cluster, machine, &[]).await, 1, "`pi cluster restore -f FILE");
         assert_eq!(marker(&cluster, machine), None);
     }
 

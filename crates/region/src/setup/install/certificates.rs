@@ -53,7 +53,7 @@ impl Plan<'_> {
         let renew = if key == USERS { "get a valid certificate from its CA, " } else { "" };
         let problem = format!(
             "{problem}. Check the clocks here and where the file was generated. Then {renew}run \
-             `pi-region generate FILE`, and install again"
+             `pi cluster deploy -f FILE`"
         );
 
         ensure!(Description::all(&self.installed_pem(key)).any(|old| old == *new), problem);
@@ -77,8 +77,9 @@ impl Plan<'_> {
         }
 
         for problem in problems {
-            self.warnings
-                .push(format!("{problem}. Replace that CA's certificate, then generate and install again"));
+            self.warnings.push(format!(
+                "{problem}. Replace that CA's certificate, then run `pi cluster deploy -f FILE`"
+            ));
         }
     }
 
@@ -121,11 +122,11 @@ impl Plan<'_> {
 
     fn refusal_of_loss(&self, key: &str, lost: &str) -> String {
         let path = self.installed_path(key).unwrap_or(&self.key_dir).display();
-        let renew = if key == OWN { "run `pi-region generate FILE --renew` or " } else { "" };
+        let renew = if key == OWN { "run `pi cluster deploy -f FILE --renew`, or " } else { "" };
         format!(
             "the file's `{key}` is older than the installed one and lacks {lost}, so clients could no longer \
              connect there. If that is a mistake, {LATEST}. To remove a name on purpose, {renew}move {path} \
-             away, and install again"
+             away and repeat the command"
         )
     }
 

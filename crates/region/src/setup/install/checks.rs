@@ -17,6 +17,16 @@ use crate::setup::disk;
 use crate::setup::import::EMERGENCIES;
 use crate::setup::machine::Machine;
 use crate::setup::stages::{Rotated, unsaved_seal_keys};
+use crate::setup::steps_back::StepsBack;
+
+/// How a file changes the stages of a server's keys. The texts are refusals.
+enum Direction {
+    /// It undoes nothing.
+    Forward,
+    /// It undoes only what `pi-region rotate KEY abandon` has undone.
+    Back(String),
+    Outdated(String),
+}
 
 impl Plan<'_> {
     /// The installed and the new stages of the server's keys.
@@ -25,11 +35,39 @@ impl Plan<'_> {
         Ok((of(&self.installed)?, of(&self.server.files)?))
     }
 
-    /// Adds a file with the keys' stages after this installation, including those of earlier keys.
+    /// The steps back that the server has taken, and those that the file lists.
+    fn steps_back(&self, rotated: Rotated) -> Result<(StepsBack, StepsBack)> {
+        let of = |files| StepsBack::in_files(rotated, files, &self.key_dir);
+        Ok((of(&self.installed)?, of(&self.server.files)?))
+    }
+
+    fn direction(&self, rotated: Rotated) -> Result<Direction> {
+        let (old, new) = self.stages(rotated)?;
+        let (taken, offered) = self.steps_back(rotated)?;
+        let noun = rotated.noun();
+        if let Some(id) = taken.undone_by(&offered, &old, &new) {
+            return Ok(Direction::Outdated(outdated(&format!("would bring back the abandoned {noun} {id}"))));
+        }
+
+        let Some(undone) = old.undone_by(&new, noun) else { return Ok(Direction::Forward) };
+        if offered.applied_to(old, &taken).undone_by(&new, noun).is_some() {
+            return Ok(Direction::Outdated(outdated(&undone)));
+        }
+        Ok(Direction::Back(format!(
+            "the file {undone}, because the rotation was abandoned. To take this step back, repeat the command \
+             with `--step-back`"
+        )))
+    }
+
+    /// Adds the files with the keys' stages and steps back after this installation, including those
+    /// of earlier keys.
     fn record(&mut self, rotated: Rotated) -> Result<()> {
         let (old, new) = self.stages(rotated)?;
         let held = rotated.ids(&self.key_dir, &self.files[rotated.file()])?;
         self.files.insert(rotated.record().to_owned(), toml::to_string(&old.updated(&new).holding(&held))?);
+
+        let (taken, offered) = self.steps_back(rotated)?;
+        self.files.extend(taken.with(offered)?.map(|text| (rotated.steps_back().to_owned(), text)));
         Ok(())
     }
 
@@ -72,8 +110,8 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Refuses a file that takes a CA back to an earlier stage.
-    pub(super) fn check_cas(&mut self) -> Result<()> {
+    /// Refuses a file that takes a CA back to an earlier stage, unless the operator asks for that.
+    pub(super) fn check_cas(&mut self, options: &Options<'_>) -> Result<()> {
         ensure!(self.files.contains_key(CA_FILE), "the file has no CA");
         let (old, new) = self.stages(Rotated::Cas)?;
 
@@ -82,10 +120,11 @@ impl Plan<'_> {
         let trusted = new.0.iter().filter(|(_, stage)| **stage != Stage::Retired).map(|(id, _)| id);
         let is_on_purpose = is_emptied && trusted.eq(old.0.keys());
 
-        if !is_on_purpose && let Some(undone) = old.undone_by(&new, "CA") {
-            bail!(outdated(&undone));
+        match self.direction(Rotated::Cas)? {
+            Direction::Back(refusal) if !is_on_purpose && !options.steps_back => bail!(refusal),
+            Direction::Outdated(refusal) if !is_on_purpose => bail!(refusal),
+            _ => self.record(Rotated::Cas),
         }
-        self.record(Rotated::Cas)
     }
 
     /// Refuses a node without data if it belongs on another machine, or has its data elsewhere.
@@ -124,7 +163,7 @@ impl Plan<'_> {
                     "the file is for node {}, which cannot use the data in {}. Check that it is this \
                      machine's file. If it is outdated, generate it again. Only if the old node is being \
                      replaced, and a majority runs without it, add `--set-aside ID` with the old node's id. \
-                     For a restore: /usr/share/doc/pi-secrets/operating/backups.md",
+                     For a restore, use `pi cluster restore -f FILE -r REGION BACKUP`",
                     config.identity.node_id,
                     dir.display()
                 )
@@ -157,8 +196,8 @@ impl Plan<'_> {
         )
     }
 
-    /// Decides which seal keys the node has afterwards. They change only on request, never to an
-    /// earlier stage, and always include the key that the node encrypts with.
+    /// Decides which seal keys the node has afterwards. They change only on request, to an earlier
+    /// stage only after `abandon`, and always include the key that the node encrypts with.
     pub(super) fn check_seal_keys(&mut self, options: &Options<'_>) -> Result<()> {
         let Some(new_text) = self.server.files.get(SEAL_FILE) else { return Ok(()) };
         let path = self.key_dir.join(SEAL_FILE);
@@ -166,26 +205,38 @@ impl Plan<'_> {
         let held = self.installed.get(SEAL_FILE).map(|text| key_file::parse(&path, text.as_bytes()));
         let held = held.transpose()?.unwrap_or_default();
 
-        let (old, new) = self.stages(Rotated::SealKeys)?;
-        let lacking = held.first().filter(|key| new.get(&key.id).is_none());
-        let lacking =
-            lacking.map(|key| format!("lacks the seal key {}, which this node encrypts with", key.id));
-        let refusal = lacking.or_else(|| old.undone_by(&new, "seal key")).map(|undone| outdated(&undone));
-
+        let (_, new) = self.stages(Rotated::SealKeys)?;
         let is_replacement =
             !held.is_empty() && !held.iter().map(|it| &it.id).eq(keys.iter().map(|it| &it.id));
-        let is_earlier = is_replacement && self.is_earlier_file_without_stages();
-        let refusal = refusal.or_else(|| is_earlier.then(|| outdated("has earlier seal keys")));
-        if is_replacement && !options.replaces_seal_keys {
-            let advice =
-                refusal.unwrap_or("to take them, repeat the command with `--replace-seal-keys`".to_owned());
-            self.warnings
-                .push(format!("kept {}, which has other keys than the file: {advice}", path.display()));
-            self.files.retain(|name, _| name != SEAL_FILE && name != Rotated::SealKeys.record());
-            return Ok(());
-        }
-        if let Some(refusal) = refusal {
-            bail!("{refusal}. A restore with a retired key: /usr/share/doc/pi-secrets/operating/backups.md");
+        let direction = match (held.first(), self.direction(Rotated::SealKeys)?) {
+            (Some(key), _) if new.get(&key.id).is_none() => Direction::Outdated(outdated(&format!(
+                "lacks the seal key {}, which this node encrypts with",
+                key.id
+            ))),
+            (_, Direction::Forward) if is_replacement && self.is_earlier_file_without_stages() => {
+                Direction::Outdated(outdated("has earlier seal keys"))
+            }
+            (_, direction) => direction,
+        };
+
+        let is_kept = is_replacement && !options.replaces_seal_keys;
+        match direction {
+            Direction::Back(_) if options.steps_back => {}
+            Direction::Back(advice) | Direction::Outdated(advice) if is_kept => {
+                self.keep_seal_keys(&advice);
+                return Ok(());
+            }
+            Direction::Forward if is_kept => {
+                self.keep_seal_keys("to take them, repeat the command with `--replace-seal-keys`");
+                return Ok(());
+            }
+            Direction::Forward => {}
+            Direction::Back(refusal) => bail!(refusal),
+            Direction::Outdated(refusal) => {
+                bail!(
+                    "{refusal}. A restore with a retired key: /usr/share/doc/pi-secrets/operating/backups.md"
+                )
+            }
         }
 
         for key in keys.iter().filter(|key| !held.iter().any(|it| it.id == key.id)) {
@@ -214,11 +265,20 @@ impl Plan<'_> {
             self.files.insert(SEAL_FILE.to_owned(), key_file::to_text(&keys).to_string());
             self.warnings.push(format!(
                 "the node keeps the seal key {0}, because retired-{0}.keys lacks it. Follow the warning of \
-                 `pi-region generate`, then generate and install again",
+                 `pi-region generate`, then run `pi cluster deploy -f FILE`",
                 key.id
             ));
         }
         self.record(Rotated::SealKeys)
+    }
+
+    /// Leaves the installed seal keys and their records as they are, with a warning.
+    fn keep_seal_keys(&mut self, advice: &str) {
+        let path = self.key_dir.join(SEAL_FILE);
+        self.warnings.push(format!("kept {}, which has other keys than the file: {advice}", path.display()));
+
+        let kept = [SEAL_FILE, Rotated::SealKeys.record(), Rotated::SealKeys.steps_back()];
+        self.files.retain(|name, _| !kept.contains(&name.as_str()));
     }
 
     /// Whether both files lack stages, as those of 0.5.0 do, and the new one has a lower serial.

@@ -46,6 +46,7 @@ fn only_a_new_node_is_enabled_even_after_an_interruption() {
             root: &root,
             takes_over: false,
             replaces_seal_keys: false,
+            steps_back: false,
             is_dry_run: false,
             set_aside: &[],
         };
@@ -83,6 +84,7 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
             root: &root,
             takes_over: false,
             replaces_seal_keys: true,
+            steps_back: false,
             is_dry_run: false,
             set_aside: &[],
         };

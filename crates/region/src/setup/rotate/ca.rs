@@ -1,7 +1,9 @@
 //! Replaces the CA in three steps. From `add` until `retire`, `ca/next` has the new CA certificate,
 //! and until `activate` also its key. `retire` keeps the old certificates as `retired-ID.crt`.
 
-use std::path::Path;
+mod abandon;
+
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,26 +14,33 @@ use pi_runtime::files;
 use super::{Rotation, Step, running};
 use crate::setup::certificates::PEM_END;
 use crate::setup::disk;
-use crate::setup::import::EMERGENCIES;
 use crate::setup::keys::Pair;
 use crate::setup::stages::ca_id;
+use crate::setup::steps_back::{Action, StepsBack};
 
-/// Takes the step. Returns advice for the operator.
-pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
+/// Takes the step. Returns advice for the operator, and the step that the rotation has reached.
+pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<(String, Step)> {
     let mut cas = Cas::read(rotation)?;
     let was_active = cas.position()? == Some(0);
-    match rotation.options.step {
+    let step = rotation.options.step;
+    match step {
         Step::Add => cas.add()?,
         Step::Activate => cas.activate()?,
         Step::Retire => cas.retire()?,
+        Step::Abandon => return Ok((cas.abandon()?, step)),
     }
 
+    let is_active = cas.position()? == Some(0);
     let (trusted, keys) = (cas.current.certificate.display(), rotation.directory.keys.dir.display());
-    Ok(match rotation.options.step {
+    let advice = match step {
         Step::Add if was_active => format!(
             "No CA was created, because a replacement is under way. If a key has leaked, finish it with {}, and \
              then take all three steps again.\n",
             rotation.command(Step::Retire)
+        ),
+        Step::Add if is_active => format!(
+            "The old CA has expired, so the new CA was also activated. Give {trusted} to all clients, and give \
+             Prometheus its new files. Save a new copy of {keys}.\n"
         ),
         Step::Add => format!(
             "Once every machine has accepted its file, give {trusted} to all clients and to Prometheus. No command \
@@ -39,11 +48,12 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
              `tls.user_certificate`, append that certificate's CA to what you give to clients.\n"
         ),
         Step::Activate => format!("Save a new copy of {keys}, and give Prometheus its new certificate.\n"),
-        Step::Retire => format!(
+        Step::Retire | Step::Abandon => format!(
             "Give {trusted} to all clients again, and save a new copy of {keys}. If a key has leaked, finish by \
              restarting each server, which closes old connections.\n"
         ),
-    })
+    };
+    Ok((advice, if is_active { Step::Activate } else { step }))
 }
 
 struct Certificate {
@@ -82,6 +92,10 @@ impl<'a> Cas<'a> {
         Ok(self.trusted.iter().position(|ca| Some(ca.about.ca_id()) == next.as_ref().map(Description::ca_id)))
     }
 
+    fn steps_back(&self) -> PathBuf {
+        self.rotation.directory.keys.ca_steps_back()
+    }
+
     fn has_expired(&self) -> bool {
         self.trusted[0].about.validity.not_after <= SystemTime::now()
     }
@@ -93,6 +107,14 @@ impl<'a> Cas<'a> {
             "{} is not a CA of the cluster {cluster}. Check `name` in the cluster file",
             self.current.certificate.display()
         );
+
+        // After this entry, `abandon` drops the new CA instead of repeating the return.
+        let active = ca_id(&self.trusted[0].about);
+        if let Some(at) = self.position()?
+            && StepsBack::read(&self.steps_back())?.ends_with(Action::Returned, &active)
+        {
+            StepsBack::append(&self.steps_back(), Action::Resumed, &ca_id(&self.trusted[at].about), &active)?;
+        }
 
         if self.position()?.is_none() {
             if !self.next.key.exists() {
@@ -141,9 +163,10 @@ impl<'a> Cas<'a> {
         ensure!(
             path.exists() && new.is_for_key(&disk::read_key(path)?),
             "{} is not the key of the new CA, which was created as {}. Name it with `--ca-key FILE` only if you \
-             moved it. If it is lost, abandon the rotation ({EMERGENCIES})",
+             moved it. If it is lost, run {}",
             path.display(),
-            self.next.key.display()
+            self.next.key.display(),
+            self.rotation.command(Step::Abandon)
         );
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, SealingSeed};
-use pi_client::settings::{Options, Side};
+use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, Member, SealingSeed};
+use pi_client::settings::{Options, Settings, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
 use pi_cluster_file::{Cluster, Region};
 use pi_runtime::errln;
@@ -16,6 +16,8 @@ use pi_types::RegionName;
 use super::Rotation;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
+/// How long `generate`, which also works offline, waits for an answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const IF_OUTDATED: &str = "If `keys` is an outdated copy, install nothing, and get the latest one. If \
      there is none: /usr/share/doc/pi-secrets/operating/emergencies.md";
 const FORCE: &str = "To continue although servers that lack the previous step will fail, add `--force`";
@@ -39,19 +41,25 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// What each node and each gateway has loaded.
+    pub(super) fn servers(&self) -> impl Iterator<Item = &Loaded> {
+        self.nodes.values().chain(self.gateways.values().flatten())
+    }
+
     /// The reports of the gateways with this name: at least one.
     pub(super) fn gateway(&self, name: &str) -> Result<&Vec<Loaded>> {
         self.gateways.get(name).with_context(|| format!("gateway {name} is down, or older than 0.5.0"))
     }
 }
 
-/// Asks a region until `check` passes, or the time of `--wait` is up.
+/// Asks a region until `check` passes, or the time of `--wait` is up. Returns the last answer,
+/// which is empty with `--force`.
 pub(super) fn wait_until(
     rotation: &Rotation<'_>,
     name: &RegionName,
     check: impl Fn(&Running) -> Result<()>,
-) -> Result<()> {
-    let Some(limit) = rotation.options.wait else { return Ok(()) };
+) -> Result<Running> {
+    let Some(limit) = rotation.options.wait else { return Ok(Running::default()) };
     let region = &rotation.directory.cluster.regions[name];
 
     pi_runtime::build(Some(1))?.block_on(async {
@@ -62,7 +70,10 @@ pub(super) fn wait_until(
         loop {
             let answer = ask(&client, region).await;
             let has_answered = answer.is_ok();
-            let Err(cause) = answer.and_then(|running| check(&running)) else { return Ok(()) };
+            let cause = match answer.and_then(|running| check(&running).map(|()| running)) {
+                Ok(running) => return Ok(running),
+                Err(cause) => cause,
+            };
             let advice = if cause.is::<Outdated>() {
                 format!("{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node")
             } else if has_answered {
@@ -85,26 +96,44 @@ pub(super) fn wait_until(
     })
 }
 
-/// Asks a region once for the ids of its members.
-pub(in crate::setup) fn members(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Vec<u64>> {
+/// Asks a region once for its members.
+pub(in crate::setup) fn members(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Vec<Member>> {
     let request = InspectRegionRequest { region: region.to_string() };
-    pi_runtime::build(Some(1))?.block_on(async {
-        let client = connect(file, cluster, region)?;
-        let nodes = client.inspect_region(request, CallOptions::default()).await?.nodes;
-        Ok(nodes.into_iter().map(|node| node.member.unwrap_or_default().id).collect())
-    })
+    let inspect = async |client: Client| client.inspect_region(request, briefly()).await;
+    let nodes = ask_once(file, cluster, region, inspect)?.nodes;
+    Ok(nodes.into_iter().filter_map(|node| node.member).collect())
 }
 
-/// Uses the variables of `pi`, such as `PI_SERVER`. Without a generated `config`, it also uses the
-/// configuration of `pi`.
-fn connect(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Client> {
+/// Runs `calls` with an operator's client for the region.
+pub(in crate::setup) fn ask_once<T>(
+    file: &Path,
+    cluster: &Cluster,
+    region: &RegionName,
+    calls: impl AsyncFnOnce(Client) -> Result<T, pi_client::Error>,
+) -> Result<T> {
+    pi_runtime::build(Some(1))?.block_on(async { Ok(calls(connect(file, cluster, region)?).await?) })
+}
+
+/// The options of a call whose region may be down.
+pub(in crate::setup) fn briefly() -> CallOptions {
+    CallOptions { deadline: Some(ANSWER_WITHIN), ..CallOptions::default() }
+}
+
+/// The operator's configuration and settings. Uses the variables of `pi`, such as `PI_SERVER`.
+/// Without a generated `config`, it also uses the configuration of `pi`.
+pub(in crate::setup) fn settings(file: &Path, region: &RegionName) -> Result<(ConfigFile, Settings)> {
     let var = |name: &str| std::env::var(name).ok();
     let generated = file.with_file_name("config");
     let path = if generated.exists() { generated } else { pi_client::config::path(&var)? };
 
     let options = Options { region: vec![region.to_string()], ..Options::default() };
-    let settings =
-        ConfigFile::load(&path, |_| None)?.resolved(&path).settings(&options, &var, Side::Operator)?;
+    let config = ConfigFile::load(&path, |_| None)?.resolved(&path);
+    let settings = config.settings(&options, &var, Side::Operator)?;
+    Ok((config, settings))
+}
+
+fn connect(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Client> {
+    let (_, settings) = settings(file, region)?;
     let credential = settings.credential(cluster.name.as_str())?;
     Ok(settings.client()?.credential(credential).connect_lazy()?)
 }

@@ -1,6 +1,7 @@
 //! Replaces a region's seal key, which encrypts its seeds, in three steps. From `add` to `retire`,
 //! `seal.next` has a copy of the new key: the order in `seal.keys` does not show which is newer.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,14 +10,16 @@ use pi_seal::kms::key_file::{self, KEYS_MAX, Key};
 use pi_types::RegionName;
 
 use super::running::{self, Outdated, Running};
-use super::{Rotation, Step};
+use super::{NO_ROTATION, Rotation, Step};
 use crate::setup::disk;
+use crate::setup::stages::Rotated;
+use crate::setup::steps_back::{Action, StepsBack};
 
 /// Takes the step in each chosen region, after checking all. Returns advice for the operator.
 pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
     let Rotation { directory, options } = rotation;
     let chosen = directory.sealed_by_file.iter().filter(|it| options.region.is_none_or(|name| name == *it));
-    let files: Vec<_> = chosen.map(|region| SealFile::read(rotation, region)).collect::<Result<_>>()?;
+    let mut files: Vec<_> = chosen.map(|region| SealFile::read(rotation, region)).collect::<Result<_>>()?;
     ensure!(
         !files.is_empty(),
         "{} has no region{} with a key file. Rotate a KMS's key in the KMS \
@@ -24,21 +27,23 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<String> {
         directory.file.display(),
         options.region.map(|name| format!(" {name}")).unwrap_or_default()
     );
-    files.iter().try_for_each(|file| file.check(rotation))?;
+    files.iter_mut().try_for_each(|file| file.check(rotation))?;
 
     let take = match options.step {
         Step::Add => SealFile::add,
         Step::Activate => SealFile::activate,
         Step::Retire => SealFile::retire,
+        Step::Abandon => SealFile::abandon,
     };
     let done: String = files.into_iter().map(take).collect::<Result<_>>()?;
+    ensure!(!done.is_empty(), NO_ROTATION);
 
     let keys = directory.keys.dir.display();
     Ok(match options.step {
         Step::Add => format!(
             "{done}Save a new copy of {keys} now. After the next step, your old copy opens no new backup.\n"
         ),
-        Step::Activate => done,
+        Step::Activate | Step::Abandon => done,
         Step::Retire => format!("{done}Save a new copy of {keys}.\n"),
     })
 }
@@ -51,6 +56,9 @@ struct SealFile<'a> {
     keys: Vec<Arc<Key>>,
     next_path: PathBuf,
     next: Option<Arc<Key>>,
+    steps_back: PathBuf,
+    /// The ids of the keys that `abandon` drops, once `check` has run.
+    unwanted: BTreeSet<String>,
 }
 
 fn read_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
@@ -62,7 +70,16 @@ impl<'a> SealFile<'a> {
         let path = rotation.directory.keys.seal(region);
         let next_path = rotation.directory.keys.next_seal(region);
         let next = if next_path.exists() { read_keys(&next_path)?.pop() } else { None };
-        Ok(Self { region, keys: read_keys(&path)?, path, next_path, next })
+        let steps_back = rotation.directory.keys.seal_steps_back(region);
+        Ok(Self {
+            region,
+            keys: read_keys(&path)?,
+            path,
+            next_path,
+            next,
+            steps_back,
+            unwanted: BTreeSet::new(),
+        })
     }
 
     /// The position of the new key in `seal.keys`.
@@ -72,7 +89,7 @@ impl<'a> SealFile<'a> {
     }
 
     /// Refuses a step that is out of order, or for which the nodes are not ready.
-    fn check(&self, rotation: &Rotation<'_>) -> Result<()> {
+    fn check(&mut self, rotation: &Rotation<'_>) -> Result<()> {
         let region = self.region;
         match rotation.options.step {
             Step::Add => {
@@ -104,14 +121,42 @@ impl<'a> SealFile<'a> {
                     self.wait_until(rotation, |running| needs_only(running, &self.keys[0].id))?;
                 }
             }
+            Step::Abandon => self.unwanted = self.check_abandon(rotation)?,
         }
         Ok(())
+    }
+
+    /// Refuses to drop a key that data may need. Returns the ids of the new key, and of those that
+    /// only the nodes have because this copy of `keys` is from before `add`.
+    fn check_abandon(&self, rotation: &Rotation<'_>) -> Result<BTreeSet<String>> {
+        ensure!(
+            self.position() != Some(0),
+            "the new seal key of region {} is active, so the region's data may need it. Nothing was changed. \
+             Deploy that step, finish with {}, and then rotate again",
+            self.region,
+            rotation.command(Step::Retire)
+        );
+
+        let known = Rotated::SealKeys.in_keys(&self.path, &self.next_path)?;
+        let unwanted = |running: &Running| -> BTreeSet<String> {
+            let unknown = running.seal_keys.values().flatten().filter(|id| known.get(id).is_none());
+            unknown.chain(self.next.iter().map(|key| &key.id)).cloned().collect()
+        };
+        let running = running::wait_until(rotation, self.region, |running| {
+            self.check_current(running, &self.keys[..1])?;
+            for seed in &running.seeds {
+                let needs = format!("encryption seed {} needs the seal key {}", seed.id, seed.key_id);
+                ensure!(!unwanted(running).contains(&seed.key_id), Outdated(needs));
+            }
+            Ok(())
+        })?;
+        Ok(unwanted(&running))
     }
 
     /// Waits for `check`, unless a node encrypts with a key that this file lacks.
     fn wait_until(&self, rotation: &Rotation<'_>, check: impl Fn(&Running) -> Result<()>) -> Result<()> {
         let check = |running: &Running| self.check_current(running, &self.keys).and_then(|()| check(running));
-        running::wait_until(rotation, self.region, check)
+        running::wait_until(rotation, self.region, check).map(drop)
     }
 
     /// Fails if a node's active key is not in `expected`: the directory `keys` may be outdated.
@@ -171,6 +216,29 @@ impl<'a> SealFile<'a> {
         self.write()?;
         disk::remove(&self.next_path)?;
         Ok(format!("Region {} keeps only the seal key {}.\n{text}", self.region, self.keys[0].id))
+    }
+
+    /// Returns no text for a region that has no rotation to abandon.
+    fn abandon(mut self) -> Result<String> {
+        let (region, active) = (self.region, self.keys[0].id.clone());
+        let mut text = String::new();
+        for id in &self.unwanted {
+            StepsBack::append(&self.steps_back, Action::Abandoned, id, &active)?;
+            text += &format!("Region {region} abandons the seal key {id}.\n");
+        }
+
+        if let Some(next) = self.next.take() {
+            let saved = self.path.with_file_name(format!("abandoned-{}.keys", next.id));
+            disk::write_key(&saved, &disk::read_key(&self.next_path)?)?;
+            self.keys.retain(|key| key.id != next.id);
+            self.write()?;
+            disk::remove(&self.next_path)?;
+        }
+
+        if StepsBack::read(&self.steps_back)?.ends_with(Action::Abandoned, &active) {
+            text += &format!("Region {region} keeps the seal key {active}.\n");
+        }
+        Ok(text)
     }
 
     fn write(&self) -> Result<()> {

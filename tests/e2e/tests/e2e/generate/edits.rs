@@ -60,6 +60,28 @@ async fn the_only_node_of_a_region_moves_only_with_the_setting_that_announces_it
 }
 
 #[tokio::test]
+async fn a_finished_move_does_not_count_against_the_next_one() {
+    let mut cluster = Generated::formed().await.unwrap();
+    assert_ends(&run(&cluster, "apply").await, 0, "matches");
+    cluster.stop(2);
+    fs::create_dir(cluster.root(12)).unwrap();
+    fs::rename(cluster.root(2).join("var"), cluster.root(12).join("var")).unwrap();
+    cluster.write_file("nodes = { 1 = '@1', 2 = '@12', 3 = '@3' }").unwrap();
+    cluster.roll_out(&[]).await.unwrap();
+
+    cluster.write_file("nodes = { 1 = '@1', 2 = '@12', 3 = '@13' }").unwrap();
+    assert_refused(&cluster, &[], "finish that move before the next").await;
+
+    let address = format!("{}:7102", cluster.host(12));
+    let is_accepted = || async {
+        cluster.operator().run(&["cluster", "move-node", "2", "--address", &address]).await.unwrap();
+        (cluster.generate(&[]).await.unwrap().code == 0).then_some(())
+    };
+    eventually("the second move is accepted", is_accepted).await.unwrap();
+    assert!(fs::read_to_string(cluster.path("formed/us-central1")).unwrap().contains(&address));
+}
+
+#[tokio::test]
 async fn new_nodes_take_the_machines_of_a_majority_only_after_a_recovery() {
     let mut cluster = Generated::formed().await.unwrap();
     assert_ends(&run(&cluster, "apply").await, 0, "matches");

@@ -17,7 +17,7 @@ use super::{assert_ends, generated, install, run_rotate};
 const REPLACE: &[&str] = &["--replace-seal-keys"];
 const STEPS: [&str; 3] = ["add", "activate", "retire"];
 const SEAL_KEYS: &str = "keys/regions/us-central1/seal.keys";
-const REMEDY: &str = "get the latest cluster file and `keys`, run `pi-region generate FILE`";
+const REMEDY: &str = "get the latest cluster file and `keys`, and run `pi cluster deploy -f FILE`";
 
 /// Generates in a new copy of the cluster file and `keys`. Returns the copy's directory `hosts`.
 async fn clone(cluster: &Generated, name: &str) -> PathBuf {

@@ -118,7 +118,7 @@ async fn a_node_keeps_a_retired_key_that_its_file_lacks_until_the_file_is_delete
     }
 
     fs::remove_file(retired).unwrap();
-    assert_eq!(cluster.generate(&[]).await.unwrap().err, "");
+    assert_eq!(cluster.generate(&[]).await.unwrap().err, "Next: `pi cluster deploy -f cluster.toml`\n");
     assert_ends(&install(&cluster, 2, REPLACE).await, 0, "");
     assert!(held(2) == held(3));
 }
@@ -176,7 +176,14 @@ async fn an_expired_ca_is_replaced_in_the_first_step() {
     fs::remove_dir_all(cluster.path("keys/ca")).unwrap();
     let long_ago = SystemTime::now() - Duration::from_secs(4_000 * 86_400);
     pki::create_ca(&cluster.path("keys/ca"), &"pi".parse().unwrap(), long_ago).unwrap();
-    take(&cluster, "ca add", "Issued the certificate of node 3").await;
+    let added = run_rotate(&cluster, "ca add").await;
+    for text in
+        ["Issued the certificate of node 3", "was also activated", "Then: `pi-region rotate ca retire"]
+    {
+        assert_ends(&added, 0, text);
+    }
+    take(&cluster, "ca add", "Then: `pi-region rotate ca retire").await;
+    assert_ends(&run_rotate(&cluster, "ca abandon").await, 1, "expired");
 }
 
 #[tokio::test]
@@ -222,5 +229,5 @@ async fn a_reload_that_is_not_applied_raises_an_alarm_until_it_is() {
     healthy(&cluster.operator(), &[1, 2, 3]).await;
 
     cluster.stop(3);
-    await_status(&cluster, "`pi cluster apply -f FILE`").await;
+    await_status(&cluster, "`pi cluster deploy -f FILE`").await;
 }

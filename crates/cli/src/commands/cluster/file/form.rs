@@ -51,6 +51,7 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
             Some(evidence) if forming == Forming::New => confirm(file, region, &evidence, &session).await,
             _ => form(file, region, &session).await,
         };
+        let outcome = outcome.map_err(|failure| explain_unknown_operator(failure, file, region));
         let Some(outcome) = tally.record(cx, file.label(region), outcome) else { continue };
 
         match outcome {
@@ -132,6 +133,21 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session) -> Res
     }
 
     Ok(Outcome::Formed)
+}
+
+/// Extends the advice for an unknown credential: only a formed region can register one.
+fn explain_unknown_operator(failure: Failure, file: &ClusterFile<'_>, region: &Region) -> Failure {
+    if !failure.is_unknown_credential() {
+        return failure;
+    }
+    Failure::NeedsOperator(format!(
+        "{failure}\nIf region {} has no data, no credential can be registered there. Its nodes accept only the \
+         operator that was in {} when they started. If that operator is enabled, use its credential. If it \
+         was disabled, do not use it: replace the configured operator, and restart these nodes \
+         (/usr/share/doc/pi-secrets/operating/api-credentials.md)",
+        region.name,
+        file.path.with_file_name("keys").join("operator.toml").display()
+    ))
 }
 
 /// Waits a short time for a healthy status, so that the operator's next command works.

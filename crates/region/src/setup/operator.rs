@@ -1,0 +1,123 @@
+//! Keeps a disabled operator out of a region that starts empty.
+//!
+//! Such a region accepts only the *configured* operator, that of `keys/operator.toml`, and cannot
+//! know that other regions have disabled it. So `generate` asks those regions, and configures the
+//! operator of `config` instead.
+
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use pi_auth::SecretKey;
+use pi_client::admin::credential::Grant;
+use pi_client::admin::{GetCallerRequest, ListCredentialsRequest};
+use pi_client::{Client, KeyFile, reason};
+use pi_cluster_file::Cluster;
+use pi_types::RegionName;
+use toml::Value;
+
+use super::bundle::setting;
+use super::keys::Keys;
+use super::rotate::running;
+
+const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/api-credentials.md";
+
+/// What the regions report about the configured operator, from the weakest answer to the strongest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    Unknown,
+    /// A region refuses the credential of `config`, with this error.
+    CallerRefused(String),
+    Enabled,
+    /// A region has disabled or deleted it.
+    Revoked,
+}
+
+/// Replaces the configured operator if it may be disabled. `empty` has the regions that start
+/// without data. Returns a line about the change.
+pub(super) fn review(
+    file: &Path,
+    cluster: &Cluster,
+    keys: &Keys,
+    empty: &[&RegionName],
+) -> Result<Option<String>> {
+    let section = keys.operator_section()?;
+    let configured = setting(&section, "operator.access_key_id").and_then(Value::as_str).unwrap_or_default();
+    let own = own_keys(file, empty[0]);
+    let is_own = own.as_ref().is_some_and(|(id, _)| id == configured);
+
+    // Do not delay a restore by asking its stopped region, if there is no other operator to choose.
+    let formed = cluster.regions.values().filter(|region| region.formed_record(file).exists());
+    let asked = formed.map(|region| &region.name).filter(|name| !is_own || !empty.contains(name));
+    let standing = asked.map(|name| standing(file, cluster, name, configured, empty.contains(&name))).max();
+
+    // Without an answer, the credential that `config` started with is not the better choice.
+    let first = KeyFile::read(&keys.credential()).ok().map(|it| it.access_key.to_string());
+    let path = keys.operator();
+    let (id, secret) = match (standing.unwrap_or(Standing::Unknown), own) {
+        (Standing::Revoked, Some(own)) => own,
+        (Standing::Unknown, Some(own)) if !is_own && Some(&own.0) != first.as_ref() => own,
+        (Standing::Revoked, None) => bail!(
+            "region {} would trust the disabled operator {configured} of {}. Replace it ({GUIDE})",
+            empty[0],
+            path.display()
+        ),
+        (Standing::CallerRefused(cause), _) if is_own => bail!(
+            "region {} would trust the operator {configured}, which another region refuses: {cause}\n\
+             Put an enabled operator's credential into {config}, and repeat the command: `pi --config {config} \
+             config set-credentials root --from-file FILE`. If no operator is left: {GUIDE}",
+            empty[0],
+            config = file.with_file_name("config").display()
+        ),
+        _ => return Ok(None),
+    };
+
+    keys.set_operator(&id, &secret.public_key())?;
+    Ok(Some(format!(
+        "Replaced the operator {configured} in {} with {id} of `config`, because no region confirms that it \
+         is still enabled everywhere. Save a new copy of {}",
+        path.display(),
+        keys.dir.display()
+    )))
+}
+
+/// The access key and the secret key with which `config` acts as an operator.
+fn own_keys(file: &Path, region: &RegionName) -> Option<(String, SecretKey)> {
+    let (config, settings) = running::settings(file, region).ok()?;
+    config.config.users.iter().find_map(|named| {
+        let id = named.user.access_key.as_ref()?.expose();
+        let secret = SecretKey::parse(named.user.secret_key.as_ref()?.expose()).ok()?;
+        settings.acts_with(id).then(|| (id.to_owned(), secret))
+    })
+}
+
+/// Asks one region. If it `is_empty`, its nodes may already run and know no other credential.
+fn standing(file: &Path, cluster: &Cluster, region: &RegionName, id: &str, is_empty: bool) -> Standing {
+    let ask = async |client: Client| match look_up(&client, region, id).await {
+        Err(error) if is_empty && error.is_unknown_credential() => Ok(Standing::Unknown),
+        Err(error) if error.reason() == Some(reason::UNAUTHENTICATED) => {
+            Ok(Standing::CallerRefused(error.to_string()))
+        }
+        answer => answer,
+    };
+    running::ask_once(file, cluster, region, ask).unwrap_or(Standing::Unknown)
+}
+
+async fn look_up(client: &Client, region: &RegionName, id: &str) -> Result<Standing, pi_client::Error> {
+    let request = GetCallerRequest { region: region.to_string() };
+    let caller = client.get_caller(request, running::briefly()).await?.credential.unwrap_or_default();
+    if !matches!(caller.grant, Some(Grant::Operator(_))) {
+        return Ok(Standing::CallerRefused("the credential is not an operator's".to_owned()));
+    }
+
+    let mut request = ListCredentialsRequest { region: region.to_string(), ..Default::default() };
+    loop {
+        let page = client.list_credentials(request.clone(), running::briefly()).await?;
+        if page.credentials.iter().any(|it| it.access_key_id == id && !it.disabled) {
+            return Ok(Standing::Enabled);
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(Standing::Revoked);
+        }
+        request.page_token = page.next_page_token;
+    }
+}

@@ -1,0 +1,74 @@
+//! A region that starts empty after the first operator has left.
+
+use std::fs;
+
+use pi_e2e::{CommandOutput, Generated, Pi, US};
+
+use super::{assert_ends, assert_refused};
+
+const ONE_REGION: &str = "nodes.1 = '@1'";
+const TWO_REGIONS: &str = "nodes.1 = '@1'\n[regions.eu-west1]\nnodes.1 = '@2'";
+
+async fn form(pi: &Pi, cluster: &Generated, options: &[&str]) -> CommandOutput {
+    pi.run(&[&["cluster", "form", "-f", &cluster.file(), "--wait=2m"], options].concat()).await.unwrap()
+}
+
+/// A formed region whose `config` has Bob's credential, and `pi` with the first operator's.
+async fn taken_over_by_bob() -> (Generated, Pi) {
+    let cluster = Generated::started(ONE_REGION).await.unwrap();
+    let pi = cluster.operator();
+    assert_ends(&form(&pi, &cluster, &[]).await, 0, "formed");
+    fs::copy(cluster.path("config"), cluster.path("first")).unwrap();
+
+    let bob = cluster.path("bob.yaml").display().to_string();
+    pi.ok(&["credential", "create", "bob", "--operator", "--output", &bob]).await;
+    pi.ok(&["config", "set-credentials", "root", "--from-file", &bob]).await;
+    let first = Pi::with_config(cluster.path("first"));
+    (cluster, first)
+}
+
+async fn assert_unknown(pi: &Pi, region: &str) {
+    assert_ends(&pi.run(&["credential", "list", "-r", region]).await.unwrap(), 1, "credential");
+}
+
+#[tokio::test]
+async fn a_new_region_does_not_trust_a_disabled_or_deleted_first_operator() {
+    for verb in ["disable", "delete"] {
+        let (mut cluster, first) = taken_over_by_bob().await;
+        cluster.operator().ok(&["credential", verb, "operator"]).await;
+        cluster.write_file(TWO_REGIONS).unwrap();
+
+        // `config` still has the first operator.
+        fs::rename(cluster.path("config"), cluster.path("bob")).unwrap();
+        fs::copy(cluster.path("first"), cluster.path("config")).unwrap();
+        assert_refused(&cluster, &["--new"], "config set-credentials root").await;
+        fs::rename(cluster.path("bob"), cluster.path("config")).unwrap();
+
+        assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "Replaced the operator");
+        cluster.roll_out(&[]).await.unwrap();
+        assert_ends(&form(&cluster.operator(), &cluster, &[]).await, 0, "region/eu-west1 formed");
+        assert_unknown(&first, "eu-west1").await;
+    }
+}
+
+#[tokio::test]
+async fn an_enabled_first_operator_stays_configured_and_form_names_it() {
+    let (mut cluster, first) = taken_over_by_bob().await;
+    cluster.write_file(TWO_REGIONS).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+
+    let new_region = ["-r", "eu-west1"];
+    assert_ends(&form(&cluster.operator(), &cluster, &new_region).await, 1, "keys/operator.toml");
+    assert_ends(&form(&first, &cluster, &new_region).await, 0, "region/eu-west1 formed");
+}
+
+#[tokio::test]
+async fn a_region_that_is_formed_again_does_not_trust_a_disabled_first_operator() {
+    let (mut cluster, first) = taken_over_by_bob().await;
+    cluster.operator().ok(&["credential", "disable", "operator"]).await;
+    cluster.wipe(1).unwrap();
+
+    cluster.roll_out(&["--format", "1"]).await.unwrap();
+    assert_ends(&form(&cluster.operator(), &cluster, &["--again", "-r", US]).await, 0, "formed");
+    assert_unknown(&first, US).await;
+}
