@@ -59,7 +59,7 @@ pub const REGION_UNAVAILABLE: &str = "REGION_UNAVAILABLE";
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// A queue or a concurrency limit is full.
 pub const OVERLOADED: &str = "OVERLOADED";
-/// The history after the resume token was discarded.
+/// The history after the resume token was discarded, or the caller's namespaces have changed.
 pub const WATCH_TOO_OLD: &str = "WATCH_TOO_OLD";
 /// The credential is missing or invalid.
 pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";

@@ -5,7 +5,7 @@ use pi_types::limits::LIST_PAGE_BYTES_MAX;
 use pi_types::{Namespace, RegionName, Selector, TenantId};
 use prost::Message as _;
 
-use super::tokens::{Fingerprint, PageToken, read_token};
+use super::tokens::{Fingerprint, PageToken, Scope, read_token};
 use super::{Filter, Object, list_within};
 use crate::Result;
 use crate::core::{Call, Core, View};
@@ -83,14 +83,23 @@ impl<'a> List<'a> {
         arguments: Fingerprint,
         convert: impl Fn(&View, T) -> Result<T::Wire>,
     ) -> Result<Listed<T::Wire>> {
-        let after = read_token("page_token", token, |token| PageToken::decode(token, arguments))?;
+        // Earlier pages for another scope may lack a namespace. Those of an unlimited caller lack
+        // none, so its token records no scope.
+        let scope = call.identified.caller.namespaces();
+        let scoped = match scope {
+            Some(_) if self.namespace.is_none() => Scope::of(scope).mark_arguments(arguments),
+            _ => arguments,
+        };
+        let decode =
+            |token: &str| PageToken::decode(token, scoped).or_else(|_| PageToken::decode(token, arguments));
+        let after = read_token("page_token", token, decode)?;
+
         let view = core.view_with(call, self.freshness).await?;
         let revision = Header::read(&*view)?.revision;
 
         let namespace = self.namespace.as_ref();
         let selector = &self.selector;
         let filter = Filter { tenant: call.tenant()?, namespace, selector, limit: self.page_size };
-        let scope = call.identified.caller.namespaces();
         let after = after.map(|token| (token.namespace, token.name));
         let (objects, mut more) = list_within::<T>(&*view, scope, filter, after)?;
 
@@ -111,7 +120,7 @@ impl<'a> List<'a> {
         }
 
         let next_page_token = match last {
-            Some(token) if more => token.encode(arguments),
+            Some(token) if more => token.encode(scoped),
             _ => String::new(),
         };
         Ok(Listed { objects: page, next_page_token, revision })

@@ -3,12 +3,16 @@
 //! A token has a format byte and a fingerprint of its request's arguments. With other arguments it
 //! is refused, because it could skip or repeat results. Tokens are neither secret nor signed: a
 //! forged one reveals only other pages of the caller's own tenant.
+//!
+//! A request for all namespaces also depends on the caller's *scope*: its credential's namespaces.
+//! Nodes of 0.6.2 refuse a token with further bytes, so [`Scope`] changes existing fields instead.
 
 use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pi_raft::GroupId;
+use pi_types::credential::Namespaces;
 use pi_types::{Namespace, RegionName};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -20,10 +24,10 @@ pub enum Error {
     /// The token does not decode.
     #[error("invalid page or resume token; start again without it")]
     Malformed,
-    /// The token was issued for other arguments.
+    /// The token was issued for other arguments, or a page token for another scope.
     #[error(
-        "the page or resume token belongs to a request with different arguments. Use the original \
-         arguments, or start again without the token"
+        "the page or resume token belongs to a request with different arguments, or to a caller with \
+         other namespaces. Use the original arguments, or start again without the token"
     )]
     OtherArguments,
     /// The token was issued by another region.
@@ -48,6 +52,38 @@ impl Fingerprint {
             hash.update(argument);
         }
         Self(hash.digest())
+    }
+}
+
+/// A hash of the namespaces that a request covers. It is XORed into a field of a token.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope(u64);
+
+impl Scope {
+    /// Leaves a token as 0.6.2 writes it. Every caller may present such a token.
+    pub(crate) const UNRECORDED: Self = Self(0);
+
+    /// The scope of a caller with these namespaces. `None` means all.
+    pub(crate) fn of(namespaces: Option<&Namespaces>) -> Self {
+        let namespaces = namespaces.map_or(&[][..], Namespaces::as_slice);
+        let names: Vec<_> = namespaces.iter().map(|namespace| namespace.as_str().as_bytes()).collect();
+        Self(Fingerprint::of(&names).0)
+    }
+
+    /// The fingerprint for a page token.
+    pub(crate) const fn mark_arguments(self, arguments: Fingerprint) -> Fingerprint {
+        Fingerprint(arguments.0 ^ self.0)
+    }
+
+    /// The group id for a resume token: its second half changes. A node of 0.6.2 sees another
+    /// group, and returns `WATCH_TOO_OLD`, from which every watcher recovers.
+    pub(crate) fn mark_group(self, group: GroupId) -> GroupId {
+        GroupId::from_bytes((u128::from_be_bytes(group.to_bytes()) ^ u128::from(self.0)).to_be_bytes())
+    }
+
+    /// Whether `marked` is the result of [`Scope::mark_group`] for `group` and any scope.
+    pub(crate) fn is_mark_of(marked: GroupId, group: GroupId) -> bool {
+        marked.to_bytes()[..8] == group.to_bytes()[..8]
     }
 }
 
@@ -96,7 +132,8 @@ pub struct ResumeToken {
     pub revision: u64,
     /// The region that issued the token.
     pub region: RegionName,
-    /// The Raft group that the revision belongs to. A restore or a recovery starts a new group.
+    /// The Raft group that the revision belongs to, marked with the watch's scope. A restore or a
+    /// recovery starts a new group.
     pub group: GroupId,
 }
 

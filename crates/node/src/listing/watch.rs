@@ -20,7 +20,8 @@
 //! - A watch ends at the caller's deadline, if there is one.
 //! - A watch ends within a second after its credential is disabled, is deleted, expires or loses
 //!   the role. It ends when an OIDC token expires, but not when a token signed with a key does.
-//! - A watch shows only the namespaces that its credential covers.
+//! - A watch shows only the namespaces that its credential covers. A caller with other namespaces
+//!   gets `WATCH_TOO_OLD` for the token, because the feed lacks the objects that appear or vanish.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use pi_types::limits::LIST_PAGE_DEFAULT;
 use pi_types::{Namespace, SecretName, Selector, TenantId, Uid};
 use tokio::time::timeout;
 
-use super::tokens::{Fingerprint, ResumeToken, read_token};
+use super::tokens::{Fingerprint, ResumeToken, Scope, read_token};
 use super::{Change, End, Filter, Head, Messages, Object, Outlet, Watches, list_within};
 use crate::core::{Call, Core, View};
 use crate::validate::Fields;
@@ -103,6 +104,9 @@ impl Watch {
         let resume =
             read_token("resume_token", token, |token| ResumeToken::decode(token, core.region(), arguments))?;
 
+        // Admission has checked that the caller may see a namespace that the request names.
+        let scope = if self.namespace.is_some() { Scope::UNRECORDED } else { Scope::of(self.scope.as_ref()) };
+
         let permit = watches.enter(&call.identified.caller)?;
         // Linearizable also for a resume: a deposed leader must not keep the watcher.
         let view = core.view(&call).await?;
@@ -112,9 +116,14 @@ impl Watch {
         let (after, initial, selected) = match resume {
             None if self.selects_by_label => (0, Some(view), Selected(Some(HashSet::new()))),
             None => (0, Some(view), Selected(None)),
-            // The region was restored or recovered since, so the revision means nothing here.
-            Some(ResumeToken { revision, group, .. }) if group != core.group() => {
-                return Err(too_old(revision, Header::read(&*view)?.revision));
+            // The region was restored or recovered since, or the token is of another scope.
+            Some(ResumeToken { revision, group, .. })
+                if group != core.group() && group != scope.mark_group(core.group()) =>
+            {
+                let oldest = Header::read(&*view)?.revision;
+                let other_namespaces = Scope::is_mark_of(group, core.group());
+                let history = problem::History { revision, oldest, other_namespaces };
+                return Err(problem::Kind::WatchTooOld(history).into());
             }
             Some(ResumeToken { revision, .. }) => {
                 T::changes(&*view, &tenant, revision, 0)?
@@ -125,7 +134,7 @@ impl Watch {
 
         let (outlet, messages) = Outlet::new(Arc::clone(core), call, permit);
         let core = Arc::clone(core);
-        let mut task = Task::<T> { core, watch: self, tenant, arguments, selected, outlet, after };
+        let mut task = Task::<T> { core, watch: self, tenant, arguments, scope, selected, outlet, after };
         tokio::spawn(async move {
             let ended = task.follow(initial).await;
             task.outlet.close(ended);
@@ -142,7 +151,7 @@ impl Watch {
 
 /// The error for a watch that needs the changes after `revision`, which were discarded.
 fn too_old(revision: u64, oldest: u64) -> Failure {
-    problem::Kind::WatchTooOld(problem::History { revision, oldest }).into()
+    problem::Kind::WatchTooOld(problem::History { revision, oldest, other_namespaces: false }).into()
 }
 
 /// The objects that matched the label selector when last seen. `None` without a selector, after a
@@ -179,6 +188,7 @@ struct Task<T: Object> {
     watch: Watch,
     tenant: TenantId,
     arguments: Fingerprint,
+    scope: Scope,
     selected: Selected,
     outlet: Outlet<T::Event>,
     /// Everything up to this revision was sent.
@@ -281,8 +291,12 @@ impl<T: Object> Task<T> {
         let revision = self.after;
         let token = match kind {
             Kind::Existing => String::new(),
-            _ => ResumeToken { revision, region: region.clone(), group: self.core.group() }
-                .encode(self.arguments),
+            _ => ResumeToken {
+                revision,
+                region: region.clone(),
+                group: self.scope.mark_group(self.core.group()),
+            }
+            .encode(self.arguments),
         };
         self.outlet
             .send(T::event(kind.into(), object.map(|object| object.into_wire(region)), revision, token))

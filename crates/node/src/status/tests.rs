@@ -418,7 +418,7 @@ fn other_failures() -> Vec<Row> {
             false,
         ),
         (
-            Kind::WatchTooOld(problem::History { revision: 3, oldest: 5 }).into(),
+            Kind::WatchTooOld(problem::History { revision: 3, oldest: 5, other_namespaces: false }).into(),
             Code::OutOfRange,
             reason::WATCH_TOO_OLD,
             &["revision 3", "5", "without a resume_token"],

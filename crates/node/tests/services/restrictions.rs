@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use pi_node::parsers::tokens::{Fingerprint, ResumeToken};
 use pi_proto::admin::v1::{Restrictions, Role};
 use pi_proto::pods::v1 as pods;
 use pi_proto::problem::Kind;
-use pi_proto::secrets::v1::ListRequest;
 use pi_proto::secrets::v1::watch_response::Kind as Event;
+use pi_proto::secrets::v1::{ListRequest, WatchRequest};
 use pi_runtime::time::now_ms;
 use prost::{Message as _, encoding};
 use prost_types::FileDescriptorSet;
@@ -188,6 +189,116 @@ async fn a_watch_ends_when_its_credential_returns_with_another_scope() {
     node.credentials().delete_credential(operator(holder.delete_request())).await.unwrap();
     node.create_credential(holder.ci_request(MEMBER, limited(&["dev"]))).await.unwrap();
     assert_eq!(final_status(&mut stream).await.code(), Code::Unauthenticated);
+}
+
+/// Watches secrets and pods. Returns the first resume token of each, or its refusal.
+async fn resume(
+    node: &Harness,
+    holder: &Holder,
+    namespace: &str,
+    tokens: [String; 2],
+) -> [Result<String, Status>; 2] {
+    let [of_secrets, of_pods] = tokens;
+    let secrets = async {
+        let request =
+            WatchRequest { namespace: namespace.into(), resume_token: of_secrets, ..watch_request() };
+        let mut stream = node.secrets().watch(holder.sign(request)).await?.into_inner();
+        Ok::<_, Status>(stream.message().await?.unwrap().resume_token)
+    };
+    let pods = async {
+        let request = pods::WatchRequest {
+            region: REGION.into(),
+            namespace: namespace.into(),
+            resume_token: of_pods,
+            ..Default::default()
+        };
+        let mut stream = node.pods().watch(holder.sign(request)).await?.into_inner();
+        Ok::<_, Status>(stream.message().await?.unwrap().resume_token)
+    };
+    [secrets.await, pods.await]
+}
+
+#[tokio::test]
+async fn a_watch_of_all_namespaces_resumes_only_for_the_same_scope() {
+    let node = Harness::start().await;
+    let scopes = [
+        limited(&["dev", "old"]),
+        limited(&["old", "dev"]),
+        limited(&["dev", "prod"]),
+        limited(&["dev"]),
+        None,
+    ];
+    let mut holders = Vec::new();
+    for scope in scopes {
+        holders.push(stored(&node, MEMBER, scope).await);
+    }
+
+    for (first, issued_to) in holders.iter().enumerate() {
+        let of_all = resume(&node, issued_to, "", Default::default()).await.map(Result::unwrap);
+        let of_one = resume(&node, issued_to, "dev", Default::default()).await.map(Result::unwrap);
+
+        for (second, holder) in holders.iter().enumerate() {
+            let is_same_scope = first == second || first + second == 1;
+            for resumed in resume(&node, holder, "", of_all.clone()).await {
+                assert_eq!(resumed.is_ok(), is_same_scope, "from {first} to {second}: {resumed:?}");
+                if let Err(status) = &resumed {
+                    assert!(status.message().contains("namespaces have changed"), "{status}");
+                    assert_refused(resumed, Code::OutOfRange, "WATCH_TOO_OLD");
+                }
+            }
+            for resumed in resume(&node, holder, "dev", of_one.clone()).await {
+                resumed.expect("a watch of one namespace does not depend on the others");
+            }
+        }
+    }
+}
+
+/// A node of 0.6.2 decodes the same format, and compares the group with its own.
+#[tokio::test]
+async fn a_resume_token_without_a_scope_is_accepted_and_one_with_a_scope_keeps_the_format() {
+    let node = Harness::start().await;
+    let group = node.membership(REGION).await.unwrap().group;
+    let group = pi_raft::GroupId::from_bytes(group[..].try_into().unwrap());
+    let arguments = Fingerprint::of(&[b"watch", b"acme", b"", b"", b""]);
+
+    for (name, scope) in [("a", limited(&["dev"])), ("b", None)] {
+        let holder = stored(&node, MEMBER, scope).await;
+        let mut stream = node.secrets().watch(holder.sign(watch_request())).await.unwrap().into_inner();
+        let issued = next_of_kind(&mut stream, Event::Synced).await.resume_token;
+        let issued = ResumeToken::decode(&issued, &REGION.parse().unwrap(), arguments).unwrap();
+        assert_ne!(issued.group, group);
+
+        fill(&node, "dev", name).await;
+        let resume_token = ResumeToken { group, ..issued }.encode(arguments);
+        let request = WatchRequest { resume_token, ..watch_request() };
+        let mut stream = node.secrets().watch(holder.sign(request)).await.unwrap().into_inner();
+        let missed = next_message(&mut stream).await;
+        assert_eq!((missed.kind(), missed.secret.unwrap().name.as_str()), (Event::Created, name));
+    }
+}
+
+#[tokio::test]
+async fn a_page_token_is_refused_if_the_earlier_pages_may_lack_a_namespace() {
+    let node = Harness::start().await;
+    for (namespace, name) in [("a", "x"), ("dev", "x"), ("dev", "y")] {
+        fill(&node, namespace, name).await;
+    }
+    let narrow = stored(&node, MEMBER, limited(&["dev"])).await;
+    let wide = stored(&node, MEMBER, limited(&["a", "dev"])).await;
+    let unlimited = stored(&node, MEMBER, None).await;
+    let next_token = async |holder: &Holder, token: &str| {
+        let request = ListRequest { page_size: 1, page_token: token.into(), ..list_request() };
+        node.secrets().list(holder.sign(request)).await.map(|page| page.into_inner().next_page_token)
+    };
+
+    let token = next_token(&narrow, "").await.unwrap();
+    next_token(&narrow, &token).await.unwrap();
+    for holder in [&wide, &unlimited] {
+        assert_eq!(refusal(next_token(holder, &token).await).violations[0].field, "page_token");
+    }
+
+    // An unlimited caller's token is also what 0.6.2 gives to every caller.
+    next_token(&narrow, &next_token(&unlimited, "").await.unwrap()).await.unwrap();
 }
 
 #[tokio::test]

@@ -284,7 +284,12 @@ fn load_and_watches(kind: &Kind, region: &str) -> Option<String> {
              watch, or use one watch for a whole namespace instead of one per secret",
             tenant.as_deref().unwrap_or("?")
         ),
-        Kind::WatchTooOld(History { revision, oldest }) => format!(
+        Kind::WatchTooOld(History { other_namespaces: true, .. }) => {
+            "cannot resume the watch: the caller's namespaces have changed. Restart the watch without a \
+             resume_token"
+                .into()
+        }
+        Kind::WatchTooOld(History { revision, oldest, .. }) => format!(
             "cannot resume the watch from revision {revision}: the oldest available revision is {oldest}. \
              Restart the watch without a resume_token"
         ),
@@ -375,7 +380,8 @@ fn gateway(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
         }
         Kind::SourceStreamsFull(Streams { source, limit }) => format!(
             "{source} has too many open streams for gRPC health checks and reflection (this gateway's limit \
-             is {limit}). Close some and try again"
+             is {limit}). Close some and try again. Behind a proxy, ask an operator to set \
+             limits.connections_per_address_max to 0"
         ),
         Kind::ConnectionLimit(ConnectionLimit { source, setting, limit }) => format!(
             "the gateway refused a connection from {source}: the limit of {limit} connections ({setting}) \

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use pi_proto::problem::{Kind, Problem, Violations};
+use pi_proto::problem::{History, Kind, Problem, Violations};
 use pi_proto::status::{Details, decode};
 use prost::{Message, encoding};
 use prost_types::field_descriptor_proto::Type;
@@ -44,11 +44,12 @@ fn every_kind() -> impl Iterator<Item = (Field, Problem)> {
         Some((field, kind))
     });
     kinds.flat_map(|(field, kind)| {
-        // The only kind whose reason depends on a field.
+        // The kinds whose reason or text depends on a flag.
         let usual = match &kind {
             Kind::InvalidFields(it) => {
                 Some(Kind::InvalidFields(Violations { by_issuers: false, ..it.clone() }))
             }
+            Kind::WatchTooOld(it) => Some(Kind::WatchTooOld(History { other_namespaces: false, ..*it })),
             _ => None,
         };
         let problem = |kind| Problem { request_id: Some("id".into()), ..Problem::in_region("eu", kind) };
