@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
@@ -70,10 +70,23 @@ pub(crate) fn grpc_response<B>(body: B) -> Response<B> {
 
 /// An answer that consists of a status only.
 pub(crate) fn status_response(status: &Status) -> Response<Body> {
+    trailers_only(status_trailers(status))
+}
+
+/// A status in a single HEADERS frame. gRPC libraries apply their retry policy only to this form.
+pub(crate) fn trailers_only(trailers: HeaderMap) -> Response<Body> {
     let mut response = Response::new(Body::default());
-    *response.headers_mut() = status_trailers(status);
+    *response.headers_mut() = trailers;
     response.headers_mut().insert(CONTENT_TYPE, APPLICATION_GRPC);
     response
+}
+
+/// A status after response headers. No gRPC library or proxy retries a call that got headers.
+pub(crate) fn headers_then_trailers(mut trailers: HeaderMap) -> Response<Body> {
+    // A node's Trailers-Only response has these two.
+    trailers.remove(CONTENT_TYPE);
+    trailers.remove(CONTENT_LENGTH);
+    grpc_response(Body::complete(None, Frame::trailers(trailers)))
 }
 
 /// A status that is encoded once, because an overloaded gateway sends it very often.

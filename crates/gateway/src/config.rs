@@ -102,7 +102,8 @@ pub struct Limits {
     pub connections_max: usize,
     /// Maximum number of concurrent connections from one source address (for IPv6, one /64);
     /// further ones are refused. 0 means no limit, for a gateway behind a proxy whose
-    /// address all clients share. It also lifts the limit on incomplete requests.
+    /// address all clients share. It also lifts the limits on incomplete requests and on open
+    /// gRPC health checks.
     pub connections_per_address_max: usize,
     /// Maximum sustained rate of new connections per second from one source address; further ones
     /// are refused. 0 means no limit.

@@ -50,14 +50,15 @@ pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
     headers
 }
 
-/// The headers for the node: a request id, and a few of the client's. Attempts add `grpc-timeout`.
-pub(crate) fn for_node(mut client: HeaderMap) -> HeaderMap {
+/// The headers for the node: the client's `request_id` or a new one, and a few other headers of the
+/// client. Attempts add `grpc-timeout`.
+pub(crate) fn for_node(mut client: HeaderMap, request_id: Option<HeaderValue>) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
     if let Some(mut authorization) = client.remove(AUTHORIZATION) {
         authorization.set_sensitive(true);
         headers.insert(AUTHORIZATION, authorization);
     }
-    headers.insert(REQUEST_ID, client.remove(REQUEST_ID).unwrap_or_else(new_request_id));
+    headers.insert(REQUEST_ID, request_id.unwrap_or_else(new_request_id));
     if let Some(address) = client.remove(CLIENT_ADDRESS) {
         headers.insert(CLIENT_ADDRESS, address);
     }
@@ -100,7 +101,7 @@ mod tests {
             client.insert(AUTHORIZATION, HeaderValue::from_bytes(token).unwrap());
             client.insert("tracestate", "x".repeat(trace_bytes).parse().unwrap());
             client.insert("cookie", "x".repeat(20_000).parse().unwrap());
-            size(&for_node(client)).ok()
+            size(&for_node(client, None)).ok()
         };
         let jwt = format!("Bearer {}", "eyJ-_.".repeat(5_000));
 

@@ -115,7 +115,6 @@ impl Server {
         let sources = Sources::new(&config.limits);
         let page = Arc::new(Page::new(regions.clone(), &sources, certificates.clone(), shutdown.clone()));
         let (health, local) = local::services(config.reflection, page.clone())?;
-        let health = Arc::new(health);
         let traces = config.traces.start("pi-gateway", &[]).context("[traces]")?;
         let gateway = Arc::new(Gateway {
             config: Arc::clone(&config),
@@ -126,7 +125,6 @@ impl Server {
             sources,
             clients: Arc::default(),
             local,
-            health: Arc::clone(&health),
             counts: Arc::clone(&page.requests),
             traces: traces.clone(),
             draining: draining.clone(),
@@ -146,7 +144,7 @@ impl Server {
         supervisor.spawn("health", async move {
             health.follow(&shutdown).await;
             tokio::time::sleep(stop_delay).await;
-            health.end_watches().await;
+            health.end_watches();
             draining.trigger();
             anyhow::Ok(())
         });

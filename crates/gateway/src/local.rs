@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::stream::{self, BoxStream, StreamExt as _};
 use http::Uri;
 use pi_net::monitor::{CheckResult, Monitored};
 use pi_proto::methods::unknown_method;
@@ -11,9 +12,12 @@ use pi_proto::methods::{PUBLIC_SERVICES, is_public};
 use pi_runtime::shutdown::Shutdown;
 use prost::Message;
 use prost_types::FileDescriptorSet;
+use tokio::sync::watch;
 use tonic::service::Routes;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::{self, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::config::Reflection;
 
@@ -23,50 +27,99 @@ pub(crate) const PACKAGES: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."]
 const HEALTH_EVERY: Duration = Duration::from_millis(500);
 
 /// The gRPC health service. It reports SERVING exactly when `/readyz` succeeds.
+///
+/// `tonic_health`'s own service would end the watch of an unknown service with NOT_FOUND.
 pub(crate) struct Health {
-    reporter: HealthReporter,
     gateway: Arc<dyn Monitored>,
-    reported: tokio::sync::Mutex<Option<ServingStatus>>,
+    status: watch::Sender<ServingStatus>,
+    ending: Shutdown,
 }
 
 impl Health {
     /// Evaluates the readiness checks. Watches get only changes.
-    pub(crate) async fn update(&self) {
-        let mut reported = self.reported.lock().await;
-        let is_unready =
-            self.gateway.checks().iter().any(|check| matches!(check.result, CheckResult::Unready(_)));
-        let status = if is_unready { ServingStatus::NotServing } else { ServingStatus::Serving };
-
-        if reported.replace(status) != Some(status) {
-            for service in [""].iter().chain(PUBLIC_SERVICES) {
-                self.reporter.set_service_status(service, status).await;
-            }
-        }
+    fn update(&self) {
+        // Evaluated under the channel's lock, so that an older result cannot replace a newer one.
+        self.status.send_if_modified(|reported| {
+            let is_unready =
+                self.gateway.checks().iter().any(|check| matches!(check.result, CheckResult::Unready(_)));
+            let status = if is_unready { ServingStatus::NotServing } else { ServingStatus::Serving };
+            std::mem::replace(reported, status) != status
+        });
     }
 
     /// Keeps watches current. Returns after it has reported the shutdown.
     pub(crate) async fn follow(&self, shutdown: &Shutdown) {
         while shutdown.sleep(HEALTH_EVERY).await {
-            self.update().await;
+            self.update();
         }
-        self.update().await;
+        self.update();
     }
 
     /// Ends the health watches, which would otherwise delay the shutdown until its deadline.
-    pub(crate) async fn end_watches(&self) {
-        let mut reporter = self.reporter.clone();
-        for service in [""].iter().chain(PUBLIC_SERVICES) {
-            reporter.clear_service_status(service).await;
-        }
+    pub(crate) fn end_watches(&self) {
+        self.ending.trigger();
     }
+}
+
+#[tonic::async_trait]
+impl health_server::Health for Health {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        if !is_known(request.get_ref()) {
+            return Err(Status::not_found("service not registered"));
+        }
+        self.update();
+        Ok(Response::new(response(*self.status.borrow())))
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        if !is_known(request.get_ref()) {
+            // As gRPC specifies, the call stays open.
+            let unknown =
+                stream::iter([Ok(response(ServingStatus::ServiceUnknown))]).chain(stream::pending());
+            return Ok(Response::new(unknown.take_until(self.ending.requested()).boxed()));
+        }
+
+        self.update();
+        let mut status = self.status.subscribe();
+        status.mark_changed();
+        let changes = stream::unfold((status, self.ending.clone()), |(mut status, ending)| async move {
+            // A slow watcher gets the last status before the end.
+            tokio::select! {
+                biased;
+                changed = status.changed() => changed.ok()?,
+                () = ending.requested() => return None,
+            }
+            let next = response(*status.borrow_and_update());
+            Some((Ok(next), (status, ending)))
+        });
+        Ok(Response::new(changes.boxed()))
+    }
+}
+
+/// The empty name stands for the whole gateway.
+fn is_known(request: &HealthCheckRequest) -> bool {
+    request.service.is_empty() || PUBLIC_SERVICES.contains(&request.service.as_str())
+}
+
+fn response(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse { status: status.into() }
 }
 
 pub(crate) fn services(
     reflection: Reflection,
     gateway: Arc<dyn Monitored>,
-) -> anyhow::Result<(Health, Routes)> {
-    let (reporter, health) = tonic_health::server::health_reporter();
-    let mut routes = Routes::new(health);
+) -> anyhow::Result<(Arc<Health>, Routes)> {
+    let status = watch::Sender::new(ServingStatus::NotServing);
+    let health = Arc::new(Health { gateway, status, ending: Shutdown::new() });
+    let mut routes = Routes::new(HealthServer::from_arc(Arc::clone(&health)));
     if reflection == Reflection::On {
         let public = public_descriptors()?;
         let builder = || {
@@ -82,7 +135,6 @@ pub(crate) fn services(
             );
     }
     let unknown = |uri: Uri| async move { unknown_method(uri.path()).into_http::<tonic::body::Body>() };
-    let health = Health { reporter, gateway, reported: tokio::sync::Mutex::default() };
     Ok((health, routes.into_axum_router().fallback(unknown).into()))
 }
 

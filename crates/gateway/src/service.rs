@@ -62,7 +62,6 @@ pub(crate) struct Gateway {
     pub(crate) clients: Arc<Clients>,
     /// Health and reflection.
     pub(crate) local: Routes,
-    pub(crate) health: Arc<local::Health>,
     pub(crate) counts: Arc<Requests>,
     pub(crate) traces: Option<Traces>,
     /// Stops accepting requests, and ends streams.
@@ -122,9 +121,8 @@ impl Gateway {
         if !local::PACKAGES.iter().any(|package| path.starts_with(package)) {
             return Err(unknown_method(path));
         }
-        let streams = &self.sources.local_streams;
-        let permit = streams.take(source).ok_or_else(|| refusal::too_many_streams(source, streams.max()))?;
-        self.health.update().await;
+        let permit =
+            self.sources.local_stream(source).map_err(|limit| refusal::too_many_streams(source, limit))?;
         let Ok(response) = self.local.clone().oneshot(*request).await;
         Ok(response.map(|rest| Body { rest, ..Body::default() }.holding(permit)))
     }
@@ -134,7 +132,7 @@ impl Gateway {
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
 
-        let (http::request::Parts { uri, headers, .. }, body) = request.into_parts();
+        let (http::request::Parts { uri, mut headers, .. }, body) = request.into_parts();
         let timeout = headers.get(GRPC_TIMEOUT).map(parse_timeout).transpose()?;
         let timeout = timeout.map(|timeout| timeout - (timeout / 10).min(DEADLINE_LEAD));
         // Only our own wait is bounded. A stream may last as long as its client wants.
@@ -142,7 +140,9 @@ impl Gateway {
         let now = Instant::now();
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
 
-        let headers = headers::for_node(headers);
+        let request_id = headers.remove(headers::REQUEST_ID);
+        let has_clients_id = request_id.is_some();
+        let headers = headers::for_node(headers, request_id);
         let size = headers::size(&headers).map_err(|rule| refusal::invalid("metadata", &rule))?;
         let received = timeout_at(deadline, self.receive(body, size, client.source)).await;
         let Received { body, size, _large_permit } = received.map_err(|_| refusal::not_arrived())??;
@@ -154,6 +154,7 @@ impl Gateway {
             region: &region,
             path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
             headers,
+            has_clients_id,
             body,
             deadline,
             client_deadline: timeout.and_then(|timeout| now.checked_add(timeout)),

@@ -11,8 +11,10 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use parking_lot::Mutex;
 use pi_runtime::permits::{Permit, Permits};
 use pi_runtime::rate::{Exceeded, RateLimit};
+use pi_runtime::telemetry::LogThrottle;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
@@ -79,7 +81,8 @@ pub(crate) struct Sources {
     new_connections: RateLimit<SourceAddress>,
     /// Answers that need no credential.
     public: RateLimit<SourceAddress>,
-    pub(crate) local_streams: Permits<SourceAddress>,
+    local_streams: Permits<SourceAddress>,
+    local_streams_log: Mutex<LogThrottle>,
     /// Requests whose message has not arrived whole.
     pub(crate) incomplete: FairShares<(SourceAddress, Size)>,
     /// The refused connections that are being sent an error. `explanations` limits their rate.
@@ -105,14 +108,17 @@ impl Sources {
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
+        // Behind a proxy, one address stands for all clients. So the setting 0 also turns off the
+        // limits of streams and of incomplete requests.
+        let streams_max = if limits.connections_per_address_max == 0 { 0 } else { LOCAL_STREAMS_MAX };
+
         Self {
             all_connections: Permits::new(limits.connections_max),
             connections: Permits::new(limits.connections_per_address_max),
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
-            local_streams: Permits::new(LOCAL_STREAMS_MAX),
-            // Behind a proxy, one address stands for all clients, so the setting 0 turns this off
-            // too.
+            local_streams: Permits::new(streams_max),
+            local_streams_log: Mutex::default(),
             incomplete: FairShares::unless_zero(limits.connections_per_address_max),
             explaining: Permits::new(EXPLAINED_MAX as usize),
             explanations: RateLimit::new(EXPLAINED_MAX, EXPLAINED_MAX, 1),
@@ -143,6 +149,25 @@ impl Sources {
     /// Admits an answer that needs no credential.
     pub(crate) fn public_answer(&self, source: SourceAddress) -> Result<(), Exceeded> {
         self.public.take(&source).inspect_err(|_| self.count_refusal(PUBLIC))
+    }
+
+    /// Admits a health or reflection call. The error is the limit. A refusal is logged, because a
+    /// client's library hides the error of its health check.
+    pub(crate) fn local_stream(&self, source: SourceAddress) -> Result<Permit<SourceAddress>, usize> {
+        let limit = self.local_streams.max();
+        let permit = self.local_streams.take(source);
+        if permit.is_none()
+            && let Some(others) = self.local_streams_log.lock().allow()
+        {
+            tracing::warn!(
+                %source,
+                limit,
+                others,
+                "refused a gRPC health or reflection call: too many open streams. Behind a proxy, set \
+                 limits.{CONCURRENT} to 0"
+            );
+        }
+        permit.ok_or(limit)
     }
 
     fn count_refusal(&self, setting: &'static str) {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use http::{HeaderMap, Response, StatusCode};
-use http_body::Frame;
 use pi_proto::reason;
 use pi_proto::status::reason_of;
 use tokio::time::{Instant, timeout_at};
@@ -11,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::answer::pass_on;
 use super::call::Call;
-use crate::body::Body;
+use crate::body::{Body, headers_then_trailers, trailers_only};
 use crate::frames::SendError;
 use crate::headers::{NotProposed, take_markers};
 use crate::node::Node;
@@ -20,6 +19,9 @@ use crate::node::Node;
 const SLOW_AFTER: Duration = Duration::from_millis(50);
 /// How long a node may still answer after another one leads. After a transfer it usually does.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
+/// A larger error follows headers, because nginx by default replaces over 4 KiB of response headers
+/// with status 502. Only errors about a request's content are so large, and no retry helps those.
+const TRAILERS_ONLY_BYTES_MAX: usize = 4_000;
 /// These requests change the leader themselves, so they are not retried at the new one. It would
 /// refuse to form the region, or hand over again.
 const CHANGING_THE_LEADER: [&str; 2] =
@@ -80,7 +82,7 @@ async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
 
 async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     let on_connected = || call.progress.mark_sent();
-    let (mut head, mut frames) =
+    let (head, mut frames) =
         node.send(&call.path, &call.headers, &call.body, on_connected).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(SendError::Broken(format!("{}: HTTP status {}", node.address, head.status)));
@@ -88,14 +90,10 @@ async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
 
     // An answer without a message has its status either in the headers or in the first frame.
     if head.headers.contains_key(Status::GRPC_STATUS) {
-        return Ok(Trailers::take(&mut head.headers).classify(Response::from_parts(head, Body::default())));
+        return Ok(classify(call, head.headers));
     }
     let message = match frames.next().await.map_err(SendError::Broken)?.into_trailers() {
-        Ok(mut trailers) => {
-            let ending = Trailers::take(&mut trailers);
-            let body = Body::complete(None, Frame::trailers(trailers));
-            return Ok(ending.classify(Response::from_parts(head, body)));
-        }
+        Ok(trailers) => return Ok(classify(call, trailers)),
         Err(message) => message,
     };
 
@@ -103,26 +101,26 @@ async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     Ok(Attempt::Answered(Response::from_parts(head, pass_on(call, node, message, frames))))
 }
 
-/// The trailers of an answer without a message.
-struct Trailers {
-    not_proposed: Option<NotProposed>,
-    status: Option<Status>,
-}
+/// Classifies an answer without a message, and builds the client's response from its trailers.
+fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
+    let not_proposed = take_markers(&mut trailers);
+    let status = Status::from_header_map(&trailers);
+    let reason = status.as_ref().and_then(reason_of);
+    let reason = reason.as_deref();
 
-impl Trailers {
-    fn take(trailers: &mut HeaderMap) -> Self {
-        Self { not_proposed: take_markers(trailers), status: Status::from_header_map(trailers) }
+    if let Some(NotProposed { leader }) = not_proposed {
+        let overloaded = reason == Some(reason::OVERLOADED);
+        return Attempt::NotProposed { leader, overloaded, answer: trailers_only(trailers) };
     }
 
-    fn classify(self, answer: Response<Body>) -> Attempt {
-        let reason = || self.status.as_ref().and_then(reason_of);
-        if let Some(NotProposed { leader }) = self.not_proposed {
-            let overloaded = reason().as_deref() == Some(reason::OVERLOADED);
-            return Attempt::NotProposed { leader, overloaded, answer };
-        }
-
-        let code = self.status.as_ref().map_or(Code::Unknown, Status::code);
-        let is_final = code == Code::Ok || reason::settles_earlier_attempts(reason().as_deref());
-        if is_final { Attempt::Answered(answer) } else { Attempt::NotAdmitted(code, answer) }
-    }
+    let bytes: usize = trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let answer = match reason {
+        _ if bytes > TRAILERS_ONLY_BYTES_MAX => headers_then_trailers(trailers),
+        // A node also returns REGION_UNAVAILABLE if it cannot read the result of a change.
+        None | Some(reason::OUTCOME_UNKNOWN | reason::REGION_UNAVAILABLE) => call.maybe_executed(trailers),
+        Some(_) => trailers_only(trailers),
+    };
+    let code = status.as_ref().map_or(Code::Unknown, Status::code);
+    let is_final = code == Code::Ok || reason::settles_earlier_attempts(reason);
+    if is_final { Attempt::Answered(answer) } else { Attempt::NotAdmitted(code, answer) }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::backlog::{AnswerKind, Client};
-use crate::body::{Body, status_response};
+use crate::body::{Body, headers_then_trailers, status_trailers, trailers_only};
 use crate::cancel::Progress;
 use crate::headers::{GRPC_TIMEOUT, REQUEST_ID};
 use crate::refusal;
@@ -23,6 +23,8 @@ pub(crate) struct Call<'a> {
     pub(crate) path: PathAndQuery,
     /// The headers to send to the node.
     pub(crate) headers: HeaderMap,
+    /// Whether the client sent the request id, so that its own retry has the same one.
+    pub(crate) has_clients_id: bool,
     /// A complete gRPC body.
     pub(crate) body: Bytes,
     /// When the gateway stops waiting for the first message.
@@ -56,7 +58,7 @@ impl Call<'_> {
     pub(super) fn lost(&self, code: Code, cause: &str) -> Response<Body> {
         let region = self.region;
         let id = self.headers.get(REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
-        status_response(&match (self.only_reads(), code) {
+        let status = match (self.only_reads(), code) {
             (false, _) => refusal::outcome_unknown(code, region.name(), id, cause),
             (true, Code::DeadlineExceeded) => {
                 self.timed_out("the gateway sent the request to a node and got no response")
@@ -64,7 +66,18 @@ impl Call<'_> {
             // The nodes answer the gateway's polls, so do not report the region as unavailable.
             (true, _) if region.route().state == State::Open => refusal::broken_off(cause, true),
             (true, _) => self.unavailable(cause),
-        })
+        };
+        self.maybe_executed(status_trailers(&status))
+    }
+
+    /// The error of a request that may have been executed. A library must not repeat a change
+    /// without the client's request id: the repetition would get a new id, and be applied again.
+    pub(super) fn maybe_executed(&self, trailers: HeaderMap) -> Response<Body> {
+        if self.has_clients_id || self.only_reads() {
+            trailers_only(trailers)
+        } else {
+            headers_then_trailers(trailers)
+        }
     }
 
     /// No node served the request, and it cannot have reached the log.

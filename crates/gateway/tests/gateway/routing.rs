@@ -652,3 +652,31 @@ async fn streams_of_health_are_bounded_for_each_address() {
     };
     timeout(HANG_GUARD, freed).await.expect("the permits are released");
 }
+
+#[tokio::test]
+async fn streams_of_health_are_unbounded_where_the_limits_per_address_are_off() {
+    let settings = [("limits.connections_per_address_max", "0")];
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &settings).await;
+    let mut open = Vec::new();
+    for _ in 0..100 {
+        let mut health = HealthClient::new(gateway.channel().await);
+        open.push(health.watch(HealthCheckRequest::default()).await.unwrap());
+    }
+    HealthClient::new(gateway.channel().await).check(HealthCheckRequest::default()).await.unwrap();
+    drop(open);
+}
+
+#[tokio::test]
+async fn the_health_watch_of_an_unknown_service_reports_that_and_stays_open_until_shutdown() {
+    let gateway = Gateway::start(&[("eu", vec![closed_address()])], &[]).await;
+    let mut health = HealthClient::new(gateway.channel().await);
+    let request = HealthCheckRequest { service: "pi.later.v1.Later".to_owned() };
+    assert_eq!(health.check(request.clone()).await.unwrap_err().code(), Code::NotFound);
+
+    let mut watch = health.watch(request).await.unwrap().into_inner();
+    assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::ServiceUnknown);
+    timeout(Duration::from_millis(200), watch.message()).await.expect_err("the call stays open");
+
+    gateway.shutdown.trigger();
+    assert!(timeout(HANG_GUARD, watch.message()).await.unwrap().unwrap().is_none());
+}

@@ -143,6 +143,7 @@ pub(super) struct Relaying {
     queued: VecDeque<PendingAnswer>,
     running: FuturesUnordered<PendingAnswer>,
     stopping: Stopping,
+    /// Whether the first, empty message was sent.
     greeted: bool,
 }
 
@@ -200,6 +201,8 @@ impl Stream for Relaying {
     type Item = Result<RelayAnswers, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // An empty message goes first. The gateway relays nothing until it arrives, because a node
+        // without this method, or one that refuses the stream, would fail every request on it.
         if !std::mem::replace(&mut self.greeted, true) {
             return Poll::Ready(Some(Ok(RelayAnswers::default())));
         }
