@@ -238,6 +238,9 @@ impl Files {
     fn find_end(&self, known: Option<Head>) -> io::Result<(Opened, Option<Segment>)> {
         let mut opened = Opened::default();
         for segment in segments(&self.options.dir)?.into_iter().rev() {
+            pi_runtime::files::check_size(&segment.path, 2 * crate::options::SEGMENT_BYTES.end()).map_err(
+                |error| io::Error::new(error.kind(), format!("{}: {error}", segment.path.display())),
+            )?;
             let bytes = fs::read(&segment.path)?;
             let (head, valid) = valid_part(&bytes, segment.first, known);
             let rest = &bytes[valid..];

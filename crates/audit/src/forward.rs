@@ -182,7 +182,7 @@ impl Worker {
 }
 
 fn read_cursor(dir: &Path) -> Option<Head> {
-    let text = std::fs::read_to_string(dir.join(CURSOR)).ok()?;
+    let text = pi_runtime::files::read_text(&dir.join(CURSOR)).ok()?;
     let (sequence, hash) = text.lines().next()?.split_once(' ')?;
     Some(Head { sequence: sequence.parse().ok()?, hash: Hash::from_hex(hash.as_bytes())? })
 }

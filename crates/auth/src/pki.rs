@@ -48,8 +48,8 @@ pub enum Error {
     #[error(transparent)]
     File(#[from] files::Error),
     /// The file is not part of a CA that this module made.
-    #[error("{0}: does not contain a CA created by `pi-region cert` or `pi-dev`")]
-    NotOurs(PathBuf),
+    #[error("{0}: does not contain a CA created by `pi-region cert` or `pi-dev`{1}")]
+    NotOurs(PathBuf, String),
     /// The requested identity belongs to another cluster.
     #[error("this CA belongs to cluster {ca} and cannot issue certificates for cluster {wanted}")]
     OtherCluster {
@@ -151,13 +151,14 @@ impl Ca {
 
     /// Opens the CA whose certificate is the first one in `path`.
     pub fn open_files(path: PathBuf, key_path: PathBuf) -> Result<Self, Error> {
-        let not_ours = || Error::NotOurs(path.clone());
         let pem = files::read_public(&path)?;
+        let not_ours = || Error::NotOurs(path.clone(), files::paste_hint(&pem));
         let certificate = CertificateDer::from_pem_slice(&pem).map_err(|_| not_ours())?;
         let cluster = cluster_of(&certificate).ok_or_else(not_ours)?;
         let key_pem = files::read_private(&key_path)?;
         let key = str::from_utf8(&key_pem).ok().and_then(|pem| KeyPair::from_pem(pem).ok());
-        Ok(Self { cluster, certificate, path, key: Zeroizing::new(key.ok_or(Error::NotOurs(key_path))?) })
+        let key = key.ok_or_else(|| Error::NotOurs(key_path, files::paste_hint(&*key_pem)))?;
+        Ok(Self { cluster, certificate, path, key: Zeroizing::new(key) })
     }
 
     /// The cluster that this CA issues certificates for.
@@ -339,7 +340,7 @@ fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterName> {
 
 /// Checks that peers will accept `leaf`. Detects a `ca.key` that belongs to another CA.
 fn check(ca: &Ca, leaf: &CertificateDer<'_>, usage: KeyUsage, validity: Validity) -> Result<(), Error> {
-    let not_ours = || Error::NotOurs(ca.path.clone());
+    let not_ours = || Error::NotOurs(ca.path.clone(), String::new());
     let roots = [webpki::anchor_from_trusted_cert(&ca.certificate).map_err(|_| not_ours())?];
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
     let parsed = webpki::EndEntityCert::try_from(leaf).map_err(|_| not_ours())?;

@@ -67,9 +67,9 @@ pub enum Error {
     /// A file cannot be read, or others can read it.
     #[error(transparent)]
     File(#[from] files::Error),
-    /// The file has no PEM block of this kind, or a broken one.
-    #[error("{0}: contains no valid PEM block of type {1}")]
-    NoPem(PathBuf, &'static str),
+    /// The file has no PEM block of this kind, or a broken one. The last field hints at a cause.
+    #[error("{0}: contains no valid PEM block of type {1}{2}")]
+    NoPem(PathBuf, &'static str, String),
     /// rustls refuses the certificate or key.
     #[error("{0}: invalid certificate or key")]
     Unusable(PathBuf, #[source] rustls::Error),

@@ -168,8 +168,7 @@ pub(crate) fn edit<T>(cx: &Context, change: impl FnOnce(&mut ConfigFile, &Path) 
 
 /// Refuses to replace a credential file, whose grant a configuration cannot hold.
 fn check_not_key_file(path: &Path) -> Result {
-    if std::fs::read(path)
-        .is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
+    if files::read(path).is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
     {
         let path = path.display().to_string();
         let renamed = format!("{path}.credential");

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use pi_runtime::files::read_bounded;
+use pi_runtime::files::{read_at_most, read_bounded};
 use pi_types::terminal::{escaped, escaped_lines};
 use zeroize::Zeroizing;
 
@@ -242,9 +242,7 @@ impl Context {
 
 /// Reads a whole file of at most `bytes_max` bytes.
 pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
-    std::fs::File::open(path)
-        .and_then(|file| read_bounded(file, bytes_max))
-        .map_err(unreadable(path.display()))
+    read_at_most(path, bytes_max).map_err(unreadable(path.display()))
 }
 
 /// Makes the error for a file or stream that cannot be read.

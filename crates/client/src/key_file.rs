@@ -387,7 +387,7 @@ impl KeyFile {
                 let what = "invalid credential file: the YAML is malformed, or a field has the wrong type";
                 return Err(syntax_error(&error, text, what));
             }
-            _ => return Err(OTHER_KIND.to_owned()),
+            _ => return Err(format!("{OTHER_KIND}{}", pi_types::text::paste_hint(text))),
         };
         let ignored = parsed.check_unknown_fields(text)?;
         let fields = parsed.known;

@@ -167,13 +167,10 @@ impl Fields {
 pub(crate) fn syntax_error(error: &serde_saphyr::Error, text: &str, what: &str) -> String {
     let place = error.location().map(|at| format!("line {}, column {}: ", at.line(), at.column()));
     let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
-    let hint = if text.contains('\u{a0}') {
-        ". The file contains a non-breaking space: replace it with a normal space".to_owned()
-    } else if let Some(index) = text.lines().position(has_tab) {
-        format!(". Line {} is indented with a tab: use spaces", index + 1)
-    } else {
-        String::new()
-    };
+    let mut hint = pi_types::text::paste_hint(text);
+    if let Some(index) = text.lines().position(has_tab).filter(|_| hint.is_empty()) {
+        hint = format!(". Line {} is indented with a tab: use spaces", index + 1);
+    }
     format!("{}{what}{hint}", place.unwrap_or_default())
 }
 

@@ -207,6 +207,7 @@ pub(crate) fn checked(text: &str) -> Result<Token, String> {
         [] => "it is empty",
         [b'"' | b'\'', ..] => "it is in quotes. Remove them, for example with `jq -r`",
         [b'{', ..] => "it is a JSON object. Use only the field with the token, for example `jq -r .value`",
+        [b'`', ..] => "it is in backticks or a Markdown code fence. Remove them",
         [b'$', ..] => "it is the name of a variable, which was not expanded",
         [b'/', ..] => "it is a path. To read the token from a file, set PI_TOKEN_FILE",
         _ if text.starts_with("Bearer ") => "remove the word \"Bearer\" before it",

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
 use pi_runtime::{errln, outln};
 use pi_types::RegionName;
+use pi_types::terminal::shell_path;
 
 use crate::cluster::Cluster;
 use crate::process::{Process, Role, bin_dir, require};
@@ -239,8 +240,8 @@ async fn down(cluster: &mut Cluster) -> Result<()> {
 
 /// Prints how the cluster is used and stopped. The indented lines can be pasted into a shell.
 fn print_usage(cluster: &Cluster) -> Result<()> {
-    let dir = quoted(&cluster.spec().dir);
-    let programs = quoted(&std::path::absolute(bin_dir()?)?);
+    let dir = shell_path(&cluster.spec().dir);
+    let programs = shell_path(&std::path::absolute(bin_dir()?)?);
     outln!("\nThe cluster is listening on {}. To use it:\n", cluster.gateways().join(", "));
     outln!("  export PATH={programs}:\"$PATH\" PI_CONFIG={dir}/config");
     outln!("  echo not-a-real-password | pi secret create my-secret \\");
@@ -252,11 +253,6 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
         errln!("warning: {missing}");
     }
     Ok(())
-}
-
-/// Quotes a path for a shell.
-fn quoted(path: &Path) -> String {
-    pi_types::terminal::shell_word(&path.to_string_lossy()).into_owned()
 }
 
 async fn status(cluster: &Cluster, output: Output) -> Result<()> {
@@ -277,7 +273,7 @@ async fn status(cluster: &Cluster, output: Output) -> Result<()> {
         }
     }
 
-    let dir = quoted(&cluster.spec().dir);
+    let dir = shell_path(&cluster.spec().dir);
     ensure!(is_running, "no process is running. To start the cluster: `pi-dev up --dir {dir}`");
     Ok(())
 }

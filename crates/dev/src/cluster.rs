@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use pi_client::admin::create_credential_request::Grant as WireGrant;
 use pi_client::{CallOptions, Client, Credential, Pair, admin, nodes};
 use pi_types::RegionName;
+use pi_types::terminal::shell_path;
 use rustix::process::Signal;
 use serde::Serialize;
 
@@ -131,7 +132,9 @@ impl Cluster {
 
     /// Opens an existing cluster, running or not.
     pub fn open(dir: &Path) -> Result<Self> {
-        let missing = || anyhow!("no cluster in {}. To start one: `pi-dev up --dir {0}`", dir.display());
+        let missing = || {
+            anyhow!("no cluster in {}. To start one: `pi-dev up --dir {}`", dir.display(), shell_path(dir))
+        };
         let dir = dir.canonicalize().map_err(|_| missing())?;
         let operator = credentials::operator(&dir)?;
         Ok(Self { state: State::load(&dir)?.ok_or_else(missing)?, operator, _ports: None })
@@ -218,7 +221,7 @@ impl Cluster {
 
     /// The operator's keys. Fails for a cluster of an older version until its next `up`.
     pub fn operator_keys(&self) -> Result<Keys> {
-        let dir = self.state.spec.dir.display();
+        let dir = shell_path(&self.state.spec.dir);
         let missing = || format!("{dir} has no operator keys yet. To create them: `pi-dev up --dir {dir}`");
         self.operator.clone().with_context(missing)
     }

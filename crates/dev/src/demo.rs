@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use pi_runtime::outln;
+use pi_types::terminal::shell_path;
 
 use crate::cluster::Cluster;
 use crate::credentials::Keys;
@@ -107,7 +108,7 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     if !cluster.processes().iter().any(Process::alive) {
         anyhow::bail!(
             "the cluster is not running. To start it: `pi-dev up --detach --dir {}`",
-            dir.display()
+            shell_path(dir)
         );
     }
 

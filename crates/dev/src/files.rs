@@ -37,7 +37,7 @@ impl State {
     /// Reads `cluster.json`, if it exists.
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join("cluster.json");
-        let text = match fs::read(&path) {
+        let text = match pi_runtime::files::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };

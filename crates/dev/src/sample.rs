@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_runtime::{errln, outln};
+use pi_types::terminal::shell_path;
 
 use crate::cluster::Cluster;
 use crate::process::Process;
@@ -34,7 +35,7 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
     ensure!(
         is_running(dir),
         "the cluster is not running. To start it: `pi-dev up --detach --dir {}`",
-        dir.display()
+        shell_path(dir)
     );
     Registry::program()?;
 
@@ -85,7 +86,7 @@ pub(crate) fn new_password(cluster: &Cluster) -> Result<()> {
     ensure!(
         link.is_symlink() && link.exists() && is_running(dir),
         "no registry is running. To start one: `pi-dev registry --dir {}`",
-        dir.display()
+        shell_path(dir)
     );
 
     let password = uuid::Uuid::new_v4().to_string();

@@ -24,6 +24,7 @@ use pi_runtime::tasks::Supervisor;
 use pi_seal::kms::monitor::Monitor;
 use pi_storage::rocks::{self, RocksStore};
 use pi_transport::{LocalNode, Network, ReportedHead};
+use pi_types::terminal::shell_path;
 use tokio::sync::mpsc;
 
 use crate::config::{Checked, Config, Identity, Raft};
@@ -59,7 +60,7 @@ pub fn init(config: &Checked) -> anyhow::Result<()> {
         tracing::warn!(
             "the data directory belongs to user {owner}, who cannot open the new files. If the node runs as \
              that user, run `chown -R {owner} {}`",
-            data_dir.display()
+            shell_path(data_dir)
         );
     }
     Ok(())

@@ -53,7 +53,7 @@ impl Hint {
     }
 
     fn at(file: Option<PathBuf>) -> Self {
-        let word = file.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+        let word = file.as_ref().and_then(|path| pi_runtime::files::read_text(path).ok()).unwrap_or_default();
         let age = file.as_ref().and_then(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok());
         let wait = match (word.as_str(), age) {
             (UNRESOLVED, Some(age)) if age < DNS_FAILURE_LIFETIME => Wait::BriefIncludingDns,

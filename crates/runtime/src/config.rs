@@ -129,7 +129,7 @@ fn syntax(path: &Path, text: &str, error: &toml::de::Error) -> Error {
         reason += ". A section `[NAME]` can appear only once. In a list of sections, every entry begins \
                    with `[[NAME]]`";
     }
-    Error::Syntax(path.to_owned(), line + 1, reason)
+    Error::Syntax(path.to_owned(), line + 1, reason + &pi_types::text::paste_hint(text))
 }
 
 /// The merged sources, and the origin of each overridden key.

@@ -1,7 +1,7 @@
-//! Files that hold keys and certificates. A key is read only if other users cannot read it, or
-//! if it is [a mounted Secret](is_mounted_secret).
+//! Reads files within a size limit, and writes keys. A key is read only if other users cannot read
+//! it, or if it is [a mounted Secret](is_mounted_secret).
 //!
-//! Every check looks at the open file, so the file cannot be swapped between check and use.
+//! Every check of a key looks at the open file, so it cannot be swapped between check and use.
 //! Certificates and keys are text, and may have any encoding of [`pi_types::text`].
 
 use std::fs::{self, File, Metadata, Permissions};
@@ -9,11 +9,14 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use pi_types::terminal::shell_path;
+pub use pi_types::text::paste_hint;
 use pi_types::text::{self, NotText};
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
+pub use crate::bounded::{WHOLE_BYTES_MAX, check_size, read, read_at_most, read_bounded};
 pub use crate::directory::{parent_dir, sync_dir, sync_parent};
 use crate::git;
 use crate::partial::Partial;
@@ -22,9 +25,6 @@ use crate::process::User;
 /// Larger than any chain, bundle or key. Keeps a wrong path from exhausting memory.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The first buffer of [`read_bounded`]. It holds any usual key, token or credential.
-const FIRST_BUFFER_BYTES: usize = 8 * 1024;
-
 /// Why the file at a path cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -32,7 +32,7 @@ pub enum Error {
     #[error("{0}: cannot {1}")]
     Io(PathBuf, &'static str, #[source] io::Error),
     /// The file's mode gives other users access.
-    #[error("{0}: this key file is accessible to other users (mode {1:04o}). Run `chmod 0600 {0}`")]
+    #[error("{0}: this key file is accessible to other users (mode {1:04o}). Run `chmod 0600 {path}`", path = shell_path(.0))]
     Mode(PathBuf, u32),
     /// Another user owns the file, so it is unreadable or that user could expose it.
     #[error(transparent)]
@@ -66,7 +66,7 @@ pub struct WrongOwner {
 impl WrongOwner {
     /// The remedy. Never advises root to `chown` the file, because a service may need to own it.
     pub fn advice(&self) -> String {
-        let path = self.path.display();
+        let path = shell_path(&self.path);
         let user = User(self.user);
         let as_owner = format!("run the command as the file's owner: `{}`", User(self.owner).run_as(user));
         match user {
@@ -95,36 +95,6 @@ impl Error {
     }
 }
 
-/// Reads a file or stream to its end, and fails if it has more than `bytes_max` bytes. Leaves no
-/// copy of the content in freed memory.
-pub fn read_bounded(source: impl io::Read, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
-    let mut source = source.take(bytes_max.saturating_add(1));
-    let mut buffer = Zeroizing::new(vec![0; FIRST_BUFFER_BYTES]);
-    let mut filled = 0;
-
-    loop {
-        // A `Vec` that grows by itself does not wipe its old allocation.
-        if filled == buffer.len() {
-            let mut larger = Zeroizing::new(vec![0; 2 * filled]);
-            larger[..filled].copy_from_slice(&buffer);
-            buffer = larger;
-        }
-        match source.read(&mut buffer[filled..]) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-
-    if filled as u64 > bytes_max {
-        let cause = format!("the content exceeds the limit of {bytes_max} bytes");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, cause));
-    }
-    buffer.truncate(filled);
-    Ok(buffer)
-}
-
 /// Reads a file that every user may read, such as a certificate, and converts it to UTF-8.
 pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
     let (file, _) = open(path, FILE_BYTES_MAX)?;
@@ -150,9 +120,9 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
     text::ascii_format(bytes).map_err(|why| Error::Encoding(path.to_owned(), why))
 }
 
-/// Reads a text file without secrets, in any encoding of [`pi_types::text`]. It may be a pipe.
+/// Like [`read`], for a text file without secrets, in any encoding of [`pi_types::text`].
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let text = text::read(&fs::read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+    let text = text::read(&read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
     Ok(text.to_string())
 }
 
@@ -268,18 +238,6 @@ fn check_owner(path: &Path, metadata: &Metadata) -> Result<(), WrongOwner> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_bounded_read_returns_everything_up_to_its_limit_and_refuses_more() {
-        for size in [1, FIRST_BUFFER_BYTES, 5 * FIRST_BUFFER_BYTES + 1] {
-            let content = Vec::from_iter((0..=250).cycle().take(size));
-            assert_eq!(*read_bounded(&content[..], size as u64).unwrap(), content);
-            assert!(read_bounded(&content[..], size as u64 - 1).is_err());
-        }
-
-        let endless = read_bounded(io::repeat(0), 10).unwrap_err();
-        assert_eq!(endless.to_string(), "the content exceeds the limit of 10 bytes");
-    }
 
     #[test]
     fn a_private_file_has_mode_0600_and_is_never_overwritten() {

@@ -1,13 +1,15 @@
 //! Keeps files with keys out of Git. Only Git decides what it ignores: this file asks it, and
 //! appends rules, but interprets none.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use pi_types::terminal::shell_word;
 use rustix::fs::{Mode, OFlags};
+
+use crate::bounded;
 
 use crate::directory::parent_dir;
 
@@ -31,7 +33,7 @@ pub fn keep_out(path: &Path) {
 
 /// Appends a rule to the `.gitignore` of `dir`, unless that has the same line.
 pub fn add_rule(dir: &Path, rule: &str) -> io::Result<()> {
-    let rules = fs::read(dir.join(RULES_FILE)).unwrap_or_default();
+    let rules = bounded::read(&dir.join(RULES_FILE)).unwrap_or_default();
     if String::from_utf8_lossy(&rules).lines().any(|line| line == rule) { Ok(()) } else { append(dir, rule) }
 }
 
@@ -93,7 +95,8 @@ fn is_ignored(dir: &Path, name: &Path, options: &[&str]) -> io::Result<bool> {
 
 fn append(dir: &Path, rule: &str) -> io::Result<()> {
     let path = dir.join(RULES_FILE);
-    let lacks_newline = fs::read(&path).is_ok_and(|rules| rules.last().is_some_and(|last| *last != b'\n'));
+    let lacks_newline =
+        bounded::read(&path).is_ok_and(|rules| rules.last().is_some_and(|last| *last != b'\n'));
     let line = format!("{}{rule}\n", if lacks_newline { "\n" } else { "" });
 
     // Git ignores a `.gitignore` that is a symbolic link, so do not write through one.
@@ -106,6 +109,8 @@ fn append(dir: &Path, rule: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::files::{self, Existing};
 

@@ -10,6 +10,7 @@
 #![warn(unreachable_pub)]
 
 pub mod backoff;
+mod bounded;
 pub mod causes;
 pub mod config;
 pub mod console;

@@ -107,8 +107,9 @@ pub enum Error {
     Mixed { path: PathBuf, found: String, expected: String },
     /// Another process has the directory open.
     #[error(
-        "{path} is locked: another process is using this data directory. Find it with `fuser {path}` and \
-         stop it"
+        "{path} is locked: another process is using this data directory. Find it with `fuser {}` and \
+         stop it",
+        pi_types::terminal::shell_path(path)
     )]
     Locked { path: PathBuf },
 }

@@ -14,13 +14,26 @@
 //! | `restored-from` | names the backup that `pi-region restore` has filled the directory with |
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use crate::error::{Error, Result};
+
+/// The limit of [`read_small`]. The marker, its largest file, has about 200 bytes.
+const SMALL_BYTES_MAX: usize = 64 * 1024;
+
+/// Reads a file of one line, such as the marker.
+pub(crate) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(SMALL_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > SMALL_BYTES_MAX {
+        return Err(io::Error::other(format!("the content exceeds the limit of {SMALL_BYTES_MAX} bytes")));
+    }
+    Ok(bytes)
+}
 
 /// The paths of one data directory.
 #[derive(Clone, Debug)]

@@ -5,7 +5,6 @@
 //! writes. So a missing or foreign marker is an error, and a node that lost its data is replaced.
 
 use std::fmt::Display;
-use std::fs;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -104,7 +103,7 @@ impl Marker {
     pub fn check(data_dir: &Path, expect: &Expect) -> Result<Marker> {
         let path = Layout::of(data_dir).marker;
         let unreadable = |why: String| Error::UnreadableMarker { path: path.clone(), why };
-        let text = match fs::read(&path) {
+        let text = match crate::files::read_small(&path) {
             Err(error) if is_absent(&error) => {
                 return Err(Error::NoMarker { path, node_id: expect.node_id, region: expect.region.clone() });
             }
@@ -182,6 +181,8 @@ impl Marker {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn expect(node_id: u64) -> Expect {

@@ -9,6 +9,9 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 use zeroize::Zeroizing;
 
+/// Web pages and word processors put these in place of spaces.
+pub(crate) const NON_BREAKING_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
+
 /// Text that is wiped when dropped.
 pub type Text = Zeroizing<String>;
 
@@ -137,8 +140,10 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     let column = error.column();
     let at = text.split(|byte| *byte == b'\n').nth(line.saturating_sub(1)).unwrap_or_default();
     let rest = at.get(column.saturating_sub(1)..).unwrap_or_default();
-    let cause = if text.trim_ascii_start().starts_with(b"```") {
+    let cause = if text.trim_ascii_start().starts_with(b"```") || rest.starts_with(b"```") {
         "remove the Markdown code fence (```)".to_owned()
+    } else if str::from_utf8(rest).is_ok_and(|rest| rest.starts_with(NON_BREAKING_SPACES)) {
+        "replace the non-breaking space with a normal space".to_owned()
     } else if rest.starts_with(b"//") || rest.starts_with(b"/*") || rest.starts_with(b"#") {
         "JSON does not allow comments".to_owned()
     } else if rest.starts_with("\u{201c}".as_bytes()) || rest.starts_with("\u{201d}".as_bytes()) {

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::path::Path;
 
 /// `text` on one line, with every control character written as text: `^[` for escape, as kubectl
 /// does, `\n`, `\r` and `\t`, and otherwise the code point, such as `\u{7}`.
@@ -64,6 +65,11 @@ pub fn shell_word(word: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(quoted + "'")
+}
+
+/// [`shell_word`] for a path.
+pub fn shell_path(path: &Path) -> String {
+    shell_word(&path.to_string_lossy()).into_owned()
 }
 
 /// Quotes a command for use in a sentence. Backticks leave single quotes to the command's words.

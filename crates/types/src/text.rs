@@ -6,7 +6,7 @@
 
 use zeroize::Zeroizing;
 
-use crate::document::Text;
+use crate::document::{NON_BREAKING_SPACES, Text};
 
 /// Why bytes cannot be decoded. Each message is meant to follow a file's name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +87,27 @@ pub fn password(bytes: &[u8]) -> Result<Text, NotText> {
 /// Refuses control characters other than line breaks and tabs.
 pub fn check_password(password: &str) -> Result<(), NotText> {
     check_controls(password, |c| c.is_control() && !matches!(c, '\t' | '\n' | '\r'))
+}
+
+/// Names the first damage that pasting or a transfer left in a text, for the error of a parser that
+/// has refused it. The result is empty, or a period and a further sentence. Comments are skipped.
+pub fn paste_hint(text: impl AsRef<[u8]>) -> String {
+    let lines = text.as_ref().split(|byte| *byte == b'\n').zip(1..);
+    let mut hints = lines.filter_map(|(line, number): (_, usize)| {
+        let line = str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)).ok()?;
+        let content = line.split('#').next().unwrap_or_default();
+        let cause = if line.contains('\r') {
+            "has a carriage return without a line feed: save the file with Unix line ends (LF)"
+        } else if content.trim_start().starts_with("```") {
+            "is a Markdown code fence (```): remove it"
+        } else if content.contains(NON_BREAKING_SPACES) {
+            "contains a non-breaking space: replace it with a normal space"
+        } else {
+            return None;
+        };
+        Some(format!(". Line {number} {cause}"))
+    });
+    hints.next().unwrap_or_default()
 }
 
 fn check_controls(text: &str, is_refused: impl Fn(char) -> bool) -> Result<(), NotText> {

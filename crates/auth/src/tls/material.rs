@@ -11,6 +11,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use pi_runtime::{causes, files, time};
+use pi_types::text::paste_hint;
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -260,8 +261,9 @@ impl Local {
             Err(IdentityError::None) => None,
             identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
         };
-        let mut der = PrivateKeyDer::from_pem_slice(&files::read_private(&pair.key)?)
-            .map_err(|_| Error::NoPem(pair.key.clone(), "PRIVATE KEY"))?;
+        let pem = files::read_private(&pair.key)?;
+        let mut der = PrivateKeyDer::from_pem_slice(&pem)
+            .map_err(|_| Error::NoPem(pair.key.clone(), "PRIVATE KEY", paste_hint(&*pem)))?;
         let signing = PROVIDER.key_provider.load_private_key(der.clone_key());
         der.zeroize();
         let signing = signing.map_err(|error| Error::Unusable(pair.key.clone(), error))?;
@@ -300,5 +302,7 @@ pub(crate) fn dates(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| Error::NoPem(path.into(), "CERTIFICATE"))
+    all.ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| Error::NoPem(path.into(), "CERTIFICATE", paste_hint(pem)))
 }

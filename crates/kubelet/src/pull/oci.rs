@@ -62,7 +62,7 @@ impl Oci {
     pub fn new(dir: PathBuf, settings: &Pull) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let read = |path: &PathBuf| {
-            let bytes = std::fs::read(path).with_context(|| {
+            let bytes = pi_runtime::files::read(path).with_context(|| {
                 format!("configuration key `pull.registry_ca`: cannot read {}", path.display())
             })?;
             let pem =

@@ -25,7 +25,11 @@ struct Listed {
 
 /// A TLS configuration that trusts only the certificates in `pem`.
 pub(super) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
-    let verifier = verifier(CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?)?;
+    let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>();
+    let verifier = certificates
+        .map_err(anyhow::Error::from)
+        .and_then(verifier)
+        .map_err(|error| anyhow::anyhow!("{error}{}", pi_runtime::files::paste_hint(pem)))?;
     Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 

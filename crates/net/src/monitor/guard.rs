@@ -33,9 +33,9 @@ pub(super) enum Error {
     TokenFile(#[from] files::Error),
     #[error(
         "monitor.token_file {path}: expected one token per line, each with at least {TOKEN_BYTES_MIN} \
-         printable ASCII characters and no spaces. To generate one: `head -c 32 /dev/urandom | base64`"
+         printable ASCII characters and no spaces{hint}. To generate one: `head -c 32 /dev/urandom | base64`"
     )]
-    Tokens { path: PathBuf },
+    Tokens { path: PathBuf, hint: String },
 }
 
 pub(super) struct Guard {
@@ -112,5 +112,6 @@ fn read_tokens(path: &Path) -> Result<Vec<Token>, Error> {
     let token =
         |line: &str| if line.len() >= TOKEN_BYTES_MIN { Token::new(line.to_owned()).ok() } else { None };
     let tokens: Option<Vec<_>> = lines.map(token).collect();
-    tokens.filter(|tokens| !tokens.is_empty()).ok_or_else(|| Error::Tokens { path: path.to_owned() })
+    let invalid = || Error::Tokens { path: path.to_owned(), hint: files::paste_hint(&*bytes) };
+    tokens.filter(|tokens| !tokens.is_empty()).ok_or_else(invalid)
 }

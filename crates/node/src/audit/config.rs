@@ -8,6 +8,7 @@ use pi_audit::{Forward, InvalidDestination};
 use pi_audit::{NameKey, Names, Options};
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files;
+use pi_types::text::paste_hint;
 use rand::TryRngCore as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -183,7 +184,12 @@ fn read_key(path: &Path) -> anyhow::Result<NameKey> {
             value.map(|value| *byte = value).is_some()
         });
     // The error must not quote the content: even a malformed key is secret.
-    anyhow::ensure!(is_valid, "{}: the key must be 64 hexadecimal digits", path.display());
+    anyhow::ensure!(
+        is_valid,
+        "{}: the key must be 64 hexadecimal digits{}",
+        path.display(),
+        paste_hint(&*text)
+    );
     Ok(NameKey::new(key))
 }
 

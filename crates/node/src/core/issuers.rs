@@ -257,7 +257,7 @@ impl Followed {
     /// Uses the stored keys until the first fetch succeeds. A damaged file counts as missing.
     async fn load(&self, now_ms: i64) {
         let file = self.file.clone();
-        let bytes = self.threads.blocking(|| std::fs::read(file)).await.unwrap_or_default();
+        let bytes = self.threads.blocking(move || pi_runtime::files::read(&file)).await.unwrap_or_default();
         if let Ok(stored) = serde_json::from_slice::<Stored>(&bytes)
             && stored.origin == self.config.origin()
             && let Ok(set) = KeySet::parse(stored.keys.as_bytes())

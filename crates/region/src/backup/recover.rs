@@ -45,13 +45,20 @@ impl Survivor {
     /// Parses another node's summary. `text` is the summary itself or the path of a file with it.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let from_file = pi_runtime::files::read_text(Path::new(text));
+        if let Err(error) = &from_file
+            && Path::new(text).exists()
+        {
+            return Err(format!("cannot read {text}: {error}"));
+        }
+
         // The command's complete output is accepted too.
         let output = from_file.as_deref().unwrap_or(text);
         let line = output.lines().find(|line| line.starts_with('{')).unwrap_or(output);
         serde_json::from_str(line).map_err(|error| {
             format!(
-                "cannot parse the other node's recovery report: {error}. Pass the JSON line that `pi-region \
-                 recover` printed on that node, or a file that contains the line"
+                "cannot parse the other node's recovery report: {error}{}. Pass the JSON line that `pi-region \
+                 recover` printed on that node, or a file that contains the line",
+                pi_types::text::paste_hint(line)
             )
         })
     }

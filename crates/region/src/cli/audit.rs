@@ -9,6 +9,7 @@ use pi_audit::{Anchor, Report};
 use pi_node::config::Checked;
 use pi_node::parsers::anchors;
 use pi_storage::rocks::RocksStore;
+use pi_types::text::paste_hint;
 use pi_types::{Namespace, SecretName, TenantId};
 
 /// What can be done with a trail.
@@ -127,11 +128,18 @@ fn own_heads(config: &Checked) -> anyhow::Result<Vec<Anchor>> {
 }
 
 fn read_heads(path: &Path) -> anyhow::Result<Vec<Anchor>> {
-    let text =
-        pi_runtime::files::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
+    /// Operators append to the file for years. This size holds over a million heads.
+    const BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+    let unreadable = || format!("cannot read {}", path.display());
+    let bytes = pi_runtime::files::read_at_most(path, BYTES_MAX).with_context(unreadable)?;
+    let text = pi_types::text::read(&bytes).with_context(unreadable)?;
+
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let read = lines.map(|(at, line)| {
-        Anchor::read(line).map_err(|error| anyhow::anyhow!("{}: line {}: {error}", path.display(), at + 1))
+        Anchor::read(line).map_err(|error| {
+            anyhow::anyhow!("{}: line {}: {error}{}", path.display(), at + 1, paste_hint(&*text))
+        })
     });
     read.collect()
 }

@@ -1,6 +1,5 @@
 //! `pi-region generate`, `rotate` and `install`: their arguments. [`crate::setup`] does the work.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,9 +11,6 @@ use pi_types::RegionName;
 use crate::setup::bundle::Bundle;
 use crate::setup::generate::{self, NodeChoice};
 use crate::setup::{install, machine, rotate};
-
-/// Larger than any machine's file. Keeps a wrong input from exhausting memory.
-const BUNDLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, Args)]
 pub(crate) struct Generate {
@@ -151,12 +147,11 @@ impl Install {
     }
 
     fn read(&self) -> anyhow::Result<Bundle> {
-        let mut bytes = zeroize::Zeroizing::new(Vec::new());
-        if self.file == Path::new("-") {
-            std::io::stdin().take(BUNDLE_BYTES_MAX).read_to_end(&mut bytes)?;
+        let bytes = if self.file == Path::new("-") {
+            files::read_bounded(std::io::stdin(), files::WHOLE_BYTES_MAX)?
         } else {
-            std::fs::File::open(&self.file)?.take(BUNDLE_BYTES_MAX).read_to_end(&mut bytes)?;
-        }
+            files::read(&self.file)?
+        };
         Bundle::parse(str::from_utf8(&files::decode(&self.file, &bytes)?).unwrap_or_default())
     }
 }

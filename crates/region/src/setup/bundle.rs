@@ -100,8 +100,13 @@ impl Bundle {
     /// Reads a machine's file. Errors quote nothing, because the text contains keys.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         ensure!(
+            !STAMP.has_windows_line_ends(text),
+            "the file's line ends were changed to CRLF. Copy it again in binary mode, or convert them back to LF"
+        );
+        ensure!(
             STAMP.is_intact(text),
-            "expected a complete, unchanged file from the directory `hosts`, which `pi-region generate` writes"
+            "expected a complete, unchanged file from the directory `hosts`, which `pi-region generate` writes{}",
+            pi_types::text::paste_hint(text)
         );
         let bundle: Self = toml::from_str(text)
             .ok()

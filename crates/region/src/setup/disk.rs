@@ -83,7 +83,7 @@ pub(super) fn write_with(
     content: Content,
     hand_over: &HandOver<'_>,
 ) -> Result<bool> {
-    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+    if files::read(path).is_ok_and(|old| *old == text.as_bytes()) {
         // Even for an unchanged key, check that Git still ignores it: the rules may have changed.
         if content == Content::Key {
             git::keep_out(path);
@@ -128,5 +128,10 @@ impl Stamp {
     /// Whether `text` has the line, and is complete and unchanged.
     pub(crate) fn is_intact(self, text: &str) -> bool {
         text.split_once('\n').is_some_and(|(_, body)| self.on(body) == text)
+    }
+
+    /// Whether the line ends with CRLF, as after a transfer in text mode.
+    pub(crate) fn has_windows_line_ends(self, text: &str) -> bool {
+        text.split_once('\n').is_some_and(|(line, _)| line.contains(self.0) && line.ends_with('\r'))
     }
 }

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::formed::{Record, Voter};
 use pi_cluster_file::{Cluster, Region};
 use pi_types::RegionName;
+use pi_types::terminal::shell_path;
 use toml::{Table, Value};
 
 use super::bundle::{Bundle, setting};
@@ -179,7 +180,7 @@ impl<'a> Edit<'a> {
         }
         let options: Vec<_> = new.iter().map(|id| format!("--format {}/{id}", region.name)).collect();
         let otherwise = format!("Only if their data is already lost, add `{}`", options.join(" "));
-        let deploy = format!("`pi cluster deploy -f {}`", self.file.display());
+        let deploy = format!("`pi cluster deploy -f {}`", shell_path(self.file));
 
         if record.voters.is_empty() && new.len() == region.nodes.len() {
             bail!(

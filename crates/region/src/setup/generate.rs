@@ -16,7 +16,7 @@ use pi_net::PeerIdentity;
 use pi_runtime::{console, errln, files, git};
 use pi_seal::kms::key_file::key_ids;
 use pi_types::RegionName;
-use pi_types::terminal::shell_word;
+use pi_types::terminal::shell_path;
 
 use super::bundle::{self, Bundle, CA_FILE, NAMES_KEY_FILE, SEAL_FILE, Server, setting};
 use super::certificates::{Certificates, Pem};
@@ -239,8 +239,7 @@ impl<'a> Directory<'a> {
         if let Some(release) = Release::of(&self.cluster) {
             return release.next_steps(self.dir());
         }
-        let file = self.file.to_string_lossy();
-        format!("Next: `pi cluster deploy -f {}{options}`\n", shell_word(&file))
+        format!("Next: `pi cluster deploy -f {}{options}`\n", shell_path(self.file))
     }
 }
 
@@ -286,7 +285,7 @@ fn check_keys(
     keys: &Keys,
     options: &Options<'_>,
 ) -> Result<()> {
-    let create = format!("`pi-region generate {} --new`", file.display());
+    let create = format!("`pi-region generate {} --new`", shell_path(file));
     let ca = keys.ca().certificate;
 
     // A fresh Git clone has `formed/` but no keys. New keys would not fit the existing region.

@@ -9,6 +9,7 @@ use pi_auth::{Grant, PublicKey, pki};
 use pi_client::KeyFile;
 use pi_cluster_file::Host;
 use pi_seal::kms::key_file;
+use pi_types::terminal::shell_path;
 use pi_types::{ClusterName, RegionName};
 use toml::Table;
 
@@ -158,9 +159,10 @@ impl Keys {
         if !path.exists() {
             ensure!(
                 self.credential().exists(),
-                "{0} does not exist. Restore it, or create an operator that the nodes accept after a restart: \
-                 `pi credential create rescue --operator --offline --output {0}`",
-                self.credential().display()
+                "{} does not exist. Restore it, or create an operator that the nodes accept after a restart: \
+                 `pi credential create rescue --operator --offline --output {}`",
+                self.credential().display(),
+                shell_path(&self.credential())
             );
             let credential = KeyFile::read(&self.credential())?;
             self.set_operator(credential.access_key.as_str(), &credential.public_key())?;

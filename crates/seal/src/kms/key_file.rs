@@ -26,6 +26,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use parking_lot::RwLock;
 use pi_runtime::files::{self, WrongOwner};
 use pi_runtime::process::User;
+use pi_types::terminal::shell_path;
+use pi_types::text::paste_hint;
 use zeroize::Zeroizing;
 
 use super::{Kms, Status, Wrapped};
@@ -57,7 +59,7 @@ pub enum Error {
     File(files::Error),
     /// This line, counted from 1, is invalid.
     #[error("key file {0}, line {1}: {2}")]
-    Content(PathBuf, usize, &'static str),
+    Content(PathBuf, usize, String),
 }
 
 fn describe(error: &files::Error) -> String {
@@ -68,8 +70,7 @@ fn describe(error: &files::Error) -> String {
     | NotRegular(path)
     | Mode(path, _)
     | Owner(WrongOwner { path, .. })) = error;
-    let path = path.display();
-    let file = format!("the key file {path}");
+    let file = format!("the key file {}", path.display());
     match error {
         Io(_, action, source) => format!("cannot {action} {file}: {source}"),
         Exists(_) => {
@@ -78,7 +79,10 @@ fn describe(error: &files::Error) -> String {
         Encoding(_, why) => format!("{file}: {why}"),
         NotRegular(_) => format!("{file} is not a regular file"),
         Mode(_, mode) => {
-            format!("{file} is accessible to other users (mode {mode:04o}). Run `chmod 600 {path}`")
+            format!(
+                "{file} is accessible to other users (mode {mode:04o}). Run `chmod 600 {}`",
+                shell_path(path)
+            )
         }
         Owner(wrong @ WrongOwner { owner, user, .. }) => {
             let [owner, user] = [User(*owner), User(*user)];
@@ -227,12 +231,14 @@ fn read(path: &Path) -> Result<Vec<Arc<Key>>, Error> {
 
 /// The keys in a key file's text: at least one, and the wrapping key first. Errors name `path`.
 pub fn parse(path: &Path, text: &[u8]) -> Result<Vec<Arc<Key>>, Error> {
-    let invalid = |line, why| Err(Error::Content(path.to_owned(), line, why));
     if text.len() > FILE_BYTES_MAX {
-        return invalid(1, "the key file is larger than the limit of 16 KiB");
+        let why = "the key file is larger than the limit of 16 KiB".to_owned();
+        return Err(Error::Content(path.to_owned(), 1, why));
     }
 
     let text = files::decode(path, text).map_err(Error::File)?;
+    let invalid =
+        |line, why: &str| Err(Error::Content(path.to_owned(), line, format!("{why}{}", paste_hint(&*text))));
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
     let mut lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(b"#"));
     match lines.next() {

@@ -9,10 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::USER_AGENT;
 use http::{HeaderValue, Response, Uri};
 use kube::client::{AuthError, ClientBuilder, DynBody, RustlsTlsError};
-use kube::config::{Cluster, ExecConfig, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, Cluster, ExecConfig, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
-use pi_runtime::host;
 use pi_runtime::proxy::{self, Protocol, Proxy};
+use pi_runtime::{files, host};
+use pi_types::terminal::shell_path;
+use pi_types::text::paste_hint;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tower::util::MapResponseLayer;
@@ -108,14 +110,25 @@ fn in_pod() -> Result<Config, Error> {
     })
 }
 
-/// Reads the current context. `kube`'s loader refuses values of `NO_PROXY` that kubectl accepts.
+/// Reads the current context. `kube`'s loader has no size limit, and refuses values of `NO_PROXY`
+/// that kubectl accepts.
 fn read_kubeconfig(path: &Path, proxies: &proxy::Rules) -> Result<(Config, Option<Proxy>), String> {
+    let text = files::read_text(path)
+        .map_err(|cause| format!("error reading {}: {}", path.display(), pi_client::plain(&cause)))?;
+    parse_kubeconfig(path, &text, proxies).map_err(|cause| cause + &paste_hint(&text))
+}
+
+fn parse_kubeconfig(
+    path: &Path,
+    text: &str,
+    proxies: &proxy::Rules,
+) -> Result<(Config, Option<Proxy>), String> {
     let shown = path.display();
-    let file = Kubeconfig::read_from(path).map_err(|cause| unreadable(path, &cause))?;
+    let file = Kubeconfig::from_yaml(text).map_err(|cause| unreadable(path, &cause))?;
     let Some(current) = file.current_context.filter(|name| !name.is_empty()) else {
         return Err(format!(
-            "{shown} has no current context. To choose one: `kubectl config use-context NAME --kubeconfig \
-             {shown}`"
+            "{shown} has no current context. To choose one: `kubectl config use-context NAME --kubeconfig {}`",
+            shell_path(path)
         ));
     };
     let context =
@@ -123,8 +136,15 @@ fn read_kubeconfig(path: &Path, proxies: &proxy::Rules) -> Result<(Config, Optio
     let context = context.ok_or_else(|| format!("{shown} has no context {current:?}"))?;
     let cluster =
         file.clusters.into_iter().find(|entry| entry.name == context.cluster).and_then(|entry| entry.cluster);
-    let cluster = cluster.ok_or_else(|| format!("{shown} has no cluster {:?}", context.cluster))?;
+    let mut cluster = cluster.ok_or_else(|| format!("{shown} has no cluster {:?}", context.cluster))?;
     let user = file.auth_infos.into_iter().find(|entry| Some(&entry.name) == context.user.as_ref());
+    let user = user.and_then(|user| user.auth_info);
+    // After a non-breaking space in its indentation, `kube` takes a field for an unknown one.
+    if user.is_none() && context.user.is_some() && !paste_hint(text).is_empty() {
+        return Err(format!("{shown} has no credential for context {current:?}"));
+    }
+    let mut user = user.unwrap_or_default();
+    locate_files(path, &mut cluster, &mut user)?;
 
     let url = cluster.server.as_deref().and_then(|server| server.parse::<Uri>().ok());
     let url = url.ok_or_else(|| format!("{shown}: cluster {:?} has no valid server URL", context.cluster))?;
@@ -141,11 +161,37 @@ fn read_kubeconfig(path: &Path, proxies: &proxy::Rules) -> Result<(Config, Optio
     config.root_cert = authority(&cluster).map_err(|cause| format!("{shown}: {cause}"))?;
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify == Some(true);
     config.tls_server_name.clone_from(&cluster.tls_server_name);
-    config.auth_info = user.and_then(|user| user.auth_info).unwrap_or_default();
+    config.auth_info = user;
     if let Some(plugin) = config.auth_info.exec.as_mut().filter(|plugin| plugin.provide_cluster_info) {
         plugin.cluster = Some((&cluster).try_into().map_err(|cause| unreadable(path, &cause))?);
     }
     Ok((config, proxy))
+}
+
+/// Resolves relative paths from the kubeconfig's directory, as kubectl does. Also checks the sizes
+/// of the files, because `kube` reads them whole.
+fn locate_files(kubeconfig: &Path, cluster: &mut Cluster, user: &mut AuthInfo) -> Result<(), String> {
+    let dir = kubeconfig.parent().unwrap_or(Path::new(""));
+    let locate = |name: &mut String| *name = dir.join(&*name).to_string_lossy().into_owned();
+
+    let names = [
+        &mut cluster.certificate_authority,
+        &mut user.client_certificate,
+        &mut user.client_key,
+        &mut user.token_file,
+    ];
+    for name in names.into_iter().flatten().filter(|name| !name.is_empty()) {
+        locate(name);
+        files::check_size(Path::new(name), files::WHOLE_BYTES_MAX)
+            .map_err(|cause| format!("error reading {name}: {cause}"))?;
+    }
+
+    // A program without a slash is searched in `PATH`.
+    let program = user.exec.as_mut().and_then(|plugin| plugin.command.as_mut());
+    if let Some(program) = program.filter(|program| program.contains('/')) {
+        locate(program);
+    }
+    Ok(())
 }
 
 /// The cluster's CA certificates. `None` selects those of the system.
@@ -156,9 +202,11 @@ fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
         (Some(data), _) => STANDARD
             .decode(data.split_whitespace().collect::<String>())
             .map_err(|_| "certificate-authority-data is not valid base64")?,
-        (None, Some(file)) => std::fs::read(file).map_err(|cause| {
-            format!("cannot read certificate-authority {file}: {}", pi_client::plain(&cause))
-        })?,
+        (None, Some(file)) => files::read(Path::new(file))
+            .map_err(|cause| {
+                format!("cannot read certificate-authority {file}: {}", pi_client::plain(&cause))
+            })?
+            .to_vec(),
         (None, None) => return Ok(None),
     };
 
@@ -166,14 +214,13 @@ fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
     let certificates = CertificateDer::pem_slice_iter(&pem).map(|parsed| parsed.map(|der| der.to_vec()));
     match certificates.collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(Some(certificates)),
-        _ => Err("certificate-authority does not contain a PEM certificate".to_owned()),
+        _ => Err(format!("certificate-authority does not contain a PEM certificate{}", paste_hint(&*pem))),
     }
 }
 
 fn unreadable(path: &Path, cause: &KubeconfigError) -> String {
     let path = path.display();
     match cause {
-        KubeconfigError::ReadConfig(cause, _) => format!("error reading {path}: {}", pi_client::plain(cause)),
         // Omit the parser's message, which quotes the file and could reveal keys.
         KubeconfigError::Parse(error) => {
             let line = error.location().map(|at| format!(", line {}", at.line())).unwrap_or_default();
@@ -324,6 +371,47 @@ mod tests {
             let error = origin.connect().await.map(drop).unwrap_err().to_string();
             let expected = format!("plugin {}: no such file or directory. {advice}", program.display());
             assert!(error.contains(&expected) && !error.contains("hidden"), "{error}");
+        }
+    }
+
+    const KUBECONFIG: &str = "current-context: a\ncontexts:\n- name: a\n  context: {cluster: a, user: a}\n\
+        clusters:\n- name: a\n  cluster:\n    server: https://api.invalid\n\
+        users:\n- name: a\n  user: {tokenFile: token, client-key: /key, exec: {command: bin/login}}\n";
+
+    #[test]
+    fn a_kubeconfig_names_files_from_its_own_directory_and_all_have_a_size_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let read = || read_kubeconfig(&path("config"), &proxy::Rules::default());
+        std::fs::write(path("config"), KUBECONFIG).unwrap();
+
+        let user = read().unwrap().0.auth_info;
+        assert_eq!(user.token_file.as_deref(), path("token").to_str());
+        assert_eq!(user.client_key.as_deref(), Some("/key"));
+        assert_eq!(user.exec.unwrap().command.as_deref(), path("bin/login").to_str());
+
+        for name in ["token", "config"] {
+            std::fs::File::create(path(name)).unwrap().set_len(1 << 30).unwrap();
+            let error = read().map(drop).unwrap_err();
+            assert!(
+                error.ends_with(&format!("{name}: the content exceeds the limit of 16777216 bytes")),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_pasted_kubeconfig_names_the_cause() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, cause) in [
+            (format!("```yaml\n{KUBECONFIG}```\n"), "Line 1 is a Markdown code fence"),
+            (KUBECONFIG.replace("    server", "\u{a0}   server"), "Line 8 contains a non-breaking space"),
+            (KUBECONFIG.replace("  user: {", "\u{a0} user: {"), "Line 11 contains a non-breaking space"),
+            (KUBECONFIG.replace("server: ", "server:\u{a0}"), "Line 8 contains a non-breaking space"),
+        ] {
+            std::fs::write(file.path(), text).unwrap();
+            let error = read_kubeconfig(file.path(), &proxy::Rules::default()).map(drop).unwrap_err();
+            assert!(error.contains(cause), "{error}");
         }
     }
 

@@ -26,10 +26,12 @@ fn a_wide_integer_is_accepted_only_if_json_can_represent_it() {
 }
 
 #[test]
-fn every_kind_of_comment_and_typographic_quote_is_named() {
+fn every_kind_of_comment_and_pasted_character_is_named() {
     for (text, cause) in [
         ("{/* a */}", "JSON does not allow comments"),
         ("{# a\n}", "JSON does not allow comments"),
+        ("{\u{a0}}", "replace the non-breaking space with a normal space"),
+        ("1```", "remove the Markdown code fence (```)"),
         ("{”a”: 1}", "use straight quotes instead of typographic quotes"),
     ] {
         let error = serde_json::from_str::<Node>(text).err().unwrap();

@@ -90,3 +90,20 @@ fn text_without_a_mark_is_utf32_only_if_most_bytes_of_whole_units_are_nul() {
     }
     assert_eq!(text::read(b"a\0\0\0").err(), Some(NotText::Utf32));
 }
+
+#[test]
+fn damage_from_pasting_is_named_with_its_line() {
+    for (damaged, hint) in [
+        ("```toml\na = 1\n```\n", ". Line 1 is a Markdown code fence"),
+        ("a = 1\r\n  ```\r\n", ". Line 2 is a Markdown code fence"),
+        ("# a\u{a0}b\na\u{a0}= 1", ". Line 2 contains a non-breaking space"),
+        ("a =\u{202f}1", ". Line 1 contains a non-breaking space"),
+        ("# a\rb = 1\r", ". Line 1 has a carriage return without a line feed"),
+        ("a = 1\r\r\n", ". Line 1 has a carriage return without a line feed"),
+    ] {
+        assert!(text::paste_hint(damaged).starts_with(hint), "{damaged:?}");
+    }
+    for intact in ["", "a = 1\r\nb = 2\r\n", "a = 1 # ```\u{a0}"] {
+        assert_eq!(text::paste_hint(intact), "", "{intact:?}");
+    }
+}

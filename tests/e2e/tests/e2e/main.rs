@@ -23,6 +23,7 @@ mod generate;
 mod guides;
 mod hanging_disks;
 mod history;
+mod inputs;
 mod issuers;
 mod kubelet;
 mod kubelets;

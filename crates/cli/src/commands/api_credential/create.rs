@@ -239,7 +239,7 @@ pub(super) async fn connection(session: &Session) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {
-            let bytes = std::fs::read(file).map_err(unreadable(file.display()))?;
+            let bytes = pi_runtime::files::read(file).map_err(unreadable(file.display()))?;
             let pem = pi_runtime::files::decode(file, &bytes);
             Some(pem.map_err(|error| Failure::local(error.to_string()))?.to_vec())
         }

@@ -25,6 +25,8 @@ use crate::plan::Pulled;
 
 /// Maximum size of a manifest, as in most registries.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A larger `index.json` counts as damaged. This size holds about 200,000 images.
+const INDEX_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The annotation that holds an image's name in an index.
@@ -149,7 +151,10 @@ impl Layout {
 
     /// Reads `index.json`. A damaged one counts as empty, so its images are pulled again.
     async fn index(&self) -> io::Result<Index> {
-        match fs::read(self.dir.join("index.json")).await {
+        let path = self.dir.join("index.json");
+        let is_large = fs::metadata(&path).await.is_ok_and(|metadata| metadata.len() > INDEX_BYTES_MAX);
+        let bytes = if is_large { Ok(Vec::new()) } else { fs::read(path).await };
+        match bytes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Index::default()),
             bytes => Ok(serde_json::from_slice(&bytes?).unwrap_or_else(|error| {
                 let dir = self.dir.display();

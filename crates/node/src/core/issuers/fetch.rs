@@ -10,6 +10,7 @@ use pi_net::https::{Get, Url};
 use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files::read_bounded;
+use pi_types::text::paste_hint;
 use zeroize::Zeroizing;
 
 use super::config::Issuer;
@@ -74,7 +75,8 @@ async fn get_keys(issuer: &Issuer, url: &str) -> Result<(KeySet, String)> {
 
 fn parse_keys(document: &[u8]) -> Result<(KeySet, String)> {
     let text = pi_types::text::read(document).context("invalid key set")?;
-    let set = KeySet::parse(text.as_bytes()).context("invalid key set")?;
+    let set = KeySet::parse(text.as_bytes())
+        .map_err(|error| anyhow::anyhow!("invalid key set: {error}{}", paste_hint(&*text)))?;
     Ok((set, text.to_string()))
 }
 
@@ -121,7 +123,7 @@ fn read_ca(file: &Path) -> Result<Vec<u8>> {
     // The comments of a bundle may be in any encoding.
     let pem = pi_types::text::read(&bytes).map_or(bytes, |text| text.as_bytes().to_vec());
     let has_certificate = String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----");
-    ensure!(has_certificate, "{} contains no certificate in PEM format", file.display());
+    ensure!(has_certificate, "{} contains no certificate in PEM format{}", file.display(), paste_hint(&pem));
     Ok(pem)
 }
 
@@ -129,7 +131,8 @@ fn read_token(file: &Path) -> Result<Token> {
     let bytes = read(file, DOCUMENT_BYTES_MAX)?;
     let unreadable = || format!("cannot read {}", file.display());
     let text = pi_types::text::read(&bytes).with_context(unreadable)?;
-    Token::new(text.trim().to_owned()).with_context(unreadable)
+    Token::new(text.trim().to_owned())
+        .map_err(|error| anyhow::anyhow!("{}: {error}{}", unreadable(), paste_hint(&*text)))
 }
 
 fn read(file: &Path, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>> {

@@ -205,7 +205,7 @@ impl<'a> SealFile<'a> {
             let saved = self.path.with_file_name(format!("retired-{}.keys", old.id));
 
             // A file that was written by hand may have the only copy of another key.
-            let found = std::fs::read(&saved).unwrap_or_default();
+            let found = pi_runtime::files::read(&saved).unwrap_or_default();
             let mut keys = key_file::parse(&saved, &found).unwrap_or_default();
             keys.retain(|key| key.id != old.id);
             keys.push(old);

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use super::decode::Decoder;
 use super::records::{NextRecord, Records};
 use crate::error::{Error, Result};
-use crate::files::at;
+use crate::files::{at, read_small};
 
 /// RocksDB's tags for the fields of a manifest record.
 mod tag {
@@ -61,7 +60,7 @@ pub(crate) fn check_manifest(db: &Path) -> Result<()> {
 /// The path of the database's current manifest.
 pub(crate) fn manifest_path(db: &Path) -> Result<PathBuf> {
     let current = db.join("CURRENT");
-    let name = fs::read(&current).map_err(at("read", &current))?;
+    let name = read_small(&current).map_err(at("read", &current))?;
     Ok(db.join(OsStr::from_bytes(name.trim_ascii())))
 }
 

@@ -240,6 +240,9 @@ async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
     assert_ends(&install(&cluster, 1, &[]).await, 0, "formatted");
     let text = fs::read_to_string(cluster.bundle(1)).unwrap();
     fs::write(cluster.path("cut"), &text[..text.len() - 1]).unwrap();
+    fs::write(cluster.path("crlf"), text.replace('\n', "\r\n")).unwrap();
+    fs::write(cluster.path("fenced"), format!("```toml\n{text}```\n")).unwrap();
+    fs::write(cluster.path("pasted"), text.replacen("host = ", "host\u{a0}= ", 1)).unwrap();
 
     let before = files_below(&cluster.root(1));
     for (file, expected) in [
@@ -247,6 +250,9 @@ async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
         (cluster.bundle(4), "but the file is for region \"eu\""),
         (other.bundle(1), "this machine trusts another CA"),
         (cluster.path("cut"), "expected a complete, unchanged file"),
+        (cluster.path("crlf"), "line ends were changed to CRLF"),
+        (cluster.path("fenced"), "Line 1 is a Markdown code fence"),
+        (cluster.path("pasted"), "Line 2 contains a non-breaking space"),
         (cluster.path("keys/root.yaml"), "expected a complete, unchanged file"),
     ] {
         let ran = cluster.install(1, &file, &["--take-over", "--replace-seal-keys"]).await.unwrap();

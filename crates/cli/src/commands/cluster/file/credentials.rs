@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use pi_auth::Roles;
 use pi_cluster_file::Kubernetes;
 use pi_types::TenantId;
+use pi_types::terminal::shell_path;
 
 use super::ClusterFile;
 use crate::commands::api_credential::create::ApiCredentialCreateArgs;
@@ -52,9 +53,10 @@ async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path
         if !stored.iter().any(|credential| credential.access_key_id == access_key) {
             return Err(Failure::local(format!(
                 "{path} exists, but tenant {tenant} has no such credential in region {}. If an earlier run was \
-                 interrupted, register it: `pi credential create --resume {path}`. For a new credential, move \
+                 interrupted, register it: `pi credential create --resume {}`. For a new credential, move \
                  the file away and repeat the command",
                 region.name,
+                shell_path(path),
                 path = path.display()
             )));
         }

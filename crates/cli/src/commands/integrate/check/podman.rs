@@ -9,6 +9,7 @@ use std::time::Duration;
 use pi_runtime::platform::podman_login_file;
 use pi_runtime::process::User;
 use pi_types::terminal::shell_word;
+use pi_types::text::paste_hint;
 use serde::Deserialize;
 
 use super::super::{HELPER, host_of};
@@ -95,8 +96,9 @@ impl Podman {
     /// Adds the settings of a `registries.conf`. They replace those of earlier files.
     fn apply(&mut self, file: PathBuf) -> Result<(), String> {
         let Some(text) = read_text(&file)? else { return Ok(()) };
-        let conf: RegistriesConf = toml::from_str(&text)
-            .map_err(|error| format!("{} is not valid TOML: {}", file.display(), error.message()))?;
+        let conf: RegistriesConf = toml::from_str(&text).map_err(|error| {
+            format!("{} is not valid TOML: {}{}", file.display(), error.message(), paste_hint(&*text))
+        })?;
 
         for rule in conf.registry {
             let prefix = if rule.prefix.is_empty() { &rule.location } else { &rule.prefix };

@@ -61,7 +61,8 @@ pub(super) fn load(path: &Path) -> Result<Vec<Provider>, String> {
     for file in files {
         let bytes = read_file(&file, FILE_BYTES_MAX).map_err(|failure| failure.to_string())?;
         let parsed = parse(&bytes).map_err(|why| {
-            format!("an error in {} would prevent the kubelet from starting: {why}", file.display())
+            let hint = pi_types::text::paste_hint(&*bytes);
+            format!("an error in {} would prevent the kubelet from starting: {why}{hint}", file.display())
         });
         providers.extend(parsed?);
     }
