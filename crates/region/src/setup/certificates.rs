@@ -9,6 +9,7 @@ use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
 use pi_cluster_file::Cluster;
 use pi_runtime::{errln, files};
 use pi_types::ClusterName;
+use pi_types::text::paste_hint;
 
 use super::disk;
 use super::keys::{Keys, Pair};
@@ -54,7 +55,8 @@ impl Certificates {
 
         let path = certificate.display();
         let trusted = disk::read(&certificate)?;
-        let ca = Description::first(&trusted).with_context(|| format!("{path}: expected a certificate"))?;
+        let ca = Description::first(&trusted)
+            .with_context(|| format!("{path}: expected a certificate{}", paste_hint(&trusted)))?;
         ensure!(
             ca.names.contains(&format!("pi://{}/ca", cluster.name)),
             "{path} is not a CA that `pi-region` created for the cluster {}. A cluster's name cannot change: \

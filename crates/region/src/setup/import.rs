@@ -14,6 +14,7 @@ use pi_auth::pki::Description;
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_runtime::files;
 use pi_types::RegionName;
+use pi_types::text::paste_hint;
 
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE};
 use super::certificates::is_host;
@@ -182,8 +183,10 @@ fn gateway_copies(machines: &[PathBuf], cluster: &Cluster, gateway: &Gateway, ke
     let wanted: BTreeSet<_> = cluster.gateway_names.iter().chain([&gateway.host]).map(Host::as_str).collect();
     let paths = machines.iter().flat_map(|machine| entries(&machine.join("pi-gateway")));
     for certificate in paths.filter(|path| path.extension().is_some_and(|it| it == "crt")) {
-        let found = Description::first(&disk::read(&certificate)?)
-            .with_context(|| format!("{}: expected a certificate", certificate.display()))?;
+        let pem = disk::read(&certificate)?;
+        let found = Description::first(&pem).with_context(|| {
+            format!("{}: expected a certificate{}", certificate.display(), paste_hint(&pem))
+        })?;
         if !found.names.contains(gateway.host.as_str()) {
             continue;
         }

@@ -71,12 +71,12 @@ fn a_code_fence_a_non_breaking_space_and_changed_line_ends_are_named() {
         ("pi --config file config view", configuration),
     ] {
         let mut variants = vec![
-            (format!("```\n{text}```\n"), "Line 1 is a Markdown code fence"),
-            (text.replace(' ', "\u{a0}"), "Line 1 contains a non-breaking space"),
+            (format!("```\n{text}```\n"), "Markdown code fence"),
+            (text.replace(' ', "\u{a0}"), "non-breaking space"),
         ];
         // YAML accepts every kind of line end.
         if text != configuration {
-            variants.push((text.replace('\n', "\r"), "Line 1 has a carriage return"));
+            variants.push((text.replace('\n', "\r"), "carriage return"));
         }
 
         for (damaged, cause) in variants {

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_auth::pki::{self, Description};
 use pi_client::admin::Loaded;
 use pi_runtime::files;
+use pi_types::text::paste_hint;
 
 use super::{Rotation, Step, running};
 use crate::setup::certificates::PEM_END;
@@ -65,8 +66,9 @@ struct Certificate {
 fn read_certificates(path: &Path) -> Result<Vec<Certificate>> {
     let parse =
         |pem: &str| Some(Certificate { about: Description::first(pem)?, pem: format!("{}\n", pem.trim()) });
-    let all: Vec<_> = disk::read(path)?.split_inclusive(PEM_END).filter_map(parse).collect();
-    ensure!(!all.is_empty(), "{}: expected a certificate", path.display());
+    let text = disk::read(path)?;
+    let all: Vec<_> = text.split_inclusive(PEM_END).filter_map(parse).collect();
+    ensure!(!all.is_empty(), "{}: expected a certificate{}", path.display(), paste_hint(&text));
     Ok(all)
 }
 
