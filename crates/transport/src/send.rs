@@ -47,12 +47,19 @@ pub(crate) async fn snapshot(
     };
 
     let failed = |failure| peer.error(RPCTypes::InstallSnapshot, failure);
-    let lease = peer.lease().map_err(CallError::from)?;
     let signature = snapshot.meta.signature();
-    let (frames, reading) = Reader { header: peer.header(), vote, meta: snapshot.meta, view }.start(threads);
+    let (mut frames, reading) =
+        Reader { header: peer.header(), vote, meta: snapshot.meta, view }.start(threads);
+
+    // The first frame needs a pass over the whole state. On a slow disk that takes longer than the
+    // peer waits for a frame, so the call begins only afterwards.
+    let (body, messages) = mpsc::channel(1);
+    if let Some(begin) = frames.recv().await {
+        _ = body.try_send(pb::SnapshotFrame { frame: Some(begin) });
+    }
 
     // The call and the frames that feed it must make progress together.
-    let (body, messages) = mpsc::channel(1);
+    let lease = peer.lease().map_err(CallError::from)?;
     let mut client = lease.client();
     let mut call = pin!(client.install_snapshot(ReceiverStream::new(messages)));
     let answer = tokio::select! {

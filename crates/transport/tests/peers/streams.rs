@@ -14,8 +14,11 @@ use openraft::raft::{AppendEntriesRequest, AppendError, ConflictHint};
 use pi_proto::raft::v1 as pb;
 use pi_proto::{reason, status};
 use pi_raft::SnapshotSource;
-use pi_raft::store::StateView;
-use pi_raft::types::{EncodedCommand, Entry, EntryPayload, LogId, SnapshotMeta, TypeConfig, Vote};
+use pi_raft::store::{StateView, Store as _};
+use pi_raft::types::{
+    EncodedCommand, Entry, EntryPayload, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
+use pi_storage::memory::MemoryStore;
 use pi_test_support::proxy::{Proxy, State};
 use pi_test_support::{ignore_pauses, until};
 use pi_transport::frames::Encoder;
@@ -378,5 +381,39 @@ async fn an_unreadable_view_fails_only_the_sender() {
     let error = client.full_snapshot(vote, snapshot, std::future::pending(), option).await.unwrap_err();
     assert!(matches!(error, StreamingError::StorageError(_)), "{error}");
     assert_unchanged(&node).await;
+    node.stop().await;
+}
+
+/// A view whose first pass takes longer than a receiver waits for a frame.
+struct OnSlowDisk(Box<dyn StateView>);
+
+impl StateView for OnSlowDisk {
+    fn meta(&self) -> &SnapshotMeta {
+        self.0.meta()
+    }
+
+    fn totals(&self) -> std::io::Result<(u64, [u8; 16])> {
+        std::thread::sleep(Duration::from_secs(12));
+        self.0.totals()
+    }
+
+    fn visit(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> std::io::Result<()>) -> std::io::Result<()> {
+        self.0.visit(visit)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_arrives_although_a_slow_disk_delays_its_first_frame() {
+    let (source, last) = (MemoryStore::new(), LogId::new(1.into(), 10));
+    source.commit(&pi_state::Ops::new(), last, &StoredMembership::default()).unwrap();
+    let view = Arc::new(OnSlowDisk(source.freeze().unwrap()));
+    let snapshot = openraft::Snapshot { meta: view.meta().clone(), snapshot: SnapshotSource::Sending(view) };
+
+    let node = Node::alone(2).await;
+    let mut client = network(1).new_snapshot_client(2, &member(&node.address)).await;
+    let option = RPCOption::new(Duration::from_secs(120));
+    client.full_snapshot(Vote::new_committed(1, 1), snapshot, std::future::pending(), option).await.unwrap();
+
+    assert_eq!(node.disk.applied().unwrap().0, Some(last));
     node.stop().await;
 }
