@@ -136,6 +136,7 @@ impl Replica {
         let group = Group::new(node_id, config, network, log, machine).await;
         let group = group.map_err(|error| StartError::Group(chain(&error)))?;
         tokio::spawn(watch_openraft(group.clone(), fatal));
+        purge_at_start(&group, &*store, options.keep_logs).await?;
 
         // The timers fail only when openraft has stopped, which `watch_openraft` reports.
         let elections = Elections::new(group.clone(), election);
@@ -424,6 +425,18 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
             ProposeError::Unknown(error.to_string())
         }
     }
+}
+
+/// Purges the entries that the current snapshot covers, except the last `keep_logs`.
+///
+/// At a start, the stored state becomes the current snapshot. openraft counts `snapshot_every` from
+/// there, and purges only after it has built a snapshot itself. So each restart would postpone the
+/// purge. openraft never purges beyond the snapshot, and the store never beyond its state.
+async fn purge_at_start(group: &Group, store: &dyn Store, keep_logs: u64) -> Result<(), StartError> {
+    let snapshot = store.current()?.and_then(|view| view.meta().last_log_id);
+    let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(keep_logs)) else { return Ok(()) };
+
+    group.trigger().purge_log(upto).await.map_err(|error| StartError::Group(chain(&error)))
 }
 
 /// Trips `fatal` if openraft fails. Returns after a normal shutdown.

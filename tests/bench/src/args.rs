@@ -51,8 +51,8 @@ pub struct Run {
     /// How many leaders `failover` freezes (SIGSTOP).
     #[arg(long, default_value_t = 3)]
     pub freezes: usize,
-    /// How many entries `failover` first writes to the log of Pi Secrets. The defaults purge
-    /// it at 200000, and each kill or freeze adds about 1000.
+    /// How many entries `failover` first writes to the log of Pi Secrets. The nodes keep that
+    /// many, and each kill or freeze adds about 1000.
     #[arg(long, default_value_t = 0)]
     pub log_entries: u64,
     /// The most leaders of each peer that `failover` kills, and the most that it freezes.

@@ -134,7 +134,13 @@ async fn timed(run: &Run, dir: &Path, programs: &Programs) -> Result<Vec<Timed>>
     let (list, failover) = (run.cases.contains(&Case::List), run.cases.contains(&Case::Failover));
     let mut all = Vec::new();
     if list || failover {
-        let mut pi = Pi::start(dir, run, Variant::Idle).await?;
+        // A killed node would otherwise purge the long log when it starts again.
+        let keep_log = |spec: &mut pi_dev::Spec| {
+            if run.log_entries > 0 {
+                spec.region_settings.push(("raft.keep_logs".to_owned(), run.log_entries.to_string()));
+            }
+        };
+        let mut pi = Pi::start_with(dir, run, Variant::Idle, keep_log).await?;
         if list {
             all.push(commands::list(&pi.cluster).await?);
         }

@@ -45,6 +45,8 @@ pub enum Rule {
     State,
     /// A committed change has no audit record.
     Unaudited,
+    /// A Raft log is longer than its settings allow.
+    LongLog,
     /// A node exited without an injected fault.
     Ended,
     /// A node did not react to a fault as required.

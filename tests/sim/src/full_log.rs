@@ -2,7 +2,7 @@
 //! take minutes, so the entries are blank, and go directly onto the disks.
 
 use anyhow::{Context as _, Result};
-use pi_raft::Options;
+use pi_node::config::Raft;
 use pi_raft::codec::encode_entry;
 use pi_raft::store::{LogRecord, Store as _};
 use pi_raft::types::{Entry, EntryPayload, LogId};
@@ -10,6 +10,18 @@ use pi_state::Ops;
 use pi_storage::memory::MemoryStore;
 
 use crate::hosts::Machine;
+
+/// The length of a full log.
+fn entries() -> u64 {
+    let Raft { snapshot_every, keep_logs, .. } = Raft::default();
+    snapshot_every + keep_logs
+}
+
+/// The settings with which a node does not purge a full log at its start.
+#[must_use]
+pub fn settings() -> Raft {
+    Raft { keep_logs: entries(), ..Raft::default() }
+}
 
 /// Gives each machine what `leader` has applied, followed by blank entries. Their nodes must be
 /// down.
@@ -21,8 +33,7 @@ pub fn write<'m>(leader: &MemoryStore, machines: impl IntoIterator<Item = &'m Ma
     let applied = applied.context("the leader has applied nothing")?;
     let vote = leader.read_vote()?.context("the leader has no vote")?;
 
-    let Options { snapshot_every, keep_logs, .. } = Options::default();
-    let last = LogId { index: snapshot_every + keep_logs, ..applied };
+    let last = LogId { index: entries(), ..applied };
     let mut log = leader.read_log(0, applied.index + 1, usize::MAX)?;
     log.extend((applied.index + 1..=last.index).map(|index| blank(LogId { index, ..last })));
 

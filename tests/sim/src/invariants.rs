@@ -2,6 +2,7 @@
 //! responses to clients.
 
 mod audited;
+mod bounded;
 mod committed;
 mod ids;
 mod leaders;
@@ -18,6 +19,7 @@ use pi_storage::memory::MemoryStore;
 
 use crate::disk::Disk;
 
+pub use bounded::long_log;
 pub use replicas::{check_states, converged};
 
 /// A running node.

@@ -37,11 +37,11 @@ use crate::damage::Damage;
 use crate::disk::{Disk, End, Trap};
 use crate::faults::{self, Fault, FaultKind, Pick, Theme, Variant};
 use crate::hosts::{self, Machine};
-use crate::invariants::{Invariants, Node, check_states, converged, sealed};
+use crate::invariants::{Invariants, Node, check_states, converged, long_log, sealed};
 use crate::issuer::Issuer;
 use crate::network::{COARSE_TICK, machine};
 use crate::operator::{self, Operator};
-use crate::{seeded, service};
+use crate::{full_log, seeded, service};
 
 const REGIONS: [&str; 2] = ["us-central1", "eu-west1"];
 /// Machines per region for replacements.
@@ -284,11 +284,12 @@ impl World<'_> {
     fn build(mut rng: SmallRng, seed: u64) -> Result<Self> {
         let (theme, nodes) = (Theme::of(seed), Theme::nodes(seed));
         let latency = Duration::from_millis(rng.random_range(1..12));
-        let mut raft = Raft::default();
-        if Variant::of(seed) != Some(Variant::FullLog) {
-            raft.snapshot_every = rng.random_range(20..300);
-            raft.keep_logs = rng.random_range(0..60);
-        }
+        let raft = if Variant::of(seed) == Some(Variant::FullLog) {
+            full_log::settings()
+        } else {
+            let (snapshot_every, keep_logs) = (rng.random_range(20..300), rng.random_range(0..60));
+            Raft { snapshot_every, keep_logs, ..Raft::default() }
+        };
         let sim = turmoil::Builder::new()
             .rng_seed(rng.random())
             .tick_duration(tick(theme))
@@ -483,6 +484,9 @@ impl World<'_> {
                     self.found.extend(
                         invariants.unaudited().map(|it| Violation::of_region(Rule::Unaudited, region, it)),
                     );
+                    self.found.extend(
+                        self.long_log(region).map(|it| Violation::of_region(Rule::LongLog, region, it)),
+                    );
                 }
                 let what = if clients_done { "the nodes are not the same" } else { "clients are not served" };
                 let text = format!("{what}, {patience:?} after the last fault: {}", self.describe());
@@ -624,8 +628,13 @@ impl World<'_> {
         true
     }
 
-    /// Whether all replicas have converged and all changes are audited. Only then does it run the
-    /// expensive full state check.
+    /// All machines of a world have the same settings.
+    fn long_log(&self, region: usize) -> Option<String> {
+        long_log(&self.nodes(region), &self.sites[region][0].machine.raft)
+    }
+
+    /// Whether all replicas have converged, all changes are audited and all logs are purged. Only
+    /// then does it run the expensive full state check.
     fn converged(&self) -> Result<bool, Violation> {
         let broken = |region| {
             move |error: anyhow::Error| Violation::of_region(Rule::State, region, format!("{error:#}"))
@@ -634,7 +643,8 @@ impl World<'_> {
             let nodes = self.nodes(region);
             let all = nodes.len() == self.members(region).len();
             let is_audited = self.invariants[region].unaudited().is_none();
-            if !all || !is_audited || !converged(&nodes).map_err(broken(region))? {
+            let is_purged = self.long_log(region).is_none();
+            if !all || !is_audited || !is_purged || !converged(&nodes).map_err(broken(region))? {
                 return Ok(false);
             }
         }

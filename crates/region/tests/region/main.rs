@@ -2,6 +2,7 @@
 //! services.
 
 mod audit;
+mod purge;
 mod restore;
 mod serve;
 mod support;

@@ -132,7 +132,7 @@ fn machines(scenario: Scenario) -> Result<Vec<Machine>> {
         clock: number.into(),
         id: Arc::new(AtomicU64::new(if number <= NODES { number.into() } else { 0 })),
         disk: Arc::new(Disk::new(StoreId::from_bytes(rand::random()))),
-        raft: Default::default(),
+        raft: if scenario == Scenario::FullLog { crate::full_log::settings() } else { Default::default() },
         tls: None,
         ended: Arc::default(),
     };
