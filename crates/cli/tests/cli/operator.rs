@@ -17,9 +17,17 @@ const COUNTED: &str =
 
 /// The start of a backup file.
 fn backup(cluster: &str, region: &str, group: &str) -> String {
+    start_of(&header(cluster, region, group))
+}
+
+/// The node of the region `alone` has no majority.
+fn header(cluster: &str, region: &str, group: &str) -> BackupHeader {
     let snapshot = SnapshotMeta { cluster: cluster.into(), region: region.into(), ..Default::default() };
-    let header =
-        BackupHeader { snapshot: Some(snapshot), group: group.to_owned().into(), ..Default::default() };
+    let (group, confirmed) = (group.to_owned().into(), Some(region != "alone"));
+    BackupHeader { snapshot: Some(snapshot), group, confirmed, ..Default::default() }
+}
+
+fn start_of(header: &BackupHeader) -> String {
     let length = u32::try_from(header.encoded_len()).unwrap().to_le_bytes();
     String::from_utf8([b"pibackup", &length[..], &[0; 8], &header.encode_to_vec()].concat()).unwrap()
 }
@@ -134,6 +142,21 @@ fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
         assert_eq!(std::fs::read_to_string(file).unwrap(), new);
     }
     home.pi(&["cluster", "backup", "--output", "."]).fails(1, "exists and is not a backup");
+}
+
+#[test]
+fn an_outdated_backup_gets_a_warning_and_replaces_no_later_one() {
+    let home = home_of(&Fake::start(&["us-central1", "alone"], &[]));
+    let current = home.pi(&["cluster", "backup", "-r", "us-central1", "--output", "current"]);
+    assert!(current.code == 0 && !current.err.contains("Warning"), "{current:?}");
+
+    let later = start_of(&BackupHeader { revision: 7, ..header("pi", "alone", "new") });
+    let file = home.file("out", &later, 0o600);
+    let ran = home.pi(&["cluster", "backup", "-r", "alone", "--output", "out"]);
+    assert!(ran.code == 0 && ran.err.contains("the backup may be out of date"), "{ran:?}");
+    assert!(ran.err.contains("up to revision 7. It was moved to out.revision-7\n"), "{ran:?}");
+    assert_eq!(std::fs::read_to_string(file.with_extension("revision-7")).unwrap(), later);
+    assert_eq!(std::fs::read_to_string(file).unwrap(), backup("pi", "alone", "new"));
 }
 
 #[test]

@@ -4,6 +4,8 @@
 //! identity. Payloads and the seeds of their keys stay encrypted, so a backup reveals no payload
 //! without the KMS. The guide for operators is `docs/operating/backups.md`.
 
+mod confirm;
+mod directory;
 pub mod file;
 pub(crate) mod schedule;
 mod stream;
@@ -15,9 +17,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 use pi_proto::problem::Kind;
 use pi_runtime::shutdown::Shutdown;
-use pi_runtime::time::now_ms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::file::Confirmation;
 use crate::Result;
 use crate::core::Core;
 
@@ -53,7 +55,8 @@ impl Backups {
         Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Kind::BackupRunning(()).into())
     }
 
-    /// The time of the last good scheduled backup, in milliseconds since the Unix epoch, or 0.
+    /// The time of the data in the last good scheduled backup, in milliseconds since the Unix
+    /// epoch, or 0.
     pub(crate) fn last_ms(&self) -> i64 {
         self.last_ms.load(Ordering::Relaxed)
     }
@@ -62,13 +65,13 @@ impl Backups {
         self.last_ms.fetch_max(time_ms, Ordering::Relaxed);
     }
 
-    /// Writes the current state to `out` and returns the backup's time. Blocks. Fails at shutdown.
-    fn write(&self, out: &mut dyn Write) -> io::Result<i64> {
+    /// Writes the current state to `out`. `time_ms` must be from before the confirmation began.
+    /// Blocks. Fails at shutdown.
+    fn write(&self, time_ms: i64, confirmation: Confirmation, out: &mut dyn Write) -> io::Result<()> {
         let view = self.core.replica().store().freeze()?;
-        let time_ms = now_ms();
-        let origin = file::Origin { identity: self.core.identity(), group: self.core.group(), time_ms };
-        file::write(&*view, &origin, &mut WhileRunning { out, shutdown: &self.shutdown })?;
-        Ok(time_ms)
+        let (identity, group) = (self.core.identity(), self.core.group());
+        let origin = file::Origin { identity, group, time_ms, confirmation };
+        file::write(&*view, &origin, &mut WhileRunning { out, shutdown: &self.shutdown })
     }
 }
 

@@ -8,7 +8,9 @@ use std::io::{BufReader, ErrorKind};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use pi_node::parsers::backup::{Backup, Metadata};
+use jiff::Timestamp;
+use pi_node::parsers::backup::{Backup, Confirmation, Metadata};
+use pi_runtime::errln;
 use pi_runtime::process::User;
 use pi_state::query::{Holding, Inventory, InventoryBuilder};
 use pi_types::credential::{CredentialRecord, Grant};
@@ -57,11 +59,29 @@ impl Contents {
         )
     }
 
+    /// The time up to which the backup has every change.
+    pub(crate) fn data_time(&self) -> Timestamp {
+        Timestamp::from_millisecond(self.about.data_ms).unwrap_or_default()
+    }
+
+    /// Warns if the backup's data may be older than the backup.
+    pub(crate) fn warn_if_unconfirmed(&self) {
+        if self.about.confirmation == Confirmation::Unconfirmed {
+            errln!(
+                "Warning: the backup may be out of date: its last change is from {}. Node {} was removed, cut \
+                 off or behind, or its region had no majority. Another node's backup may have later changes. \
+                 To compare: `pi-region backup verify FILE`",
+                self.data_time(),
+                self.about.node_id
+            );
+        }
+    }
+
     /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
     pub(crate) fn what_comes_back(&self, now_ms: i64) -> String {
         let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;
         let region = &self.about.manifest.region;
-        let time = jiff::Timestamp::from_millisecond(self.about.time_ms).unwrap_or_default();
+        let time = self.data_time();
 
         // Operators come first, so that a shortened list still has them.
         let mut valid: Vec<_> =

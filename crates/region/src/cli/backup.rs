@@ -39,17 +39,21 @@ impl Command {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let Self::Verify { key_file, config, path } = self;
         let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
-        let Contents { about, inventory } = Contents::read(path)?;
+        let contents = Contents::read(path)?;
+        contents.warn_if_unconfirmed();
+
         let path = path.display();
+        let good = format!("{path}: good: {}\n", contents.about);
+        let age = format!("{path}: has every change up to {}\n", contents.data_time());
 
         let Some(seal) = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file)) else {
             errln!(
                 "note: to also check that your key opens the backup, add --key-file FILE or --config FILE"
             );
-            return Ok(format!("{path}: good: {about}\n"));
+            return Ok(format!("{good}{age}"));
         };
-        key::check(&seal, &inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
-        Ok(format!("{path}: good: {about}\n{path}: the key opens the backup\n"))
+        key::check(&seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
+        Ok(format!("{good}{path}: the key opens the backup\n{age}"))
     }
 }
 

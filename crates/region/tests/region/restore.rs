@@ -1,16 +1,22 @@
-//! `pi-region restore` and `pi-region backup verify`: the check of the key, and the list of what
-//! comes back.
+//! `pi-region restore` and `pi-region backup verify`: the check of the key, the age of the data,
+//! and the list of what comes back.
 
 use std::fs::File;
 use std::io::Write as _;
 use std::process::Stdio;
 
+use jiff::Timestamp;
 use pi_client::CallOptions;
 use pi_client::admin::BackupRequest;
+use pi_client::secrets::GetRequest;
+use pi_node::config::Identity;
+use pi_node::parsers::backup::{self, Backup, Confirmation, Origin};
+use pi_raft::store::Store as _;
 use pi_seal::kms::fake::FakePlugin;
+use pi_storage::memory::MemoryStore;
 use tonic::Code;
 
-use crate::support::Machine;
+use crate::support::{Machine, REGION};
 
 const RESTORE: &str = "restore --config node.toml backup";
 
@@ -28,6 +34,61 @@ async fn with_backup_of(source: &Machine) -> Machine {
     let machine = Machine::new();
     std::fs::write(machine.path("backup"), bytes).unwrap();
     machine
+}
+
+/// Writes the machine's backup again, as its node would at `time` with the same data. Returns the
+/// time of the data's last change.
+fn take_again(machine: &Machine, time: Timestamp, confirmation: Confirmation) -> Timestamp {
+    let store = MemoryStore::new();
+    let mut receiver = store.receive().unwrap();
+    let first = Backup::open(File::open(machine.path("backup")).unwrap()).unwrap();
+    let about = first.pairs(&mut |key, value| receiver.put(key, value)).unwrap();
+    let manifest = about.manifest;
+    store.install(receiver.finish(manifest.meta, manifest.keys, manifest.digest).unwrap()).unwrap();
+
+    let identity = Identity { cluster: "pi".parse().unwrap(), region: REGION.parse().unwrap(), node_id: 1 };
+    let origin =
+        Origin { identity: &identity, group: about.group, time_ms: time.as_millisecond(), confirmation };
+    let mut file = File::create(machine.path("backup")).unwrap();
+    backup::write(&*store.freeze().unwrap(), &origin, &mut file).unwrap();
+
+    let last_change_ms = pi_state::Header::read(&*store.reader()).unwrap().log_time_ms;
+    Timestamp::from_millisecond(last_change_ms).unwrap()
+}
+
+#[tokio::test]
+async fn verify_and_restore_show_the_age_of_the_data() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
+    let taken: Timestamp = "2100-01-01T00:00:00Z".parse().unwrap();
+
+    for confirmation in [Confirmation::Confirmed, Confirmation::Unknown, Confirmation::Unconfirmed] {
+        let last_change = take_again(&machine, taken, confirmation);
+        let time = if confirmation == Confirmation::Confirmed { taken } else { last_change };
+        let warning = format!("Warning: the backup may be out of date: its last change is from {time}.");
+
+        for (line, age) in [
+            ("backup verify backup", format!("backup: has every change up to {time}\n")),
+            ("backup verify backup --key-file seal-keys", format!("backup: has every change up to {time}\n")),
+            (&*format!("{RESTORE} --dry-run"), format!("A restore undoes every change after {time},")),
+        ] {
+            let ran = machine.command(line).output().unwrap();
+            let [out, err] = [ran.stdout, ran.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+            assert!(ran.status.success() && out.contains(&age), "{line}: {out}{err}");
+            assert_eq!(err.contains(&warning), confirmation == Confirmation::Unconfirmed, "{line}: {err}");
+        }
+    }
+
+    // An unconfirmed backup may be all that is left of a region.
+    machine.assert_run(RESTORE, 0, "Warning: the backup may be out of date");
+    let node = machine.serve(None).await;
+    node.create("after").await;
+    node.acme
+        .get(GetRequest { name: "db".into(), ..Default::default() }, CallOptions::default())
+        .await
+        .unwrap();
+    node.stop();
 }
 
 #[tokio::test]

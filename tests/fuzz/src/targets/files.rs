@@ -7,7 +7,7 @@ use pi_audit::{Anchor, Event, Head, Resource};
 use pi_cli::manifest::Manifests;
 use pi_cli::manifest::access::Declared;
 use pi_node::config::Identity;
-use pi_node::parsers::backup::{Backup, Origin, write};
+use pi_node::parsers::backup::{Backup, Confirmation, Origin, write};
 use pi_raft::GroupId;
 use pi_raft::store::Store as _;
 use pi_storage::memory::MemoryStore;
@@ -114,7 +114,8 @@ fn backups() -> Vec<Vec<u8>> {
         region: "eu".parse().expect("a name"),
         node_id: 1,
     };
-    let origin = Origin { identity: &identity, group: GroupId::from_bytes([9; 16]), time_ms: 5 };
+    let group = GroupId::from_bytes([9; 16]);
+    let origin = Origin { identity: &identity, group, time_ms: 5, confirmation: Confirmation::Unconfirmed };
     let mut bytes = Vec::new();
     let view = MemoryStore::new().freeze().expect("a store in memory");
     write(&*view, &origin, &mut bytes).expect("a buffer takes everything");

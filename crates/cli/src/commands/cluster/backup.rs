@@ -45,28 +45,26 @@ pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
     }
 
     // The file is read only now, because another backup may have finished during the download.
-    let old = start_of(path).ok().and_then(|start| BackupOrigin::of(&start));
-    if let Some((old, new)) = old.zip(BackupOrigin::of(&start)).filter(|(old, new)| old != new) {
-        let is_namesake = (&old.cluster, &old.region) == (&new.cluster, &new.region);
-        let which =
-            if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
-
-        // Keep the other region's backup under a new name. An error would stop scheduled scripts.
-        let group: String = old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        let kept = path.with_added_extension(group);
+    let old = start_of(path).ok().and_then(|start| header_of(&start));
+    let new = header_of(&start);
+    if let Some(aside) = old.zip(new.as_ref()).and_then(|(old, new)| Aside::of(&old, new)) {
+        // Keep the old backup under a new name. An error would stop scheduled scripts.
+        let kept = path.with_added_extension(aside.extension);
         std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
         cx.changes.record();
-        cx.warn(&format!(
-            "{shown} was a backup of region {} of cluster {}{which}. It was moved to {}. Pass a file name \
-             for each region to --output",
-            old.region,
-            old.cluster,
-            kept.display()
-        ));
+        cx.warn(&format!("{shown} was {}. It was moved to {}{}", aside.what, kept.display(), aside.advice));
     }
 
     partial.persist().map_err(|cause| failed(shown, cause))?;
     cx.changes.record();
+    if let Some(header) = new.filter(|header| header.confirmed == Some(false)) {
+        cx.warn(&format!(
+            "the backup may be out of date: no majority of region {region} confirmed the data of node {}. To \
+             see the time of its last change: `pi-region backup verify {}`",
+            header.node_id,
+            shell_word(shown)
+        ));
+    }
     cx.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)));
     cx.note(&format!(
         "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
@@ -95,21 +93,39 @@ fn start_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// Whose data a backup holds. `group` is the Raft group id, which a restore or recovery changes.
-#[derive(PartialEq)]
-struct BackupOrigin {
-    cluster: String,
-    region: String,
-    group: Vec<u8>,
+/// Reads the header, which follows the magic, its own length (4 bytes) and its hash (8 bytes).
+fn header_of(start: &[u8]) -> Option<BackupHeader> {
+    let (length, rest) = start.strip_prefix(BACKUP_MAGIC)?.split_first_chunk()?;
+    BackupHeader::decode(rest.get(8..)?.get(..u32::from_le_bytes(*length) as usize)?).ok()
 }
 
-impl BackupOrigin {
-    /// Reads the header, which follows the magic, its own length (4 bytes) and its hash (8 bytes).
-    fn of(start: &[u8]) -> Option<Self> {
-        let (length, rest) = start.strip_prefix(BACKUP_MAGIC)?.split_first_chunk()?;
-        let header = rest.get(8..)?.get(..u32::from_le_bytes(*length) as usize)?;
-        let header = BackupHeader::decode(header).ok()?;
-        let snapshot = header.snapshot?;
-        Some(Self { cluster: snapshot.cluster, region: snapshot.region, group: header.group.to_vec() })
+/// A backup that is renamed instead of replaced, because it has data that the new one lacks.
+struct Aside {
+    /// What is added to the file's name.
+    extension: String,
+    what: String,
+    advice: &'static str,
+}
+
+impl Aside {
+    /// `None` if `new` may replace `old`. A restore or recovery changes the Raft group.
+    fn of(old: &BackupHeader, new: &BackupHeader) -> Option<Self> {
+        let (was, is) = (old.snapshot.as_ref()?, new.snapshot.as_ref()?);
+        let is_namesake = (&was.cluster, &was.region) == (&is.cluster, &is.region);
+        if is_namesake && old.group == new.group {
+            return (old.revision > new.revision).then(|| Self {
+                extension: format!("revision-{}", old.revision),
+                what: format!("a backup with later changes, up to revision {}", old.revision),
+                advice: "",
+            });
+        }
+
+        let which =
+            if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
+        Some(Self {
+            extension: old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect(),
+            what: format!("a backup of region {} of cluster {}{which}", was.region, was.cluster),
+            advice: ". Pass a file name for each region to --output",
+        })
     }
 }

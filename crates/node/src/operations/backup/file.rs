@@ -67,6 +67,31 @@ impl From<frames::Error> for Error {
     }
 }
 
+/// Whether a backup has every change that its region acknowledged before the backup's time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// A majority of the region confirmed it.
+    Confirmed,
+    /// The node was removed, cut off or behind, or its region had no majority.
+    Unconfirmed,
+    /// Releases before 0.7.0 did not check it.
+    Unknown,
+}
+
+impl Confirmation {
+    fn to_wire(self) -> Option<bool> {
+        (self != Self::Unknown).then_some(self == Self::Confirmed)
+    }
+
+    fn from_wire(confirmed: Option<bool>) -> Self {
+        match confirmed {
+            Some(true) => Self::Confirmed,
+            Some(false) => Self::Unconfirmed,
+            None => Self::Unknown,
+        }
+    }
+}
+
 /// The node that takes a backup, and the time.
 pub struct Origin<'a> {
     /// The node's identity.
@@ -75,6 +100,8 @@ pub struct Origin<'a> {
     pub group: GroupId,
     /// Milliseconds since the Unix epoch.
     pub time_ms: i64,
+    /// Whether the state has every change before `time_ms`.
+    pub confirmation: Confirmation,
 }
 
 /// A backup's metadata.
@@ -82,6 +109,11 @@ pub struct Origin<'a> {
 pub struct Metadata {
     /// The time of the backup, in milliseconds since the Unix epoch.
     pub time_ms: i64,
+    /// Whether the backup has every change before `time_ms`.
+    pub confirmation: Confirmation,
+    /// The time of the data: the backup has every change before it. This is `time_ms` if a majority
+    /// confirmed the backup, and otherwise the time of its last change.
+    pub data_ms: i64,
     /// The software version that took the backup.
     pub version: String,
     /// The node that took the backup.
@@ -132,6 +164,7 @@ pub fn write(view: &dyn StateView, origin: &Origin<'_>, out: &mut dyn Write) -> 
         group: origin.group.to_wire(),
         revision: revision(view)?,
         snapshot: begin.meta.clone(),
+        confirmed: origin.confirmation.to_wire(),
     };
 
     out.write_all(MAGIC)?;
@@ -174,11 +207,12 @@ pub struct Backup<R> {
     /// The metadata from the header.
     pub about: Metadata,
     begin: Begin,
+    first: Frame,
     input: R,
 }
 
 impl<R: Read> Backup<R> {
-    /// Reads the header.
+    /// Reads the header and the first frame.
     pub fn open(mut input: R) -> Result<Self, Error> {
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic).map_err(|error| match error.kind() {
@@ -194,17 +228,26 @@ impl<R: Read> Backup<R> {
             return Err(Error::Format(header.format));
         }
 
-        let damaged = |what: &str| Error::Damaged(format!("the backup header has no {what}"));
         let begin = Begin { meta: header.snapshot, ..Begin::default() };
+        let first = take_frame(&mut input)?;
+        let confirmation = Confirmation::from_wire(header.confirmed);
+        let data_ms = match confirmation {
+            Confirmation::Confirmed => header.time_ms,
+            _ => last_change_ms(&begin, first.clone())?.min(header.time_ms),
+        };
+
+        let damaged = |what: &str| Error::Damaged(format!("the backup header has no {what}"));
         let about = Metadata {
             time_ms: header.time_ms,
+            confirmation,
+            data_ms,
             version: header.version,
             node_id: header.node_id,
             group: GroupId::from_wire(&header.group).ok_or_else(|| damaged("group"))?,
             revision: header.revision,
             manifest: codec::snapshot_from_proto(begin.meta.as_ref().ok_or_else(|| damaged("snapshot"))?)?,
         };
-        Ok(Self { about, begin, input })
+        Ok(Self { about, begin, first, input })
     }
 
     /// Passes each key-value pair to `put`, in order. The pairs are unverified until this succeeds.
@@ -212,9 +255,8 @@ impl<R: Read> Backup<R> {
         let mut decoder = Decoder::new(&self.begin);
         let mut check = DigestCheck::default();
         let mut corruption = None;
+        let mut frame = self.first;
         loop {
-            let frame: pb::SnapshotFrame = take(&mut self.input)?;
-            let frame: Frame = frame.frame.ok_or_else(|| Error::Damaged("a frame is empty".to_owned()))?;
             let progress = decoder.frame(frame, &mut |key, value| {
                 if let Err(fatal) = check.add(key, value) {
                     corruption = Some(fatal);
@@ -224,6 +266,7 @@ impl<R: Read> Backup<R> {
             if progress == Progress::Complete {
                 break;
             }
+            frame = take_frame(&mut self.input)?;
         }
 
         // The frames were intact. Now check their content, and that nothing follows them.
@@ -236,6 +279,22 @@ impl<R: Read> Backup<R> {
             _ => Err(Error::Damaged("unexpected data after the end of the backup".to_owned())),
         }
     }
+}
+
+/// The time of the state's last command, which the first pair of the first frame records.
+fn last_change_ms(begin: &Begin, first: Frame) -> Result<i64, Error> {
+    let mut check = DigestCheck::default();
+    Decoder::new(begin).frame(first, &mut |key, value| {
+        // `Backup::pairs` reports a pair that does not decode.
+        _ = check.add(key, value);
+        Ok(())
+    })?;
+    Ok(check.header().log_time_ms)
+}
+
+fn take_frame(input: &mut impl Read) -> Result<Frame, Error> {
+    let frame: pb::SnapshotFrame = take(input)?;
+    frame.frame.ok_or_else(|| Error::Damaged("a frame is empty".to_owned()))
 }
 
 fn take<M: Message + Default>(input: &mut impl Read) -> Result<M, Error> {

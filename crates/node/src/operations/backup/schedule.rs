@@ -1,31 +1,31 @@
-//! Takes periodic backups into a directory, and deletes the oldest ones.
+//! Takes periodic backups, and deletes the oldest ones. `directory` finds the node's own files.
 //!
 //! Each node takes its own, even while the region has no majority. A file gets its final name only
 //! after it was read back and verified.
 
 use std::fs::{self, OpenOptions};
-use std::io::{BufReader, BufWriter, ErrorKind};
+use std::io::{BufWriter, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use jiff::Timestamp;
-use pi_raft::{GroupId, Threads};
+use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::time::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::Backups;
-use super::file::{Backup, verify};
+use super::confirm::confirm;
+use super::directory::Directory;
+use super::file::{Confirmation, Metadata, verify};
 use crate::operations::Operations;
 
 /// The longest interval between checks whether a backup is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for a backup to notice it. A backup on a hanging disk is abandoned.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-const EXTENSION: &str = "pibackup";
 
 /// The section `[backup]` of a node's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,6 +56,11 @@ impl Config {
             problems.push(Problem::found("backup.keep", self.keep, "1 or more"));
         }
     }
+
+    /// Whether an interval has passed since `time_ms`.
+    fn has_passed(&self, time_ms: i64) -> bool {
+        u64::try_from(now_ms().saturating_sub(time_ms)).is_ok_and(|age_ms| age_ms / 1_000 >= self.every_s)
+    }
 }
 
 /// Takes backups until shutdown. A failure is logged and retried.
@@ -68,11 +73,9 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     let check_every = CHECK_EVERY.min(Duration::from_secs(config.every_s));
     let backups = &node.backups;
     while !shutdown.is_requested() {
-        let shared = Arc::clone(backups);
-        let dir = dir.clone();
         let done = tokio::select! {
             biased;
-            done = threads.blocking(move || Ok(take_if_due(&shared, &dir))) => done?,
+            done = take_if_due(&node, &dir, threads) => done,
             () = async {
                 shutdown.requested().await;
                 tokio::time::sleep(STOP_TIMEOUT).await;
@@ -89,134 +92,77 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     Ok(())
 }
 
-fn take_if_due(backups: &Backups, dir: &Path) -> anyhow::Result<()> {
-    let Backups { core, config, .. } = backups;
-    // Nodes of several regions may share a directory, so the file names begin with both.
-    let own = format!("{}-node{}-", core.region(), core.node_id());
-    let before = list(dir, &own)?;
-    let now = now_ms();
-    // Ignore backups that a wrong clock dated in the future. They would delay the next backup, or
-    // trigger one at every check.
-    let last_ms = before.iter().map(|(time_ms, _)| *time_ms).rfind(|time_ms| *time_ms <= now).unwrap_or(0);
-    backups.note_success(last_ms);
+/// Takes a backup if the data in the last one is older than the interval.
+async fn take_if_due(node: &Operations, dir: &Path, threads: Threads) -> anyhow::Result<()> {
+    let Backups { core, config, shutdown, .. } = &*node.backups;
+    // In this order, because a node stores its group before it learns the members.
+    let is_pristine = core.is_pristine();
+    let directory =
+        Directory { path: dir.to_owned(), identity: core.identity().clone(), group: core.group() };
 
-    let due = now.saturating_sub(last_ms) as u64 >= config.every_s.saturating_mul(1_000);
-    if !due || core.is_pristine() {
+    let listed = directory.clone();
+    let last = threads.blocking(move || Ok(listed.last(now_ms()))).await??;
+    let last_ms = last.as_ref().map_or(0, |last| last.data_ms);
+    node.backups.note_success(last_ms);
+    if is_pristine || !config.has_passed(last_ms) {
         return Ok(());
     }
+
+    let time_ms = now_ms();
+    let Some(confirmation) = shutdown.run(confirm(node)).await else { return Ok(()) };
+    let applied_index = core.replica().status()?.applied_index;
+    if confirmation == Confirmation::Unconfirmed
+        && last.is_some_and(|last| !config.has_passed(last.time_ms) || is_repetition(&last, applied_index))
+    {
+        return Ok(());
+    }
+
+    let backups = Arc::clone(&node.backups);
+    threads.blocking(move || Ok(take(&backups, &directory, time_ms, confirmation))).await?
+}
+
+/// Whether an unconfirmed backup at `applied_index` would equal `last`. Such copies would have new
+/// dates, and would displace the earlier backups.
+fn is_repetition(last: &Metadata, applied_index: u64) -> bool {
+    let last_index = last.manifest.meta.last_log_id.map_or(0, |log_id| log_id.index);
+    last.confirmation == Confirmation::Unconfirmed && last_index == applied_index
+}
+
+/// Takes a backup, and then deletes the oldest ones. Blocks.
+fn take(backups: &Backups, dir: &Directory, time_ms: i64, confirmation: Confirmation) -> anyhow::Result<()> {
     // If an operator is downloading a backup, retry at the next check.
     let Ok(_permit) = backups.enter() else { return Ok(()) };
+    let surplus = dir.surplus(backups.config.keep)?;
 
     // Only a backup that was read back gets its final name.
-    let partial = dir.join(format!("{own}unfinished"));
-    let time_ms = write(backups, &partial).with_context(|| format!("cannot write {}", partial.display()))?;
-    verify(&partial).with_context(|| format!("cannot verify {}", partial.display()))?;
-    let path = dir.join(format!("{own}{}.{EXTENSION}", stamp(time_ms)));
+    let partial = dir.unfinished();
+    write(backups, &partial, time_ms, confirmation)
+        .with_context(|| format!("cannot write {}", partial.display()))?;
+    let about = verify(&partial).with_context(|| format!("cannot verify {}", partial.display()))?;
+    let path = dir.finished(time_ms);
     fs::rename(&partial, &path).with_context(|| format!("cannot rename the backup to {}", path.display()))?;
-    pi_runtime::files::sync_dir(dir).context("cannot sync the backup directory")?;
-    backups.note_success(time_ms);
+    pi_runtime::files::sync_dir(&dir.path).context("cannot sync the backup directory")?;
+
+    backups.note_success(about.data_ms);
     tracing::info!(path = %path.display(), "backup taken");
+    if confirmation == Confirmation::Unconfirmed {
+        tracing::warn!("the backup may be out of date: no majority of the region confirmed this node's data");
+    }
 
     // Delete old backups last, so that a failure never reduces their number.
-    let earlier = before.into_iter().map(|(_, path)| (group_of(&path), path)).collect();
-    for old in surplus(earlier, core.group(), config.keep) {
+    for old in surplus {
         fs::remove_file(&old).with_context(|| format!("cannot delete {}", old.display()))?;
     }
     Ok(())
 }
 
-/// Chooses the backups to delete after a new one was taken. `earlier` is ordered oldest first.
-///
-/// The last backup of each other Raft group stays, and does not count. After a region was formed
-/// again, restored or recovered, that backup may be the only copy of the former data.
-fn surplus<T>(earlier: Vec<(Option<GroupId>, T)>, own: GroupId, keep: u64) -> Vec<T> {
-    let mut groups = vec![own];
-    let mut counted = Vec::new();
-    for (group, backup) in earlier.into_iter().rev() {
-        match group.filter(|group| !groups.contains(group)) {
-            Some(other) => groups.push(other),
-            None => counted.push(backup),
-        }
-    }
-
-    let kept = usize::try_from(keep.saturating_sub(1)).unwrap_or(usize::MAX);
-    counted.into_iter().skip(kept).rev().collect()
-}
-
-/// The Raft group in a backup's header. `None` if the header cannot be read.
-fn group_of(path: &Path) -> Option<GroupId> {
-    Some(Backup::open(BufReader::new(fs::File::open(path).ok()?)).ok()?.about.group)
-}
-
-fn write(backups: &Backups, path: &Path) -> anyhow::Result<i64> {
+fn write(backups: &Backups, path: &Path, time_ms: i64, confirmation: Confirmation) -> anyhow::Result<()> {
     // Never write into an existing file, whether an earlier attempt or another user created it.
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
     let mut file = BufWriter::new(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?);
-    let time_ms = backups.write(&mut file)?;
-    file.into_inner()?.sync_all()?;
-    Ok(time_ms)
-}
-
-/// Lists the backups with the name prefix `own`, oldest first. Creates a missing directory.
-fn list(dir: &Path, own: &str) -> anyhow::Result<Vec<(i64, PathBuf)>> {
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))? {
-        let path = entry?.path();
-        found.extend(time_of(&path, own).map(|time_ms| (time_ms, path)));
-    }
-    found.sort();
-    Ok(found)
-}
-
-/// Formats a time as `20261217T093000.123Z`, which sorts chronologically and is safe in file names.
-fn stamp(time_ms: i64) -> String {
-    let time = Timestamp::from_millisecond(time_ms).unwrap_or_default();
-    time.strftime("%Y%m%dT%H%M%S%.3fZ").to_string()
-}
-
-fn time_of(path: &Path, own: &str) -> Option<i64> {
-    let stamp = path.file_name()?.to_str()?.strip_prefix(own)?.strip_suffix(EXTENSION)?.strip_suffix('.')?;
-    let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S%.fZ", stamp).ok()?;
-    Some(time.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_millisecond())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backups_are_listed_by_the_time_in_their_names() {
-        let dir = tempfile::tempdir().unwrap();
-        let times = [1_797_499_800_123, 1_797_499_800_000, 5];
-        for time_ms in times {
-            fs::write(dir.path().join(format!("eu-west1-node1-{}.{EXTENSION}", stamp(time_ms))), "").unwrap();
-        }
-        for other in [
-            "eu-west1-node1-unfinished",
-            "notes.txt",
-            "eu-west1-node1-yesterday.pibackup",
-            "eu-west1-node12-20261217T093000.000Z.pibackup",
-        ] {
-            fs::write(dir.path().join(other), "").unwrap();
-        }
-        let found: Vec<_> =
-            list(dir.path(), "eu-west1-node1-").unwrap().into_iter().map(|(time_ms, _)| time_ms).collect();
-        assert_eq!(found, [5, 1_797_499_800_000, 1_797_499_800_123]);
-    }
-
-    #[test]
-    fn the_last_backup_of_a_former_raft_group_is_never_deleted() {
-        let [first, second, own] = [1, 2, 3].map(|byte| GroupId::from_bytes([byte; 16]));
-        let groups = [Some(first), Some(first), Some(second), None, Some(own), Some(own)];
-        let deleted = |keep| surplus(groups.into_iter().zip(1..).collect(), own, keep);
-
-        assert_eq!(deleted(1), [1, 4, 5, 6]);
-        assert_eq!(deleted(3), [1, 4]);
-        assert_eq!(deleted(4), [1]);
-        assert!(deleted(5).is_empty());
-    }
+    backups.write(time_ms, confirmation, &mut file)?;
+    Ok(file.into_inner()?.sync_all()?)
 }

@@ -11,10 +11,12 @@ use std::time::Duration;
 use pi_proto::admin::v1::{BackupRequest, BackupResponse};
 use pi_proto::problem::Kind;
 use pi_raft::ReadError;
+use pi_runtime::time::now_ms;
 use pi_state::Header;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
+use super::file::Confirmation;
 use crate::core::{Call, Core};
 use crate::listing::Messages;
 use crate::operations::Operations;
@@ -34,13 +36,14 @@ impl Operations {
         call: &mut Call,
         _: BackupRequest,
     ) -> Result<Messages<BackupResponse>> {
-        let view = match self.core.view(call).await {
+        let time_ms = now_ms();
+        let (view, confirmation) = match self.core.view(call).await {
             // Without a leader, back up this node's own state: a backup is needed most when the
             // region is about to be lost.
             Err(Failure::Read(ReadError::NotLeader { leader: None } | ReadError::Timeout)) => {
-                self.core.view_with(call, Freshness::Stale).await?
+                (self.core.view_with(call, Freshness::Stale).await?, Confirmation::Unconfirmed)
             }
-            view => view?,
+            view => (view?, Confirmation::Confirmed),
         };
         let revision = Header::read(&*view)?.revision;
         call.revision = Some(revision);
@@ -56,7 +59,7 @@ impl Operations {
             let piece = BackupResponse { data: Vec::new(), revision };
             // Lives until the error is sent, because the stream ends when `sender` is dropped.
             let mut outgoing = Outgoing { core, call: &call, piece, sender, refused: None };
-            let Err(error) = backups.write(&mut outgoing) else { return };
+            let Err(error) = backups.write(time_ms, confirmation, &mut outgoing) else { return };
 
             // If neither the client nor a shutdown stopped the backup, the state is unreadable.
             let failure = match outgoing.refused.take() {

@@ -26,7 +26,7 @@ impl Operations {
     }
 
     /// Collects the members' statuses within `limit`.
-    pub(super) async fn collect(&self, detail: StatusDetail, limit: Duration) -> Inspection {
+    pub(crate) async fn collect(&self, detail: StatusDetail, limit: Duration) -> Inspection {
         let me = self.core.node_id();
         let members = self.core.replica().members();
         let now_ms = self.core.clock().now_ms();

@@ -162,7 +162,7 @@ fn security(now: &mut Registry, status: &StatusResponse) {
     now.register_with_unit("certificate_warning_timestamp", help, Unit::Seconds, gauge(warn_s));
 
     let last_s = u64::try_from(status.last_backup_ms / 1_000).unwrap_or_default();
-    let help = "Unix time of the node's last successful scheduled backup; 0 if there is none";
+    let help = "Unix time of the data in the node's last successful scheduled backup; 0 if there is none";
     now.register_with_unit("backup_last_timestamp", help, Unit::Seconds, gauge(last_s));
 }
 

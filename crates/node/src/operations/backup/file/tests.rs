@@ -24,7 +24,8 @@ fn store() -> std::sync::Arc<MemoryStore> {
 fn backup() -> Vec<u8> {
     let identity =
         Identity { cluster: "pi".parse().unwrap(), region: "eu-west1".parse().unwrap(), node_id: 1 };
-    let origin = Origin { identity: &identity, group: GroupId::from_bytes([9; 16]), time_ms: 5 };
+    let group = GroupId::from_bytes([9; 16]);
+    let origin = Origin { identity: &identity, group, time_ms: 5, confirmation: Confirmation::Confirmed };
     let mut bytes = Vec::new();
     write(&*store().freeze().unwrap(), &origin, &mut bytes).unwrap();
     bytes
@@ -45,6 +46,7 @@ fn a_backup_round_trips_with_its_metadata() {
     assert_eq!((about.time_ms, about.node_id, about.revision), (5, 1, (1 << 32) + 1));
     assert_eq!((about.manifest.region.as_str(), about.manifest.keys), ("eu-west1", pairs as u64));
     assert_eq!(about.group, GroupId::from_bytes([9; 16]));
+    assert_eq!((about.confirmation, about.data_ms), (Confirmation::Confirmed, 5));
 }
 
 #[test]

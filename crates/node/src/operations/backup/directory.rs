@@ -1,0 +1,94 @@
+//! Names a node's scheduled backups, and finds them in a directory that other nodes may share.
+//!
+//! Two installations can have the same cluster name, region and node id, but never the same Raft
+//! group. So a file is the node's own only if its header names the node's current group. A former
+//! group's files are never deleted: after a restore, that group may be another installation's.
+//!
+//! A name is `REGION-nodeID-TIME-GROUP.pibackup`, with the last 12 digits of the group's id.
+//! Releases before 0.7.0 write no `-GROUP`, and so neither count nor delete files that have one.
+
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+use pi_raft::GroupId;
+
+use super::file::{Backup, Metadata};
+use crate::config::Identity;
+
+const EXTENSION: &str = ".pibackup";
+
+/// The directory of scheduled backups, as one node sees it.
+#[derive(Clone)]
+pub(super) struct Directory {
+    pub path: PathBuf,
+    pub identity: Identity,
+    pub group: GroupId,
+}
+
+impl Directory {
+    /// The path of a backup that is being written.
+    pub(super) fn unfinished(&self) -> PathBuf {
+        self.path.join(format!("{}unfinished{}", self.prefix(), self.suffix()))
+    }
+
+    /// The path of a verified backup. Its time, as in `20261217T093000.123Z`, sorts
+    /// chronologically.
+    pub(super) fn finished(&self, time_ms: i64) -> PathBuf {
+        let time = Timestamp::from_millisecond(time_ms).unwrap_or_default().strftime("%Y%m%dT%H%M%S%.3fZ");
+        self.path.join(format!("{}{time}{}{EXTENSION}", self.prefix(), self.suffix()))
+    }
+
+    /// The node's newest backup. Ignores backups that a wrong clock dated after `now_ms`, because
+    /// they would delay the next one.
+    pub(super) fn last(&self, now_ms: i64) -> anyhow::Result<Option<Metadata>> {
+        let named = self.list()?;
+        Ok(named.iter().filter_map(|path| self.read_own(path)).find(|about| about.time_ms <= now_ms))
+    }
+
+    /// The backups to delete after one more was taken, so that `keep` of them remain.
+    pub(super) fn surplus(&self, keep: u64) -> anyhow::Result<Vec<PathBuf>> {
+        let kept = usize::try_from(keep.saturating_sub(1)).unwrap_or(usize::MAX);
+        Ok(self.list()?.into_iter().filter(|path| self.read_own(path).is_some()).skip(kept).collect())
+    }
+
+    /// The files whose names this node may have written, newest first. Creates a missing directory.
+    fn list(&self) -> anyhow::Result<Vec<PathBuf>> {
+        let shown = self.path.display();
+        fs::create_dir_all(&self.path).with_context(|| format!("cannot create {shown}"))?;
+
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&self.path).with_context(|| format!("cannot list {shown}"))? {
+            let path = entry?.path();
+            found.extend(self.time_in_name(&path).map(|time| (time, path)));
+        }
+        found.sort();
+        Ok(found.into_iter().rev().map(|(_, path)| path).collect())
+    }
+
+    /// A backup's metadata. `None` if the file is another node's, or cannot be read.
+    fn read_own(&self, path: &Path) -> Option<Metadata> {
+        let about = Backup::open(BufReader::new(File::open(path).ok()?)).ok()?.about;
+        (about.group == self.group && about.node_id == self.identity.node_id).then_some(about)
+    }
+
+    fn time_in_name(&self, path: &Path) -> Option<jiff::civil::DateTime> {
+        let rest = path.file_name()?.to_str()?.strip_prefix(&self.prefix())?.strip_suffix(EXTENSION)?;
+        let time = rest.strip_suffix(&self.suffix()).unwrap_or(rest);
+        jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S%.fZ", time).ok()
+    }
+
+    fn prefix(&self) -> String {
+        format!("{}-node{}-", self.identity.region, self.identity.node_id)
+    }
+
+    fn suffix(&self) -> String {
+        let digits: String = self.group.to_bytes()[10..].iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("-{digits}")
+    }
+}
+
+#[cfg(test)]
+mod tests;
