@@ -10,7 +10,6 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use pi_node::parsers::backup::{Backup, Confirmation, Metadata};
-use pi_runtime::errln;
 use pi_runtime::process::User;
 use pi_state::query::{Holding, Inventory, InventoryBuilder};
 use pi_types::credential::{CredentialRecord, Grant};
@@ -64,24 +63,25 @@ impl Contents {
         Timestamp::from_millisecond(self.about.data_ms).unwrap_or_default()
     }
 
-    /// Warns if the backup's data may be older than the backup.
-    pub(crate) fn warn_if_unconfirmed(&self) {
-        if self.about.confirmation == Confirmation::Unconfirmed {
-            errln!(
-                "Warning: the backup may be out of date: its last change is from {}. Node {} was removed, cut \
-                 off or behind, or its region had no majority. Another node's backup may have later changes. \
-                 To compare: `pi-region backup verify FILE`",
-                self.data_time(),
-                self.about.node_id
-            );
+    /// A warning of one line if the backup's data may be older than the backup. Otherwise empty.
+    pub(crate) fn warning(&self) -> String {
+        if self.about.confirmation != Confirmation::Unconfirmed {
+            return String::new();
         }
+        format!(
+            "Warning: the backup may be out of date: its last change is from {}. Node {} was removed, cut off \
+             or behind, or its region had no majority. Another node's backup may have later changes. To \
+             compare: `pi-region backup verify FILE`\n",
+            self.data_time(),
+            self.about.node_id
+        )
     }
 
     /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
     pub(crate) fn what_comes_back(&self, now_ms: i64) -> String {
         let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;
         let region = &self.about.manifest.region;
-        let time = self.data_time();
+        let (warning, time) = (self.warning(), self.data_time());
 
         // Operators come first, so that a shortened list still has them.
         let mut valid: Vec<_> =
@@ -92,7 +92,7 @@ impl Contents {
         let versions: u64 = holdings.iter().map(|holding| u64::from(holding.versions)).sum();
         let history = if *keeps_history { "on" } else { "off" };
         format!(
-            "A restore undoes every change after {time}, including revocations and purges.\n\
+            "{warning}A restore undoes every change after {time}, including revocations and purges.\n\
              {} credential(s) are valid with these roles, even if they were deleted or disabled or lost \
              roles later:\n\
              {}\

@@ -75,7 +75,6 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
         Members::AsBefore => former_voters(before, config.identity.node_id)?,
     };
 
-    contents.warn_if_unconfirmed();
     let comes_back = contents.what_comes_back(now_ms());
     if options.dry_run {
         check_key(config, &contents, options)?;

@@ -40,7 +40,7 @@ impl Command {
         let Self::Verify { key_file, config, path } = self;
         let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
         let contents = Contents::read(path)?;
-        contents.warn_if_unconfirmed();
+        contents.warning().lines().for_each(|line| errln!("{line}"));
 
         let path = path.display();
         let good = format!("{path}: good: {}\n", contents.about);

@@ -76,7 +76,8 @@ async fn verify_and_restore_show_the_age_of_the_data() {
             let ran = machine.command(line).output().unwrap();
             let [out, err] = [ran.stdout, ran.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
             assert!(ran.status.success() && out.contains(&age), "{line}: {out}{err}");
-            assert_eq!(err.contains(&warning), confirmation == Confirmation::Unconfirmed, "{line}: {err}");
+            let warns = out.contains(&warning) || err.contains(&warning);
+            assert_eq!(warns, confirmation == Confirmation::Unconfirmed, "{line}: {out}{err}");
         }
     }
 
