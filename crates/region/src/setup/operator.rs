@@ -13,6 +13,7 @@ use pi_client::admin::{GetCallerRequest, ListCredentialsRequest};
 use pi_client::{Client, KeyFile, reason};
 use pi_cluster_file::Cluster;
 use pi_types::RegionName;
+use pi_types::terminal::shell_path;
 use toml::Value;
 
 use super::bundle::setting;
@@ -66,7 +67,7 @@ pub(super) fn review(
              Put an enabled operator's credential into {config}, and repeat the command: `pi --config {config} \
              config set-credentials root --from-file FILE`. If no operator is left: {GUIDE}",
             empty[0],
-            config = file.with_file_name("config").display()
+            config = shell_path(&file.with_file_name("config"))
         ),
         _ => return Ok(None),
     };
