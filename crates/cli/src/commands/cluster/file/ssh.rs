@@ -121,7 +121,7 @@ impl Machine<'_> {
 
     /// Runs `systemctl` with these words and `unit`.
     pub(super) async fn systemctl(self, words: &[&str], unit: &str) -> Result {
-        let done = self.run(&[&["systemctl", "--quiet"], words, &[unit]].concat(), None).await;
+        let done = self.run(&[&["systemctl"], words, &[unit]].concat(), None).await;
         done.map(drop).map_err(|failure| {
             Failure::local(format!(
                 "{failure}\nFor the server's log: `ssh {} sudo journalctl -u {unit}`",
