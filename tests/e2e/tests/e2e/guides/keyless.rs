@@ -1,5 +1,5 @@
 //! The guides to keyless login and to manifests, on a running region of one node. A local issuer
-//! takes the place of GitHub, and a shell function that of `ssh`.
+//! takes the place of GitHub, and a script that of `ssh`.
 
 use pi_e2e::files::read;
 use pi_e2e::generated::{GATEWAY, Generated};
@@ -13,15 +13,22 @@ use super::{output, page, shell_in};
 
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
 /// A reader needs no more commands from a running region to a pull.
-const COMMANDS_MAX: usize = 5;
-/// The loop that installs every machine's file. It counts as one command.
-const INSTALL: &str = "for h in $(ls hosts); do ssh root@$h pi-region install - <hosts/$h; done";
+const COMMANDS_MAX: usize = 4;
+/// Answers the calls of `pi cluster deploy`. It can reload a server, but cannot restart one.
+const SSH: &str = r#"#!/bin/bash
+host=${*: -2:1}
+root=$MACHINES/machine-${host##*.}
+case ${!#} in
+    *'systemctl show'*) echo ActiveState=active ;;
+    *'pi-region install'*) pi-region install --root "$root" - && kill -HUP $(cat "$root"/*.pid) ;;
+    *) exit 1 ;;
+esac"#;
 const ONE_NODE: &str = r#"nodes = { 1 = "@1" }"#;
 /// A reader types slower than a node fetches an issuer's keys.
 const AWAIT_KEYS: &str =
     "for _ in $(seq 600); do [[ $(pi get issuers 2>&1) = *current* ]] && break; sleep 0.1; done";
 
-/// The guide's section with the five commands.
+/// The guide's section with the four commands.
 fn quick_start() -> String {
     let page = read("docs/operating/oidc.md");
     page.split("\n## ").find(|it| it.starts_with("Pull without a key")).unwrap().to_owned()
@@ -42,22 +49,16 @@ fn shell() -> (Shell, TempDir) {
     (shell, home)
 }
 
-/// The shell of an operator who has formed the region. Its `ssh` can reload a server, but cannot
-/// restart one.
+/// The shell of an operator who has formed the region.
 fn operator(cluster: &Generated, issuer: &Issuer) -> (Shell, TempDir) {
     let (mut shell, home) = shell();
+    std::fs::write(home.path().join("ssh"), SSH).unwrap();
     shell.must_run(&format!(
-        r#"cd {:?}
-        export PI_CONFIG=$PWD/config
-        roots=([1]={:?} [{GATEWAY}]={:?})
-        ssh() {{
-            local root=${{roots[${{1##*.}}]}}
-            "${{@:2}}" --root "$root" && kill -HUP $(cat "$root"/*.pid)
-        }}
-        pi cluster form -f cluster.toml --wait 2m"#,
+        "chmod +x ssh && cd {:?}
+        export PI_CONFIG=$PWD/config PATH=$HOME:$PATH MACHINES={:?}
+        pi cluster form -f cluster.toml --wait 2m",
         cluster.path(""),
-        cluster.root(1),
-        cluster.root(GATEWAY)
+        cluster.root(GATEWAY).parent().unwrap()
     ));
 
     shell.substitute(GITHUB, issuer.url());
@@ -90,10 +91,7 @@ fn count_commands(block: &str) -> usize {
     let mut lines = joined.lines();
     let mut count = 0;
     while let Some(line) = lines.next() {
-        assert!(
-            line == INSTALL || !line.contains([';', '&', '|', '$']),
-            "several commands in one line: {line}"
-        );
+        assert!(!line.contains([';', '&', '|', '$']), "several commands in one line: {line}");
         count += 1;
         if line.ends_with("<<'END'") {
             lines.find(|line| *line == "END").expect("the here-document ends");
@@ -103,7 +101,7 @@ fn count_commands(block: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_restart() {
+async fn four_commands_lead_from_a_running_region_to_a_keyless_pull_without_a_restart() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
     let cluster = Generated::started(ONE_NODE).await.unwrap();
     let (mut operator, _home) = operator(&cluster, &issuer);

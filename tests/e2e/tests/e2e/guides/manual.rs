@@ -56,6 +56,11 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                 follow_twice("docs/reference/members.md", reader);
                 reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
+            "operating/backups.md" => {
+                follow_twice(&page, reader);
+                // The reference checks the backup that the guide has taken.
+                follow_twice("docs/reference/machines.md", reader);
+            }
             "rotating.md" => {
                 registry.set_password("bob", "rotated").unwrap();
                 reader.must_run("echo rotated >new-password");

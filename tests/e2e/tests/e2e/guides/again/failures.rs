@@ -5,6 +5,10 @@ use pi_e2e::files::read;
 
 use crate::guides::shell_in;
 
+const EMERGENCIES: &str = "docs/operating/emergencies.md";
+/// The blocks of earlier guides, which `pi-region rotate KEY abandon` has replaced.
+const COPIED: &str = "tests/e2e/tests/e2e/guides/again/copied.md";
+
 /// Installs a node and a gateway below `~/machines`, and defines the tests' functions.
 const SITE: &str = r#"
 mkdir -p ~/site ~/tmp && cd ~/site && export TMPDIR=~/tmp
@@ -12,6 +16,7 @@ fails() { rmdir ~/fail-$1 2>/dev/null; }
 for name in chown cp find head mkdir mktemp mv pi pi-region sed sha256sum; do
     eval "$name() { ! fails $name && command $name \"\$@\"; }"
 done
+sudo() { "$@"; }
 systemctl() { ! fails systemctl && touch ~/stopped; }
 ssh() {
     [ $1 != -n ] || shift
@@ -31,9 +36,12 @@ pi-region generate cluster.toml --new && deliver
 node=~/machines/127.0.0.1/etc/pi-region seal=keys/regions/us-central1/seal.keys machines=127.0.0.1
 "#;
 
-/// The shell blocks of a section, with the machines and paths of [`SITE`].
+/// The shell blocks of a section, with the machines and paths of [`SITE`]. The single steps take the
+/// place of `pi cluster deploy`, which needs running servers.
 fn blocks(page: &str, heading: &str) -> Vec<String> {
-    let text = read(&format!("docs/operating/{page}"))
+    let text = read(page)
+        .replace("pi cluster deploy -f cluster.toml", "pi-region generate cluster.toml && deliver")
+        .replace("\n### ", "\n## ")
         .replace("10.0.0.1 10.0.0.2 ", "")
         .replace("10.0.0.3", "127.0.0.1")
         .replace("pi.example.com", "127.0.0.10")
@@ -72,7 +80,7 @@ fn assert_survives(prepare: &str, blocks: &[String], failing: &str, is_done: &st
 
 #[test]
 fn abandoning_a_rotation_survives_failed_commands() {
-    let blocks = blocks("emergencies.md", "Abandon a rotation");
+    let blocks = blocks(COPIED, "Abandon a rotation");
     let (save, is_as_saved) = ("cp -a $node ~/saved", "diff -r -x '*serial*' $node ~/saved");
     for (kind, block) in ["seal-key", "ca"].into_iter().zip(blocks.chunks(1)) {
         assert_survives(&format!("{save}; rotate {kind} add"), block, "sed mv pi-region ssh", is_as_saved);
@@ -89,7 +97,7 @@ fn abandoning_a_rotation_survives_failed_commands() {
 fn returning_to_the_old_ca_survives_failed_commands() {
     assert_survives(
         "rotate ca add; cp -a keys/ca ~/added; rotate ca activate",
-        &blocks("emergencies.md", "Return to the old CA"),
+        &blocks(COPIED, "Return to the old CA"),
         "head mv sed pi-region ssh",
         "cmp ~/added/ca.crt $node/ca.crt; diff -r ~/added/next keys/ca/next",
     );
@@ -101,7 +109,7 @@ fn updating_an_old_copy_of_keys_survives_failed_commands() {
         "echo own >keys/user.key; cp -a keys ~/copy; rotate seal-key add activate retire
         echo outdated >~/copy/issuer.token; cp -a ~/copy keys.old
         mv keys ~/latest; mv ~/copy keys",
-        &blocks("emergencies.md", "The only copy")[..2],
+        &blocks(EMERGENCIES, "The only copy")[..2],
         "mv mkdir find mktemp ssh pi-region cp sha256sum",
         "diff -r -I '^#' -x '*.format-until' -x 'scraper.*' ~/latest keys; test ! -e keys.before-import",
     );
@@ -111,9 +119,9 @@ fn updating_an_old_copy_of_keys_survives_failed_commands() {
 fn collecting_lost_keys_survives_failed_commands() {
     assert_survives(
         "rm -r keys hosts config",
-        &blocks("emergencies.md", "The directory")[..1],
+        &blocks(EMERGENCIES, "The directory")[..1],
         "mktemp ssh pi pi-region",
-        "cmp $seal $node/seal.keys; grep $(sed -n 's/^access-key: //p' keys/root.yaml) $node.toml",
+        "deliver; cmp $seal $node/seal.keys; grep $(sed -n 's/^access-key: //p' keys/root.yaml) $node.toml",
     );
 }
 
@@ -122,7 +130,7 @@ fn saving_the_key_of_a_node_survives_failed_commands() {
     assert_survives(
         "rm $node/seal.keys; pi-region seal key-file $node/seal.keys; cp $node/seal.keys ~/own
         id=$(tail -n 1 ~/own | base64 -d | sha256sum | cut -c 1-16)",
-        &blocks("emergencies.md", "A node has a seal key"),
+        &blocks(EMERGENCIES, "A node has a seal key"),
         "ssh pi-region",
         "cmp ~/own keys/regions/*/retired-$id.keys; tail -n 1 $seal | grep -qxFf - $node/seal.keys",
     );
@@ -130,29 +138,12 @@ fn saving_the_key_of_a_node_survives_failed_commands() {
 
 #[test]
 fn setting_data_aside_survives_failed_commands() {
-    for (heading, index) in [("Restore a region", 1), ("Restore after nodes", 2)] {
-        // `restored` stands for the new data. A later run must neither move it nor stop its node.
-        assert_survives(
-            "disk=~/machines/127.0.0.1/var/lib/pi-region; cp -a $disk ~/data",
-            &blocks("backups.md", heading)[index..=index],
-            "systemctl mkdir chown pi-region find mv",
-            "diff -r -x heads.jsonl ~/data $disk/.before-restore
-            if [ -e $disk/restored ]; then test ! -e ~/stopped; else rm ~/stopped; touch $disk/restored; fi",
-        );
-    }
-}
-
-#[test]
-fn the_restart_loop_waits_for_every_failure_except_a_refused_gateway() {
-    let home = tempfile::tempdir().unwrap();
-    let mut shell = shell_in(home.path());
-    let blocks = blocks("emergencies.md", "A node is stolen");
-    shell.must_run("mkdir hosts");
-    shell.must_run(blocks.iter().find(|block| block.contains("try-restart")).unwrap());
-
-    let refused = "CERTIFICATE_REFUSED: gateway a has\nTRUST_DIFFERS: a CA (warning)";
-    for (more, code, expected) in [("", 4, "go\n"), ("NODE_SILENT: node 1", 4, "wait\n"), ("", 1, "wait\n")] {
-        shell.must_run(&format!("pi() {{ echo '{refused}\n{more}'; return {code}; }}"));
-        assert_eq!(shell.must_run("is_healthy >/dev/null && echo go || echo wait"), expected, "{more}");
-    }
+    // `restored` stands for the new data. A later run must neither move it nor stop its node.
+    assert_survives(
+        "disk=~/machines/127.0.0.1/var/lib/pi-region; cp -a $disk ~/data",
+        &blocks("docs/reference/machines.md", "Restore with unchanged ids")[1..=1],
+        "systemctl mkdir chown pi-region find mv",
+        "diff -r -x heads.jsonl ~/data $disk/.before-restore
+        if [ -e $disk/restored ]; then test ! -e ~/stopped; else rm ~/stopped; touch $disk/restored; fi",
+    );
 }
