@@ -1,0 +1,139 @@
+# shellcheck shell=bash disable=SC2154
+# The machines of check.sh, and the way to them. A machine is the last number of its address.
+#
+# Its sshd listens on port 2222, and admits only the user `admin`, only from the jump host. That user
+# has sudo. So a command arrives only if it takes the user, the port and the jump host from the
+# configuration of ssh.
+
+jump=20
+mkdir "$work/ssh" "$work/bin"
+ssh-keygen -q -t ed25519 -N '' -f "$work/ssh/key"
+cat >"$work/ssh/config" <<END
+Host 10.0.0.$jump
+    User jump
+    ProxyJump none
+Host *
+    User admin
+    Port 2222
+    ProxyJump 10.0.0.$jump
+    IdentityFile $work/ssh/key
+    IdentitiesOnly yes
+    UserKnownHostsFile $work/ssh/known_hosts
+    UpdateHostKeys no
+    KexAlgorithms curve25519-sha256
+END
+
+# OpenSSH ignores $HOME, so these scripts name the configuration for the real programs. The one for
+# ssh also records its calls, and kills its caller for `interrupt`.
+printf '#!/bin/sh\nexec %s -F %s "$@"\n' "$(command -v scp)" "$work/ssh/config" >"$work/bin/scp"
+cat >"$work/bin/ssh" <<END
+#!/bin/bash
+cd $work/ssh
+echo \$\$ >>pids
+echo "\$*" >>arguments
+if read -r count words 2>/dev/null <interrupt && [[ \$* = *"\$words"* ]]; then
+    echo >>matches
+    [ "\$(wc -l <matches)" -lt "\$count" ] || { rm interrupt 2>/dev/null && kill -KILL \$PPID; exit 255; }
+fi
+exec $(command -v ssh) -F $work/ssh/config "\$@"
+END
+chmod +x "$work"/bin/*
+export PATH=$work/bin:$PATH
+
+# interrupt COUNT WORDS COMMAND…: kills `pi` instead of its COUNTth call of ssh with these words.
+# Its concurrent calls on other machines run to their end.
+interrupt() {
+    local pid
+    echo "$1 $2" >"$work/ssh/interrupt"
+    truncate -s 0 "$work"/ssh/{matches,pids}
+    fails "${@:3}"
+    [ ! -e "$work/ssh/interrupt" ] || fail "the command has not reached call $1 of: $2"
+    while read -r pid; do
+        while [ -e "/proc/$pid/exe" ]; do sleep 0.2; done
+    done <"$work/ssh/pids"
+}
+
+# The machines cannot download Prometheus, so the image has it.
+"$here/../debian/image.sh" "$name" systemd,ca-certificates,prometheus,openssh-server,sudo
+docker network create --internal --subnet 10.0.0.0/24 --gateway 10.0.0.254 "$name" >/dev/null
+
+# The image `empty` is a machine without the packages.
+docker run --interactive --name "$name-empty" --network none "$name" bash -eu >"$work/ssh/host_key" <<END
+for user in admin jump; do useradd --create-home --shell /bin/bash \$user; done
+for home in /home/* /root; do
+    mkdir -p \$home/.ssh
+    echo '$(<"$work/ssh/key.pub")' >\$home/.ssh/authorized_keys
+done
+echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
+printf 'Port 2222\nPermitRootLogin no\nAllowUsers admin@10.0.0.$jump jump\n' >/etc/ssh/sshd_config.d/check.conf
+
+systemctl --quiet disable prometheus
+# Units for hardware and the kernel, which containers do not own.
+systemctl --quiet mask getty.target console-getty.service timers.target
+for unit in binfmt logind modules-load networkd pstore remount-fs sysctl; do systemctl --quiet mask systemd-\$unit; done
+cat /etc/ssh/ssh_host_ed25519_key.pub
+END
+docker commit "$name-empty" "$name:empty" >/dev/null
+
+# Creates the image `packages`, which saves installing them on each machine.
+make_image() { # DIRECTORY_OF_PACKAGES
+    docker run --name "$name-packages" --network none --volume "$1:/mnt:ro" "$name:empty" \
+        sh -c 'dpkg --install /mnt/pi_*.deb /mnt/pi-secrets_*.deb' >/dev/null
+    docker commit "$name-packages" "$name:packages" >/dev/null
+}
+
+trust_host() { echo "[$1]:2222 $(<"$work/ssh/host_key")" >>"$work/ssh/known_hosts"; }
+for host in "10.0.0.$jump" m1.example.com monitor.example.com; do trust_host "$host"; done
+
+names=(--add-host m1.example.com:10.0.0.11 --add-host monitor.example.com:10.0.0.12)
+docker run --detach --name "$name-$jump" --network "$name" --ip "10.0.0.$jump" "${names[@]}" "$name:empty" \
+    sh -c 'mkdir -p /run/sshd && exec /usr/sbin/sshd -D' >/dev/null
+
+start_machines() { # IMAGE MACHINE…
+    local machine
+    for machine in "${@:2}"; do
+        docker run --detach --name "$name-$machine" --network "$name" --ip "10.0.0.$machine" "${names[@]}" \
+            --cap-add SYS_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
+            --cgroupns private --env container=docker --stop-signal SIGRTMIN+3 \
+            --tmpfs /run:exec --tmpfs /tmp:exec --volume /var/lib/pi-region "$name:$1" /usr/bin/sh -c '
+                systemd-machine-id-setup
+                # Docker mounts the cgroups of version 2 read-only.
+                [ ! -e /sys/fs/cgroup/cgroup.controllers ] || mount -o remount,rw /sys/fs/cgroup
+                exec /lib/systemd/systemd --unit=multi-user.target' >/dev/null
+        trust_host "10.0.0.$machine"
+    done
+    for machine in "${@:2}"; do
+        timeout 120 sh -c "until ssh -n -o BatchMode=yes 10.0.0.$machine true 2>/dev/null; do sleep 1; done" ||
+            fail "machine $machine does not start"
+    done
+}
+
+kill_machines() { for machine; do docker kill "$name-$machine" >/dev/null; done; }
+
+# on COMMAND MACHINE…: runs a command as root, without ssh. `with_input` passes standard input on.
+on() {
+    local machine
+    for machine in "${@:2}"; do with_input "$1" "$machine" </dev/null || return; done
+}
+with_input() { docker exec --interactive "$name-$2" bash -c "set -e; cd /tmp; $1"; }
+
+# What a refused command must leave as it is.
+server_pids() { on 'systemctl show --property MainPID pi-region pi-gateway' "$@"; }
+installed_files() { on 'find /etc/pi-* -type f | sort | xargs sha256sum' "$@"; }
+state_of() { server_pids "$@" && installed_files "$@" && find keys formed -type f | sort | xargs sha256sum; }
+
+# changed_pids EARLIER_SERVER_PIDS MACHINE…: counts the servers that have stopped or restarted.
+changed_pids() { paste <(echo "$1") <(server_pids "${@:2}") | awk '$1 != $2 { count++ } END { print count + 0 }'; }
+
+# Forms another cluster with the same names on one machine. Its node has the id ID.
+form_other_cluster() { # ID MACHINE
+    mkdir "$HOME/other"
+    (
+        cd "$HOME/other"
+        export PI_CONFIG=$PWD/config
+        printf 'name = "pi"\ngateways = ["10.0.0.%s"]\n[regions.us-central1]\n' "$2" >cluster.toml
+        set_nodes "$1=$2"
+        succeeds deploy --new
+        succeeds pi cluster form -f cluster.toml
+    )
+}
