@@ -35,7 +35,7 @@ use crate::output::labelled;
 pub(crate) use change::{Completion, ObjectOrigin};
 pub(crate) use dry_run::DryRunRequest;
 pub(crate) use elsewhere::with_advice;
-pub(crate) use objects::Filter;
+pub(crate) use objects::{Filter, with_typos};
 
 /// The maximum page size, which minimizes the number of list requests.
 pub(crate) const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;

@@ -17,7 +17,7 @@ use pi_client::secrets::{
 use pi_client::{Error, reason};
 use pi_types::SecretName;
 use pi_types::docker_config::{
-    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, write,
+    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, typos, write,
 };
 use zeroize::Zeroizing;
 
@@ -113,9 +113,9 @@ pub(crate) async fn store(
     }
 
     // A personal login overlaps with another secret on purpose, so skip the region's warnings.
-    if !is_personal {
-        changed.into_iter().flat_map(|it| it.warnings).for_each(warn);
-    }
+    let warnings = changed.filter(|_| !is_personal).map(|it| it.warnings).unwrap_or_default();
+    typos(&write(login)).iter().filter(|typo| !warnings.contains(typo)).for_each(warn);
+    warnings.iter().for_each(warn);
     Ok(())
 }
 

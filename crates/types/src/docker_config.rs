@@ -43,7 +43,7 @@ pub use image::{HUB, ImageName};
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};
 pub use leak::drop_revealing;
 pub(crate) use lint::check_and_summarize;
-pub use lint::{LIST_SEPARATORS, check};
+pub use lint::{LIST_SEPARATORS, check, typos};
 pub use logins::{LoginInfo, Logins};
 pub use shorten::{Shortened, missing_auth_warning, shorten};
 pub use summary::Summary;

@@ -3,11 +3,12 @@
 use pi_client::Client;
 use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_types::SECRET_TYPE;
+use pi_types::docker_config::typos;
 
 use crate::failure::Result;
 use crate::manifest::NewSecret;
 use crate::object::Id;
-use crate::session::Region;
+use crate::session::{Region, with_typos};
 
 pub(super) async fn create_secret(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<CreateResponse> {
     let request = CreateRequest {
@@ -25,5 +26,6 @@ pub(super) async fn create_secret(region: Region<'_>, id: &Id, secret: &NewSecre
         ..CreateRequest::default()
     };
 
-    region.change(region.session.completion(id), Client::create, request).await
+    let created = region.change(region.session.completion(id), Client::create, request).await?;
+    Ok(CreateResponse { warnings: with_typos(created.warnings, typos(secret.payload.expose())), ..created })
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use pi_types::Payload;
-use pi_types::docker_config::Keyring;
+use pi_types::docker_config::{Keyring, typos};
 use zeroize::Zeroizing;
 
 /// How templates and shells enclose a name.
@@ -46,11 +46,9 @@ pub(crate) fn doubts(payload: &Payload) -> Vec<String> {
     doubts
 }
 
-/// Whether there are [`doubts`], or a password has white space around it, of which regions warn.
+/// Whether there are [`doubts`], or accidental characters such as a trailing space.
 pub(crate) fn looks_wrong(payload: &Payload) -> bool {
-    let is_padded = |text: &str| text.trim() != text && !text.trim().contains('\n');
-    let has_padding = |keyring: Keyring| keyring.entries().any(|entry| is_padded(entry.password()));
-    !doubts(payload).is_empty() || Keyring::parse([payload.expose()]).is_ok_and(has_padding)
+    !doubts(payload).is_empty() || !typos(payload.expose()).is_empty()
 }
 
 const VARIABLE: &str = "looks like an unexpanded variable or a placeholder. Substitute its value first";
@@ -58,9 +56,9 @@ const VARIABLE: &str = "looks like an unexpanded variable or a placeholder. Subs
 fn doubt(password: &str) -> Option<&'static str> {
     let text = password.trim();
     let is_mask = text.len() > 2 && text.bytes().all(|byte| byte == b'*');
-    let is_quoted = ['"', '\'']
+    let is_quoted = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')]
         .into_iter()
-        .any(|quote| text.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote)));
+        .any(|(open, close)| text.strip_prefix(open).is_some_and(|rest| rest.ends_with(close)));
     let is_assignment = text.split_once('=').is_some_and(|(name, _)| {
         let name = name.trim_start_matches("export ");
         is_upper_case_name(name) && ["PASSWORD", "TOKEN", "SECRET"].iter().any(|word| name.ends_with(word))

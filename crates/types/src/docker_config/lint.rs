@@ -4,6 +4,7 @@
 //! because the user's client may have other rules.
 
 use std::num::NonZeroU16;
+use std::ops::RangeInclusive;
 
 use super::address::is_account_token;
 use super::go_url::{self, GoUrl};
@@ -91,10 +92,7 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
         )];
     }
 
-    let mut warnings = Vec::new();
-    let typos = [("username", typo(&entry.username)), ("password", typo(&entry.password))];
-    let typos = typos.into_iter().filter_map(|(name, typo)| Some(format!("{path}: the {name} {}", typo?)));
-    warnings.extend(typos);
+    let mut warnings = Vec::from_iter(typos_in(entry));
     if entry.contradicts_auth && warnings.is_empty() {
         warnings.push(format!(
             "{path}: \"username\" and \"password\" do not match the \"auth\" field. Only \"auth\" is used. \
@@ -112,12 +110,31 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     warnings
 }
 
+/// The warnings of [`check`] about accidental characters in usernames and passwords.
+pub fn typos(bytes: &[u8]) -> Vec<String> {
+    let entries = read::registry_entries(bytes).unwrap_or_default();
+    let has_password = |entry: &&RawEntry| entry.login().is_some_and(|(user, _)| user != IDENTITY_TOKEN_USER);
+    entries.iter().filter(has_password).flat_map(typos_in).collect()
+}
+
+fn typos_in(entry: &RawEntry) -> impl Iterator<Item = String> {
+    let typos = [("username", typo(&entry.username)), ("password", typo(&entry.password))];
+    typos.into_iter().filter_map(|(name, typo)| Some(format!("{}: the {name} {}", entry.path, typo?)))
+}
+
 /// Describes a character that is probably accidental. Registries compare credentials exactly.
 fn typo(text: &str) -> Option<&'static str> {
+    const INVISIBLE: &str = "contains an invisible character, such as a zero-width or non-breaking space. If \
+                             that is a mistake, copy the text again from its source";
+
+    if text.trim().contains('\n') {
+        // A multi-line password is probably a JSON key, in which white space does not matter.
+        return text.contains(is_invisible).then_some(INVISIBLE);
+    }
+
     let line = text.trim_end_matches(['\r', '\n']);
     if line.contains('\n') {
-        // A multi-line password is probably a JSON key, in which white space does not matter.
-        return None;
+        return Some("has a blank line before or after it. Remove that line");
     }
     if line.len() < text.len() {
         return Some(
@@ -131,8 +148,34 @@ fn typo(text: &str) -> Option<&'static str> {
     if text.contains(char::is_control) {
         return Some("contains a control character");
     }
-    (text.trim() != text)
-        .then_some("begins or ends with whitespace. If that is a mistake, remove the whitespace")
+    if text.trim() != text {
+        return Some("begins or ends with whitespace. If that is a mistake, remove the whitespace");
+    }
+    text.contains(is_invisible).then_some(INVISIBLE)
+}
+
+/// Whether a character looks like a plain space, or like nothing. The ranges have Unicode's
+/// marks for joining, direction and variants, and its fillers.
+fn is_invisible(c: char) -> bool {
+    const IGNORABLE: [RangeInclusive<char>; 16] = [
+        '\u{ad}'..='\u{ad}',
+        '\u{34f}'..='\u{34f}',
+        '\u{61c}'..='\u{61c}',
+        '\u{115f}'..='\u{1160}',
+        '\u{17b4}'..='\u{17b5}',
+        '\u{180b}'..='\u{180f}',
+        '\u{200b}'..='\u{200f}',
+        '\u{202a}'..='\u{202e}',
+        '\u{2060}'..='\u{206f}',
+        '\u{3164}'..='\u{3164}',
+        '\u{fe00}'..='\u{fe0f}',
+        '\u{feff}'..='\u{feff}',
+        '\u{ffa0}'..='\u{ffa0}',
+        '\u{fff0}'..='\u{fffb}',
+        '\u{1d173}'..='\u{1d17a}',
+        '\u{e0000}'..='\u{e0fff}',
+    ];
+    !c.is_ascii() && (c.is_whitespace() || IGNORABLE.iter().any(|range| range.contains(&c)))
 }
 
 /// Explains why an entry's address matches no image, and how to correct it.

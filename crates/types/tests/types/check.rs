@@ -323,6 +323,14 @@ fn an_inconsistent_or_mistyped_credential_gets_a_warning() {
         (r#"{"username":"bob","password":"pw "}"#, "the password begins or ends with whitespace"),
         (r#"{"username":"bob","password":"\ufeffpw"}"#, "the password begins with a byte-order mark"),
         (r#"{"auth":"Ym9iOnB3AA=="}"#, "the password contains a control character"),
+        (r#"{"username":"bob","password":"\npw"}"#, "the password has a blank line"),
+        (r#"{"username":"bob","password":"pw\n  "}"#, "the password has a blank line"),
+        (r#"{"username":"bob","password":"\r\npw\r\n"}"#, "the password has a blank line"),
+        (r#"{"username":"bob","password":"pw\u200b"}"#, "the password contains an invisible"),
+        (r#"{"username":"bob","password":"p\u00a0w"}"#, "the password contains an invisible"),
+        (r#"{"username":"bob","password":"pw\ufeff"}"#, "the password contains an invisible"),
+        (r#"{"username":"b\u00adob","password":"pw"}"#, "the username contains an invisible"),
+        (r#"{"username":"bob","password":"{\n\u00a0\"a\": 1\n}"}"#, "the password contains an invisible"),
     ];
     for (entry, expected) in cases {
         let warnings = check(format!(r#"{{"auths":{{"quay.io":{entry}}}}}"#).as_bytes()).unwrap();

@@ -314,3 +314,19 @@ async fn the_guide_erases_account_tokens_and_nothing_else() {
     store(&client, "regcred", payload(&tokens)).await;
     changes_nothing(clean).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_accidental_character_in_a_login_gets_one_warning_even_if_the_login_is_personal() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("typos");
+    store(&cluster.client(&tenant, US).await.unwrap(), "team", payload(&[("team.test", "team")])).await;
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+
+    for server in ["own.test", "team.test"] {
+        for (password, warning) in [("\nhers", "blank line"), ("he\u{200b}rs", "invisible character")] {
+            let printed = alice.login(server, "alice", password).await;
+            assert_eq!(printed.matches(warning).count(), 1, "{server}: {printed}");
+        }
+    }
+}
