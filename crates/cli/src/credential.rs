@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use clap::Args;
 use pi_client::Hidden;
 use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins, missing_auth_warning};
-use pi_types::terminal::escaped;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
 use zeroize::Zeroizing;
@@ -17,6 +16,7 @@ use zeroize::Zeroizing;
 use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_file};
 use crate::docker_login::{self, LeftOut};
 use crate::failure::{Failure, Result};
+use crate::prompt;
 
 pub(crate) use accept::{Accepted, accept, refusal};
 pub(crate) use doubts::{doubts, looks_wrong};
@@ -245,10 +245,8 @@ fn read_password(
         );
         ("--docker-password", Zeroizing::new(password.expose().to_owned()))
     } else if cx.interactive() {
-        let typed = rpassword::prompt_password(escaped(&format!("Password for {username} at {server}: ")));
-        let typed =
-            typed.map_err(|cause| Failure::local(format!("cannot prompt for the password: {cause}")))?;
-        ("the prompt", Zeroizing::new(typed))
+        let remedy = "Save a key of several lines to a file, and use --docker-password-file FILE";
+        ("the prompt", prompt::hidden_line(&format!("Password for {username} at {server}: "), remedy)?)
     } else {
         return Err(Failure::usage(
             "the password is missing, and there is no terminal to prompt for it. Use \

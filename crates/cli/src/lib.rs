@@ -28,6 +28,7 @@ pub mod manifest;
 mod object;
 mod output;
 mod print;
+mod prompt;
 mod root;
 mod runner;
 mod session;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::fake::Fake;
-use crate::home::home_of;
+use crate::home::{Home, home_of};
 
 #[test]
 fn password_stdin_on_a_terminal_prompts_and_does_not_echo() {
@@ -33,5 +33,60 @@ fn password_stdin_on_a_terminal_prompts_and_does_not_echo() {
         screen.contains("Password for bob at 127.0.0.1:5000: ") && !screen.contains("canary"),
         "{screen}"
     );
+    assert!(home.pi(&["secret", "get", "typed", "--reveal"]).out.contains(r#""password":"canary""#));
+}
+
+/// Pastes `text` into the prompt of a command. Returns the screen, and what the shell reads next.
+fn paste(home: &Home, command: &str, text: &str) -> (String, String) {
+    let line = format!("\"$PI\" {command}; echo \"exit code $?\"; stty -a; echo ready; head -n 1 >rest");
+    let mut script = home.start_on_terminal(&line);
+    let mut input = script.stdin.take().unwrap();
+    let mut output = BufReader::new(script.stdout.take().unwrap());
+
+    let mut screen = Vec::new();
+    let mut await_text = |text: &str| {
+        while !screen.ends_with(text.as_bytes()) {
+            let mut byte = [0];
+            output.read_exact(&mut byte).unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&screen)));
+            screen.extend(byte);
+        }
+    };
+    await_text(": ");
+    input.write_all(text.as_bytes()).unwrap();
+    await_text("ready");
+    input.write_all(b"next\n").unwrap();
+
+    assert!(script.wait().unwrap().success());
+    (String::from_utf8(screen).unwrap(), home.read("rest"))
+}
+
+#[test]
+fn a_paste_of_several_lines_is_refused_and_does_not_reach_the_shell() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    let create = "secret create typed --docker-server=r.io --docker-username=bob";
+    let with_stdin = format!("{create} --docker-password-stdin");
+    let long_key = format!("{{\r{}}}\r", "\"a\": \"canary\",\r".repeat(500));
+
+    for (command, text) in [
+        (create, "{\r  \"private_key\": \"canary\"\r}"),
+        (&with_stdin, &long_key),
+        (create, "canary\r\ncanary\r\n"),
+        (create, "\rcanary\r"),
+        (create, "{\r"),
+        ("config set-credentials bob -e PIAKAAAAAAAAAAAAAAAAAAAA", "kind: Credential\rsecret-key: canary\r"),
+    ] {
+        let (screen, rest) = paste(&home, command, text);
+        assert!(screen.contains("has several lines") && screen.contains("exit code 1"), "{screen}");
+        assert!(screen.contains(" icanon ") && screen.contains(" echo "), "{screen}");
+        assert_eq!((screen.contains("canary"), rest.as_str()), (false, "next\n"), "{screen}");
+    }
+
+    // Blank lines after a password are no second line.
+    let (screen, rest) = paste(&home, create, "canary\r\n \r\n");
+    assert_eq!((screen.contains("exit code 0"), rest.as_str()), (true, "next\n"), "{screen}");
     assert!(home.pi(&["secret", "get", "typed", "--reveal"]).out.contains(r#""password":"canary""#));
 }

@@ -13,6 +13,7 @@ use super::{check_name, regions, set};
 use crate::config::{edit, load_key_file};
 use crate::context::{Context, SECRET_INPUT_BYTES_MAX};
 use crate::failure::{Failure, Result};
+use crate::prompt;
 
 /// `pi config set-credentials`.
 #[derive(Debug, Args)]
@@ -141,9 +142,8 @@ fn read_keys(
             Hidden::new(text.trim())
         }
         (None, _) if cx.interactive() => {
-            let typed = rpassword::prompt_password(format!("Secret key of {access_key}: "))
-                .map_err(|cause| Failure::local(format!("cannot prompt for the secret key: {cause}")))?;
-            Hidden::new(typed)
+            let remedy = "Paste only the secret key, or pass a whole credential file with --from-file FILE";
+            Hidden::new(prompt::hidden_line(&format!("Secret key of {access_key}: "), remedy)?.as_str())
         }
         (None, _) => {
             return Err(Failure::usage(
