@@ -5,6 +5,7 @@
 
 mod meant;
 mod parse;
+mod slips;
 mod unused;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{Cli, unused};
+use super::{Cli, slips, unused};
 use crate::args::{DryRun, InvalidDryRun, help};
 
 /// Maximum edit distance between an unknown option and a suggested one.
@@ -41,6 +41,8 @@ fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap
         }
         matches => matches?,
     };
+
+    slips::check(definition, args, &matches)?;
 
     let dry_run = dry_run(&matches);
     let unused = unused::options(&matches);

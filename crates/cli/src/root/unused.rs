@@ -34,6 +34,7 @@ const RULES: &[(&str, &[&str])] = &[
     ("config !set-context", &["user namespace"]),
     ("config !set-context !set-credentials", &["region"]),
     ("set-credentials !--from-file", &["allow-exec"]),
+    ("--all-regions !config", &["region"]),
     ("--watch", &["show-labels sort-by"]),
     ("pod delete, pods delete", &["purge"]),
     ("integrate kubelet, integrate kubernetes", &["per-registry"]),
@@ -50,6 +51,11 @@ pub(super) fn options(matches: &ArgMatches) -> BTreeSet<&'static str> {
 
     let request_id = (!matches_any(CHANGES, &words)).then_some("request-id");
     unused.chain(request_id).filter(|option| words.contains(&format!("--{option}"))).collect()
+}
+
+/// Whether a command line matches one of the `patterns` (see [`matches_any`]).
+pub(super) fn is_one_of(patterns: &str, matches: &ArgMatches) -> bool {
+    matches_any(patterns, &words(matches))
 }
 
 /// Commas separate the patterns. A pattern lists words that must be present, or with `!` absent.

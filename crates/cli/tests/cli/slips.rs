@@ -104,3 +104,81 @@ fn habits_from_other_tools_get_a_hint() {
         assert!(ran.err.contains(hint) && !ran.err.contains("canary"), "{line}: {ran:?}");
     }
 }
+
+#[test]
+fn an_option_is_not_taken_for_the_password() {
+    let home = home();
+    let words = "--verify --dry-run=server --all-regions --namespace=prod --help -h -n -nprod -n=prod -ojson \
+                 -rus-central1,eu-west1 --docker-password-stdin --";
+    for command in
+        ["secret update db", "secret create new", "create secret docker-registry new", "create secret new"]
+    {
+        for word in words.split(' ') {
+            home.run(&format!(
+                "{command} --docker-server r.io --docker-username bob --docker-password {word}"
+            ))
+            .fails(2, "--docker-password is followed by another option");
+        }
+    }
+    assert!(home.run("secret get db --reveal").out.contains("good"));
+
+    for (separator, password) in
+        [("=", "--verify"), ("=", "-nprod"), (" ", "--x9-Zq"), (" ", "-nX7q"), (" ", "-hunter2")]
+    {
+        home.run(&format!("secret update db --docker-password{separator}{password}"))
+            .prints("secret/db updated\n");
+        assert!(home.run("secret get db --reveal").out.contains(&format!("\"{password}\"")), "{password}");
+    }
+
+    for option in ["--token", "--secret-key", "-k"] {
+        assert_eq!(
+            home.run(&format!("config set-credentials bob {option} --allow-exec")).code,
+            2,
+            "{option}"
+        );
+    }
+}
+
+/// The fake region gives no warnings of its own, as an older one does for these passwords.
+#[test]
+fn blank_lines_and_invisible_characters_get_a_warning_and_the_way_back() {
+    let home = home();
+    let cases =
+        [("\npw", "blank line"), ("pw\n  ", "blank line"), ("p\u{200b}w", "invisible"), ("“pw”", "quotes")];
+    for (password, warning) in cases {
+        let update = format!("secret update db {LOGIN}");
+        let applied = home.run_stdin("apply -f -", &manifest(password));
+        let created = home.run_stdin(&format!("secret create new {LOGIN}"), password);
+        home.run("secret delete new");
+        home.run_stdin(&update, "good");
+        let updated = home.run_stdin(&update, password);
+
+        for ran in [&applied, &created, &updated] {
+            assert_eq!((ran.code, ran.err.matches(warning).count()), (0, 1), "{password:?}: {ran:?}");
+        }
+        applied.reports(UNDO);
+        updated.reports(UNDO);
+        home.run_stdin(&format!("{update} --purge"), password).fails(2, "without --purge");
+    }
+}
+
+#[test]
+fn a_change_with_all_regions_and_a_region_is_refused_in_any_position() {
+    let home = home();
+    for line in [
+        "--all-regions secret delete db -r eu-west1",
+        "-r eu-west1 secret delete db --all-regions",
+        "secret --all-regions=true delete db --region=eu-west1",
+        "-reu-west1 label secret db a=b --all-regions",
+        "--all-regions secret rollback db -r eu-west1",
+        "--all-regions credential disable acme:ci -r eu-west1",
+        "--all-regions cluster history off -r eu-west1",
+        "--all-regions cluster upgrade finalize -r eu-west1",
+    ] {
+        home.run(line).fails(2, "--all-regions cannot be used with --region");
+    }
+
+    let listed = home.run("-r eu-west1 secret list -o name --all-regions");
+    listed.prints("us-central1: secret/db\n").reports("--region has no effect");
+    home.run("--all-regions=false secret delete db -r us-central1").prints("secret \"db\" deleted\n");
+}

@@ -1,0 +1,72 @@
+//! Refuses command lines that clap accepts, but that would make another change than the user meant.
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgMatches, Command};
+
+use super::unused;
+
+/// The command lines that change nothing in a region, as patterns for [`unused::is_one_of`].
+const READS: &str = "get, list, describe, watch, history !on !off, verify, compare, outdated, readers, diff, \
+     info, export, auth, status, keys, backup, upgrade !finalize, config, integrate, completion, version, \
+     options";
+
+/// `definition` builds the command tree that has parsed `args` into `matches`.
+pub(super) fn check(
+    definition: fn() -> Command,
+    args: &[OsString],
+    matches: &ArgMatches,
+) -> Result<(), clap::Error> {
+    // The message does not name the option, which may be a password after all.
+    if has_option_as_password(definition, args, matches) {
+        return Err(clap::Error::raw(
+            ErrorKind::InvalidValue,
+            "--docker-password is followed by another option, so the password is missing. Check the \
+             variable or command that supplies it. For a password that looks like an option, write \
+             --docker-password=PASSWORD\n",
+        ));
+    }
+
+    // clap finds this conflict only if no subcommand is between the two options.
+    if unused::is_one_of("--all-regions --region", matches) && !unused::is_one_of(READS, matches) {
+        return Err(clap::Error::raw(
+            ErrorKind::ArgumentConflict,
+            "--all-regions cannot be used with --region (-r). Remove one of the two options\n",
+        ));
+    }
+    Ok(())
+}
+
+/// Finds `--docker-password $TOKEN --verify` with an empty variable. Other options refuse a value
+/// that begins with a dash, but a password may begin with one.
+fn has_option_as_password(definition: fn() -> Command, args: &[OsString], matches: &ArgMatches) -> bool {
+    let levels = Vec::from_iter(std::iter::successors(Some(matches), |it| Some(it.subcommand()?.1)));
+    let password = levels.iter().find_map(|it| it.try_get_raw("docker_password").ok()??.next()?.to_str());
+    let Some(word) = password.filter(|word| word.starts_with('-')) else { return false };
+    if !args.windows(2).any(|pair| pair[0] == "--docker-password" && pair[1] == word) {
+        return false;
+    }
+
+    // Building the tree gives each command the global options and --help.
+    let mut root = definition();
+    root.build();
+    let mut names = levels.iter().filter_map(|it| it.subcommand_name());
+    let command = names.try_fold(&root, |parent, name| parent.find_subcommand(name));
+    word == "--" || command.is_some_and(|it| it.get_arguments().any(|option| spells(word, option)))
+}
+
+/// Whether `word` is `option`, alone or with a value.
+fn spells(word: &str, option: &Arg) -> bool {
+    let name = word.split_once('=').map_or(word, |(name, _)| name);
+    if let Some(long) = name.strip_prefix("--") {
+        return option.get_long() == Some(long)
+            || option.get_all_aliases().is_some_and(|it| it.contains(&long));
+    }
+
+    // `-nprod` is an option, but a random password such as `-nX7q` is not: names have no capitals.
+    let is_of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.,:/".contains(c);
+    let attached = option.get_short().and_then(|short| name.strip_prefix('-')?.strip_prefix(short));
+    attached
+        .is_some_and(|it| it.is_empty() || (option.get_action().takes_values() && it.chars().all(is_of_name)))
+}
