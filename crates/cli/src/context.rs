@@ -4,12 +4,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use pi_runtime::files::{read_at_most, read_bounded};
-use pi_types::terminal::{escaped, escaped_lines};
+use pi_types::terminal::{escaped, escaped_lines, shell_word};
 use zeroize::Zeroizing;
 
 use crate::args::{DryRun, GlobalArgs};
@@ -40,6 +42,8 @@ pub(crate) struct Context {
     streams: Rc<RefCell<Streams>>,
     stdin_is_terminal: bool,
     out_is_terminal: bool,
+    /// The permissions of standard output, if it is a regular file.
+    out_file_mode: Option<u32>,
 }
 
 struct Streams {
@@ -75,6 +79,7 @@ impl Context {
                 .collect(),
             stdin_is_terminal: io::stdin().is_terminal(),
             out_is_terminal: io::stdout().is_terminal(),
+            out_file_mode: out_file_mode(),
             ..Context::with(Box::new(io::stdin()), Box::new(io::stdout()), Box::new(io::stderr()))
         }
     }
@@ -124,6 +129,11 @@ impl Context {
     /// Whether stdout is a terminal, and not a pipe or a file that a program will read.
     pub(crate) fn prints_to_terminal(&self) -> bool {
         self.out_is_terminal
+    }
+
+    /// Whether stdout is a regular file.
+    pub(crate) fn prints_to_file(&self) -> bool {
+        self.out_file_mode.is_some()
     }
 
     /// Prompts on the terminal. Returns true for `y` or `yes`.
@@ -184,6 +194,21 @@ impl Context {
         }
     }
 
+    /// Prints a credential or a configuration. Warns if that puts a secret key into a file that
+    /// other users can access.
+    pub(crate) fn print_keys(&self, text: &str) {
+        self.print(text);
+
+        if let Some(mode) = self.out_file_mode.filter(|mode| mode & 0o077 != 0 && text.contains("pisk_")) {
+            let path = std::fs::read_link("/proc/self/fd/1").unwrap_or_else(|_| "FILE".into());
+            self.warn(&format!(
+                "the output file has a secret key, but other users can read or change it (mode {mode:04o}, \
+                 expected 0600). Run `chmod 600 {}`",
+                shell_word(&path.to_string_lossy())
+            ));
+        }
+    }
+
     /// Fails if a write to standard output has failed since the last check.
     pub(crate) fn check_output(&self) -> Result {
         self.streams.borrow_mut().out_error.take().map_or(Ok(()), |cause| Err(Failure::Output(cause)))
@@ -238,6 +263,11 @@ impl Context {
             self.warn(text);
         }
     }
+}
+
+fn out_file_mode() -> Option<u32> {
+    let metadata = std::fs::File::from(io::stdout().as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
+    metadata.is_file().then(|| metadata.mode() & 0o7777)
 }
 
 /// Reads a whole file of at most `bytes_max` bytes.

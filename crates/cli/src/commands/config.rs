@@ -203,8 +203,8 @@ fn delete_context(config: &mut Config, name: &str, path: &Path, cx: &Context) ->
 fn view(file: &ConfigFile, output: Option<Format>, raw: bool, cx: &Context) -> Result {
     let shown = if raw { file.clone() } else { file.redacted() };
     match output {
-        Some(Format::Json) => cx.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
-        _ => cx.print(shown.to_yaml()?.as_bytes()),
+        Some(Format::Json) => cx.print_keys(&Zeroizing::new(output::json(&shown)?)),
+        _ => cx.print_keys(&shown.to_yaml()?),
     }
     Ok(())
 }

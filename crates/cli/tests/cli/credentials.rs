@@ -367,3 +367,24 @@ fn a_region_that_is_older_or_down_does_not_stop_a_manifest_in_the_others() {
     home.pi(&["apply", "-f", "quota.yaml", "-r", "older"]).fails(1, "an older release");
     home.pi(&["diff", "-f", "quota.yaml", "-r", "older"]).fails(1, "an older release");
 }
+
+#[test]
+fn a_key_that_is_redirected_into_a_readable_file_gets_a_warning() {
+    let (home, _) = operator(&[]);
+    let redirected = |line: &str, mode: u32| {
+        let file = std::fs::File::create(home.file("out.yaml", "", mode)).unwrap();
+        let output = home.command().args(line.split(' ')).stdout(file).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+
+    let create = "credential create ci --tenant=acme --role=pull";
+    let warned = redirected(create, 0o644);
+    assert!(warned.contains("(mode 0644, expected 0600). Run `chmod 600 /"), "{warned}");
+    assert!(warned.contains("out.yaml`") && warned.contains("no default region"), "{warned}");
+    assert!(!redirected(create, 0o600).contains("Warning"));
+
+    home.pi(&["config", "set-credentials", "ci", "--from-file=out.yaml"]).prints("User \"ci\" set.\n");
+    assert!(redirected("config view --raw", 0o640).contains("mode 0640"));
+    assert_eq!(redirected("config view", 0o644), "");
+}

@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &ApiCredentialCreateArgs, cx: &Context) -> Result 
     if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
     {
         let connection = connection(&session).await?;
-        if connection.region.is_none() && args.output.is_some() {
+        if connection.region.is_none() && (args.output.is_some() || cx.prints_to_file()) {
             cx.note(
                 "note: the credential file has no default region, so commands that use it need -r REGION",
             );
@@ -158,7 +158,7 @@ fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, cx: &Context) -> Resu
     let handed_out = match &args.set_credentials {
         Some(user) => write_user(user, new, cx),
         None if !has_file => {
-            cx.print(new.to_yaml()?.as_bytes());
+            cx.print_keys(&new.to_yaml()?);
             cx.check_output()
         }
         None => Ok(()),
