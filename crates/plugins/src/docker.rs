@@ -23,7 +23,7 @@ use crate::arguments::{Arguments, OPTIONS};
 use crate::hints::Hint;
 use crate::region::Region;
 use crate::regions::{Regions, Wait};
-use crate::{Fault, args, end, explain, input, json, login, print, run, warn};
+use crate::{Fault, args, end, explain, failover, input, json, login, print, run, warn};
 
 /// Callers match these three texts exactly. After `NOT_FOUND` they continue without a credential.
 const NOT_FOUND: &str = "credentials not found in native keychain";
@@ -110,7 +110,7 @@ async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
 
     let settings = arguments.settings()?;
     let hint = Hint::load(&settings, image.as_str());
-    let outcome = async { Regions::of(&settings, hint.wait).await?.find(&image).await }.await;
+    let outcome = async { failover::find(&Regions::of(&settings, hint.wait).await?, &image).await }.await;
     hint.record(&settings, &outcome);
     let found = outcome?;
 

@@ -11,7 +11,7 @@ use crate::region::ImageLogin;
 use crate::regions::{self, Regions};
 use crate::{Fault, IO_TIMEOUT};
 
-fn is_wanted() -> bool {
+pub(crate) fn is_wanted() -> bool {
     std::env::var_os("PI_EXPLAIN").is_some_and(|value| value == "json")
 }
 
@@ -39,6 +39,12 @@ pub(crate) async fn missing(reason: &str, regions: &Regions) {
     }
 }
 
+/// Names the regions from which a pull would not get the login, each with its cause. This line
+/// comes before the explanation, because `pi` before 0.7.0 keeps only the last line of JSON.
+pub(crate) fn failover_faults(faults: &[String]) {
+    errln!("{}", json!({"failoverFaults": faults}));
+}
+
 /// Names the registries that a list leaves out, each with its cause.
 pub(crate) fn left_out(causes: &[(String, String)]) {
     if is_wanted() {
@@ -64,13 +70,16 @@ pub(crate) async fn setup(settings: &Settings) -> Result<(), Fault> {
     if let Some(unknown) = names.iter().find(|name| listed(name).is_none()) {
         return Err(failed(format!("the gateway has no region {unknown}")));
     }
-    if !names.iter().filter_map(|name| listed(name)).any(|region| region.available) {
+    let unreachable =
+        Vec::from_iter(names.iter().filter(|name| listed(name).is_some_and(|it| !it.available)));
+    if unreachable.len() == names.len() {
         return Err(failed(format!("no configured region is available: {}", names.join(", "))));
     }
 
     let setup = json!({
         "cluster": settings.cluster_name(&cluster.cluster),
         "regions": names,
+        "unreachable": unreachable,
         "keylessAccessKey": settings.workload_access_key().map(|key| key.to_string()),
     });
     errln!("{}", json!({"setup": setup}));

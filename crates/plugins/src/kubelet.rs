@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use crate::arguments::{Arguments, OPTIONS};
 use crate::region::ImageLogin;
 use crate::regions::{Regions, Wait};
-use crate::{Fault, args, end, explain, input, json, run, warn};
+use crate::{Fault, args, end, explain, failover, input, json, run, warn};
 
 const VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
 /// Has the same messages as [`VERSION`]. The kubelet expects the version of its request back.
@@ -100,7 +100,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     }
 
     let regions = Regions::of(&settings, Wait::Full).await?;
-    let found = match regions.find(&image).await.and_then(usable) {
+    let found = match failover::find(&regions, &image).await.and_then(usable) {
         Ok(found) => Some(found).inspect(explain::login),
         // The plugin succeeds with an empty response, because the image may be public.
         Err(Fault::NoCredential(why)) => {

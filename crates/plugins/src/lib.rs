@@ -15,6 +15,7 @@
 mod arguments;
 pub mod docker;
 mod explain;
+mod failover;
 mod hints;
 pub mod kubelet;
 mod login;

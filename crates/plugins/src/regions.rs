@@ -98,6 +98,11 @@ impl Regions {
         &self.0[0]
     }
 
+    /// The regions, in the order in which they are asked.
+    pub(crate) fn all(&self) -> &[Region] {
+        &self.0
+    }
+
     /// Finds the credential for an image or a whole registry.
     pub(crate) async fn find(&self, image: &ImageName) -> Result<ImageLogin, Fault> {
         let found = self.ask(async |region| region.find(image).await).await?;

@@ -3,6 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use base64::engine::general_purpose::STANDARD;
+use pi_e2e::EU;
 use pi_e2e::tokens::{Job, cluster_with};
 use pi_test_support::http;
 
@@ -202,6 +203,43 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
         let checked = machine.run(&check, "").await;
         assert!(checked.code == code && checked.out.contains(expected), "{config}: {checked:#?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_tries_every_region_that_the_plugin_would_fail_over_to() {
+    let mut cluster = TestCluster::start("check-failover", |spec| spec.nodes = 1).await.unwrap();
+    let login = |password| payload(&[("r.test", password)]);
+    store(&cluster.client("acme", US).await.unwrap(), "regcred", login("right")).await;
+
+    let mut machine = Machine::with(&cluster, "acme", "pull,read").await;
+    let credential = machine.at("credential.yaml").display().to_string();
+    let regions = format!("{US},{EU}");
+    machine.env.push(("PI_REGION", regions.clone()));
+    machine.write(DOCKER, &NAMED.replace("HOST", "r.test"));
+    let print = ["pi", "integrate", "kubelet", "*.test"];
+    machine.write("provider.yaml", &machine.ok(&print, "").await.replace("/etc/pi/config", &credential));
+
+    let bin = format!("--bin-dir={}", bin_dir().unwrap().display());
+    let check = async |code: i32, expected: &str| {
+        for program in [&["docker"][..], &["kubelet", "--file=provider.yaml", &bin]] {
+            let checked = machine.run(&[&["pi", "integrate", "--check"], program].concat(), "").await;
+            assert!(checked.code == code && checked.out.contains(expected), "{expected}: {checked:#?}");
+        }
+    };
+    check(1, "region eu-west1 refuses the lookup").await;
+
+    // The guide's command.
+    Pi::configured(cluster.dir()).ok(&["credential", "create", "--resume", &credential, "-r", EU]).await;
+    check(1, "region eu-west1 has no login for r.test").await;
+
+    let eu = cluster.client("acme", EU).await.unwrap();
+    store(&eu, "regcred", login(canary::PASSWORD)).await;
+    check(1, "region eu-west1 has another login, from secret regcred").await;
+    update(&eu, "regcred", login("right")).await;
+    check(0, "from secret regcred in us-central1").await;
+
+    cluster.kill(Role::Region, EU, 1).await.unwrap();
+    check(0, "Warning: region eu-west1 is unreachable").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -190,8 +190,8 @@ impl Installed {
 
         match self.ask(target).await {
             Ok(Response::Login(login)) => login.check(target, cx).await,
-            Ok(Response::NoLogin(Explanation { reason, .. })) if !reason.is_empty() => {
-                Check::failed(&target.text, reason)
+            Ok(Response::NoLogin(why)) if !why.reason.is_empty() => {
+                Check::failed(&target.text, why.with_failover_faults(why.reason.clone()))
             }
             Ok(Response::NoLogin(_)) => Check::failed(
                 &target.text,

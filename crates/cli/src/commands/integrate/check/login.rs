@@ -49,16 +49,20 @@ impl Login {
 
     /// The result row for `target`, which Docker, Podman or the kubelet would pull with this login.
     pub(super) async fn check(&self, target: &PullSource, cx: &Context) -> Check {
-        let Explanation { secret, reason, .. } = &self.explanation;
+        let Explanation { secret, reason, failover_faults, .. } = &self.explanation;
         let verdict = self.verdict(target, cx).await;
         let (Ok(remark) | Err(remark)) = &verdict;
 
         let chosen =
             if reason.is_empty() { self.describe() } else { format!("{}: {reason}", self.describe()) };
-        let parts = [&chosen, remark].into_iter().chain(&self.warnings).filter(|part| !part.is_empty());
+        let parts = [&chosen, remark]
+            .into_iter()
+            .chain(failover_faults)
+            .chain(&self.warnings)
+            .filter(|part| !part.is_empty());
         Check {
             check: target.text.clone(),
-            ok: verdict.is_ok(),
+            ok: verdict.is_ok() && failover_faults.is_empty(),
             detail: parts.map(String::as_str).collect::<Vec<_>>().join("; "),
             secret: Some(secret.clone()).filter(|name| !name.is_empty()),
         }

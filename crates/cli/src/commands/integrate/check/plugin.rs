@@ -60,8 +60,17 @@ pub(super) struct Explanation {
     pub registries: Option<Vec<String>>,
     /// The registries that a `list` has skipped, each with its cause. Absent before 0.5.0.
     pub left_out: Option<Vec<(String, String)>>,
+    /// Why some of the plugin's regions would not return the login. Absent before 0.7.0.
+    pub failover_faults: Vec<String>,
     /// The answer to [`Plugin::setup`].
     pub setup: Option<Setup>,
+}
+
+impl Explanation {
+    /// Adds the faults of the single regions to the cause of a failed lookup.
+    pub(super) fn with_failover_faults(&self, cause: String) -> String {
+        self.failover_faults.iter().fold(cause, |text, fault| format!("{text}; {fault}"))
+    }
 }
 
 /// What a plugin is configured for, and has found at its gateway.
@@ -70,6 +79,9 @@ pub(super) struct Explanation {
 pub(super) struct Setup {
     pub cluster: String,
     pub regions: Vec<String>,
+    /// The regions that the gateway reports as down. Absent before 0.7.0.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
     /// The configured credential's access key, if that credential has no secret key.
     pub keyless_access_key: Option<String>,
 }
@@ -123,7 +135,7 @@ impl Plugin {
         } else if warnings.is_empty() {
             Err(format!("{path} failed without a message ({status})"))
         } else {
-            Err(warnings.join(" "))
+            Err(explanation.with_failover_faults(warnings.join(" ")))
         }
     }
 
@@ -147,8 +159,11 @@ fn parse_stderr(stderr: &str) -> (Vec<String>, Explanation) {
     let mut lines = Vec::new();
     let mut explanation = Explanation::default();
     for line in stderr.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        match serde_json::from_str(line) {
-            Ok(parsed) => explanation = parsed,
+        match serde_json::from_str::<Explanation>(line) {
+            Ok(mut parsed) => {
+                parsed.failover_faults.append(&mut explanation.failover_faults);
+                explanation = parsed;
+            }
             Err(_) => {
                 let names = ["docker-credential-pi: ", "pi-credential-provider: "];
                 let text = names.iter().find_map(|name| line.strip_prefix(name));

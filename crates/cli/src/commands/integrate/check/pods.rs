@@ -17,7 +17,7 @@ pub(super) async fn check(plugin: &Plugin, audience: &str) -> Option<Result<Stri
 }
 
 fn judge(
-    Setup { cluster, regions, keyless_access_key }: &Setup,
+    Setup { cluster, regions, unreachable, keyless_access_key }: &Setup,
     audience: &str,
 ) -> Option<Result<String, String>> {
     let parts: Vec<&str> = audience.split('/').collect();
@@ -39,12 +39,15 @@ fn judge(
 
     // Only the token's audience selects the credential. A plugin's file for another credential
     // still works, so that gets only a remark.
-    let remark = match (access_key, keyless_access_key) {
+    let mut remark = match (access_key, keyless_access_key) {
         (Some(named), Some(own)) if named.as_str() != own => {
             format!("; the audience names another credential than the plugin's file ({own})")
         }
         _ => String::new(),
     };
+    for region in unreachable {
+        remark += &format!("; Warning: region {region} is unreachable");
+    }
     Some(Ok(format!("each pod logs in to {} with a token for {audience}{remark}", regions.join(", "))))
 }
 
@@ -55,8 +58,12 @@ mod tests {
     #[test]
     fn an_audience_must_name_a_credential_by_its_access_key_or_its_declared_name() {
         let key = pi_auth::declared::access_key("acme:pods").unwrap().to_string();
-        let setup =
-            Setup { cluster: "pi".to_owned(), regions: vec!["eu".to_owned()], keyless_access_key: Some(key) };
+        let setup = Setup {
+            cluster: "pi".to_owned(),
+            regions: vec!["eu".to_owned()],
+            unreachable: Vec::new(),
+            keyless_access_key: Some(key),
+        };
         let judged = |audience| judge(&setup, audience).unwrap();
 
         assert!(judged("pi/eu/acme:pods").unwrap().ends_with("for pi/eu/acme:pods"));

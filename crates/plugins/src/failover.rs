@@ -1,0 +1,72 @@
+//! Tries every configured region for `pi integrate --check`. A pull stops at the first region that
+//! answers, so it would show a fault of a later region only during an outage.
+
+use std::time::Instant;
+
+use futures::future::join_all;
+use pi_types::docker_config::ImageName;
+
+use crate::region::{ImageLogin, Region};
+use crate::regions::Regions;
+use crate::{Fault, explain, warn};
+
+/// Like [`Regions::find`]. For a check, it also reports the regions that would not give that login.
+pub(crate) async fn find(regions: &Regions, image: &ImageName) -> Result<ImageLogin, Fault> {
+    if !explain::is_wanted() || regions.all().len() == 1 {
+        return regions.find(image).await;
+    }
+
+    let answers = join_all(regions.all().iter().map(|region| ask(region, image)));
+    let (found, answers) = tokio::join!(regions.find(image), answers);
+
+    let answers = regions.all().iter().zip(answers);
+    let faults = answers.filter_map(|(region, answer)| judge(region, answer, found.as_ref().ok()));
+    explain::failover_faults(&Vec::from_iter(faults));
+    found
+}
+
+/// Asks one region. A region that is down leaves a quarter of the time for the check's other calls.
+async fn ask(region: &Region, image: &ImageName) -> Result<ImageLogin, Fault> {
+    let deadline = region.deadline - region.deadline.saturating_duration_since(Instant::now()) / 4;
+    let client = region.client.without_waiting_for_regions();
+    Region { client, deadline, ..region.clone() }.find(image).await
+}
+
+/// Why a pull would not get the login `found` from `region`. Prints a warning instead if that needs
+/// no repair.
+fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&ImageLogin>) -> Option<String> {
+    let Region { name, namespace, .. } = region;
+    let compare = |found: &ImageLogin| {
+        let ImageLogin { secret, region, .. } = found;
+        format!("To compare the regions: `pi secret compare {secret} -n {namespace} -r {region},{name}`")
+    };
+
+    match (answer, found) {
+        (Err(Fault::Other(why)), _) => Some(format!("region {name} refuses the lookup: {why}")),
+        // The lookup's own error is the one to repair first.
+        (_, None) => None,
+        (Err(Fault::Unavailable(_)), _) => {
+            warn(format_args!("region {name} is unreachable, so its login was not checked"));
+            None
+        }
+        (Err(Fault::NoCredential(_)), Some(found)) => {
+            Some(format!("region {name} has no login for {}. {}", found.entry, compare(found)))
+        }
+        (Ok(login), Some(found)) if is_same(&login, found) => None,
+        (Ok(login), Some(found)) if region.login_secret.iter().any(|own| own.as_str() == found.secret) => {
+            warn(format_args!(
+                "region {name} has another login, from secret {}, because `docker login` stores only in the \
+                 first region",
+                login.secret
+            ));
+            None
+        }
+        (Ok(login), Some(found)) => {
+            Some(format!("region {name} has another login, from secret {}. {}", login.secret, compare(found)))
+        }
+    }
+}
+
+fn is_same(one: &ImageLogin, other: &ImageLogin) -> bool {
+    one.username == other.username && one.password.expose() == other.password.expose()
+}
