@@ -73,6 +73,9 @@ impl<'a> Controller<'a> {
 
     /// Queues the objects that a change in Pi affects.
     fn sources_changed(&self, changes: &Changes<'_>) {
+        // The queue counts the writes to each object, and takes too many for a sign that another
+        // client keeps undoing them. A change in Pi is a valid reason for a write, so the count
+        // starts over. Otherwise a quick series of updates would be blocked as such a conflict.
         self.queue.forget_writes();
         for namespace in self.known_namespaces() {
             let Some(source) = self.options.rules.source_of(&namespace) else { continue };

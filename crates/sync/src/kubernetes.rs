@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, Secret, ServiceAccount};
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Request};
 use kube::{Api, Client};
 use pi_runtime::proxy;
 use serde_json::Value;
@@ -117,7 +117,14 @@ impl Cluster {
         object: Value,
     ) -> Result<Secret, Fault> {
         let params = PatchParams::apply(MANAGER).force();
-        self.send(self.api(namespace).patch(name, &params, &Patch::Apply(object))).await
+        let requests = Request::new(self.api::<Secret>(namespace).resource_url());
+        self.send(async {
+            let request = requests.patch(name, &params, &Patch::Apply(object));
+            self.client()
+                .request(request.map_err(kube::Error::BuildRequest)?.map(|json| as_yaml(&json)))
+                .await
+        })
+        .await
     }
 
     /// Asks whether Kubernetes would create this Secret if none had its name. Changes nothing.
@@ -216,6 +223,19 @@ impl Cluster {
         self.reload.notify_one();
         Fault::Unreachable { server: self.connection.borrow().server.clone(), cause }
     }
+}
+
+/// Kubernetes reads the JSON of an apply as YAML, which refuses some characters and takes others
+/// for line breaks. This writes them as escapes, which both formats read alike.
+fn as_yaml(json: &[u8]) -> Vec<u8> {
+    let mut yaml = String::with_capacity(json.len());
+    for c in String::from_utf8_lossy(json).chars() {
+        match c {
+            '\u{7f}'..='\u{ffff}' => yaml += &format!("\\u{:04x}", u32::from(c)),
+            c => yaml.push(c),
+        }
+    }
+    yaml.into_bytes()
 }
 
 fn merge_params() -> PatchParams {

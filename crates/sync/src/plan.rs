@@ -11,6 +11,7 @@
 mod account;
 mod marks;
 mod observed;
+mod personal;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -108,8 +109,7 @@ impl Original {
     }
 }
 
-/// Whether a secret has only personal logins: those that `docker login` stored for registries that
-/// another secret already served. Pods do not need them, and they may allow pushing.
+/// Whether a secret has only [personal] logins.
 pub(crate) fn is_personal(secret: &PiSecret) -> bool {
     are_all_personal(&secret.registries, &secret.annotations)
 }
@@ -136,6 +136,20 @@ pub(crate) struct Facts {
     inferred_groups: BTreeSet<(Ownership, String)>,
     /// The copies that this sync deleted, while an account may still name them.
     pub deleted: BTreeSet<String>,
+    /// The copies that had only personal logins when this sync last saw them, while an account may
+    /// still name them.
+    pub personal: BTreeSet<String>,
+}
+
+impl Facts {
+    /// Remembers what the sync must still know about a Secret after its deletion.
+    pub(crate) fn note(&mut self, observed: &Observed) {
+        if observed.is_personal {
+            self.personal.insert(observed.name.clone());
+        } else {
+            self.personal.remove(&observed.name);
+        }
+    }
 }
 
 /// Whose a Secret is.
@@ -175,12 +189,15 @@ impl Plan<'_> {
         self.is_selected && self.listing.uids.contains_key(name) && !self.listing.personal.contains(name)
     }
 
-    /// Whether the Secret with this name should equal the secret in Pi. A personal secret gets no
-    /// new copy, but an existing one stays current, because pods may name it.
+    /// Whether the Secret with this name should equal the [shareable](Self::shareable) part of the
+    /// secret in Pi. A personal secret gets no new copy, but pods may name an existing one.
     pub(crate) fn maintains(&self, name: &str, observed: Option<&Observed>) -> bool {
-        let is_copy = |it| matches!(self.ownership(it), Ownership::Own | Ownership::Legacy);
-        self.wants(name)
-            || (self.is_selected && self.listing.personal.contains(name) && observed.is_some_and(is_copy))
+        let has_copy = observed.is_some_and(|it| self.is_copy(it));
+        self.wants(name) || (self.is_selected && self.listing.personal.contains(name) && has_copy)
+    }
+
+    fn is_copy(&self, observed: &Observed) -> bool {
+        matches!(self.ownership(observed), Ownership::Own | Ownership::Legacy)
     }
 
     /// Whether a Secret is this sync's copy of a secret that exists in Pi.

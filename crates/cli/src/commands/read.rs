@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use pi_types::docker_config::PERSONAL_LOGINS;
 
 use super::input::{self, Names};
 use super::watch;
@@ -266,6 +267,14 @@ impl Query {
         let (Resource::Secret(stored, _), Some(Format::Kubernetes)) = (resource, self.read.output) else {
             return resource.object();
         };
+        if let Some(registries) = stored.annotations.get(PERSONAL_LOGINS) {
+            self.session.cx.warn(&format!(
+                "secret {} has a user's personal login for {registries}. In Kubernetes, every pod of the \
+                 namespace can read it",
+                stored.name
+            ));
+        }
+
         // As in `kubectl create --dry-run`, a manifest has a namespace only if the user chose one.
         let is_chosen = self.session.settings.namespace_given().is_some() || self.read.select.all_namespaces;
         Ok(secret::for_kubernetes(stored, is_chosen.then_some(&stored.namespace), resource.payload()))

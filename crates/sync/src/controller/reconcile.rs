@@ -64,6 +64,7 @@ impl<'a> Controller<'a> {
                 self.report.recovered(&key.subject());
                 self.events.clear(key);
                 self.queue.done(key, trigger);
+                self.poll_at_expiry(key);
             }
             Ok(Outcome::InTheWay(text)) => {
                 self.report.warn(&key.subject(), &text);
@@ -105,6 +106,17 @@ impl<'a> Controller<'a> {
             .is_some_and(|observed| !observed.is_pull_secret)
         {
             self.queue.poll_at(key, Instant::now() + POLL_IN_THE_WAY_EVERY);
+        }
+    }
+
+    /// Polls an account when the name of a deleted secret expires, which no watch would report.
+    fn poll_at_expiry(&self, key: &Key) {
+        let (Kind::Account, Some(source)) = (key.kind, self.options.rules.source_of(&key.namespace)) else {
+            return;
+        };
+        let account = self.cache.borrow().account(&key.namespace, &key.name);
+        if let Some(wait) = account.and_then(|it| it.next_expiry(&self.region.owner, source, now_seconds())) {
+            self.queue.poll_at(key, Instant::now() + wait);
         }
     }
 
@@ -204,10 +216,11 @@ impl Job<'_> {
         let Key { namespace, name, .. } = self.key;
         let plan = self.plan(view);
         let is_maintained = plan.maintains(name, observed.map(Rc::as_ref));
-        let original = match view.secrets.get(name) {
+        let listed = view.secrets.get(name);
+        let original = match listed {
             Some(listed) if is_maintained => match listed.original(self.controller.region).await? {
                 None => return Ok(Change::None(Outcome::Waiting)),
-                original => original,
+                Some(secret) => plan.shareable(secret, observed.map(Rc::as_ref)),
             },
             _ => None,
         };
@@ -215,6 +228,7 @@ impl Job<'_> {
         let step = self.controller.cache.borrow_mut().with_facts(namespace, |cache, facts| {
             if let Some(observed) = observed {
                 plan.infer_group(observed, cache.secrets_in(namespace), facts);
+                facts.note(observed);
             }
             match (&original, observed) {
                 (Some(original), observed) => plan.step(original, observed.map(Rc::as_ref), facts),
@@ -222,7 +236,8 @@ impl Job<'_> {
                 (None, None) => Step::Nothing,
             }
         });
-        let warning = plan.warning(&step, original.as_deref(), observed.map(Rc::as_ref));
+        let warning =
+            plan.warning(&step, listed.map(|it| &it.metadata), original.as_deref(), observed.map(Rc::as_ref));
         self.controller.report.advise(&self.key.subject(), warning);
 
         Ok(match step {
@@ -388,11 +403,11 @@ impl Job<'_> {
     fn account_patch(&self, view: &View, account: &Account) -> Option<Value> {
         let namespace = &self.key.namespace;
         self.controller.cache.borrow_mut().with_facts(namespace, |cache, facts| {
-            self.plan(view).account_patch(account, cache.secrets_in(namespace), facts)
+            self.plan(view).account_patch(account, cache.secrets_in(namespace), facts, now_seconds())
         })
     }
 
-    /// Forgets the deleted copies that no account names any more.
+    /// Forgets the deleted and the personal copies that no account names any more.
     fn forget_unnamed_copies(&self) {
         let namespace = &self.key.namespace;
         let scope = self.controller.scope_of(namespace);
@@ -402,9 +417,15 @@ impl Job<'_> {
                     || cache.account(namespace, account).is_some_and(|it| it.pull_secrets.contains(copy))
             };
             let accounts = &self.controller.options.service_accounts;
-            facts.deleted.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
+            for copies in [&mut facts.deleted, &mut facts.personal] {
+                copies.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
+            }
         });
     }
+}
+
+fn now_seconds() -> i64 {
+    pi_runtime::time::now_ms() / 1000
 }
 
 /// Hides an error that has the password: a webhook may quote the Secret, and users read Events.

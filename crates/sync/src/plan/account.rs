@@ -1,13 +1,21 @@
 //! Decides which names a service account gains and loses in its `imagePullSecrets`.
 //!
 //! An annotation on the account records the names that this sync added. It removes no others.
+//!
+//! A pod gets its account's names only when it is created. So the name of a deleted secret stays
+//! for a day: the pods of that time can pull as soon as the secret is restored. A second annotation
+//! records when each such name expires, so a restart of the sync does not change that time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use serde_json::{Value, json};
 
 use super::{Facts, Map, Observed, Owner, Ownership, Plan};
+
+/// How long an account keeps the name of a deleted secret, in seconds.
+const NAME_KEPT_SECONDS: i64 = 24 * 60 * 60;
 
 /// What the sync remembers of a service account.
 #[derive(Debug, Clone)]
@@ -35,12 +43,38 @@ impl Account {
         let names = self.annotations.get(key).into_iter().flat_map(|names| names.split(','));
         names.filter(|name| !name.is_empty()).collect()
     }
+
+    /// The entries `NAME=TIME` of the annotation `key`. Each time is in seconds since 1970.
+    fn expiries(&self, key: &str) -> BTreeMap<&str, i64> {
+        let entries = self.record(key).into_iter().filter_map(|entry| entry.split_once('='));
+        entries.filter_map(|(name, time)| Some((name, time.parse().ok()?))).collect()
+    }
+
+    /// How long after `now` the next name expires that a sync of `owner` keeps for `source`.
+    pub(crate) fn next_expiry(&self, owner: &Owner, source: &str, now: i64) -> Option<Duration> {
+        let time = self.expiries(&owner.expiries_key(source)).into_values().min()?;
+        Some(Duration::from_secs(time.saturating_sub(now).clamp(1, NAME_KEPT_SECONDS).unsigned_abs()))
+    }
+}
+
+impl Owner {
+    /// The annotation that lists the names which the sync of Pi's namespace `source` has added.
+    fn added_key(&self, source: &str) -> String {
+        format!("{}.{}.{}.secrets.pi/{source}", self.tenant, self.region, self.cluster)
+    }
+
+    /// The annotation that lists when the added names of deleted secrets expire.
+    fn expiries_key(&self, source: &str) -> String {
+        format!("expires.{}", self.added_key(source))
+    }
 }
 
 /// What happens to a name that this sync added.
 #[derive(PartialEq, Eq)]
 enum Disposition {
     Stays,
+    /// The secret was deleted. Its name stays until this time, in seconds since 1970.
+    Expires(i64),
     /// The name stays in `imagePullSecrets`, but this sync stops tracking it, because the Secret is
     /// now another sync's copy.
     Released,
@@ -49,7 +83,8 @@ enum Disposition {
 
 impl Plan<'_> {
     /// A merge patch that adds a secret's name once its copy in Kubernetes exists, and removes it
-    /// once the copy is gone for good. `secrets` are those of the account's namespace.
+    /// once the copy is gone for good. `secrets` are those of the account's namespace, and `now`
+    /// is in seconds since 1970.
     ///
     /// `imagePullSecrets` is an atomic list, so a server-side apply would take over every entry.
     pub(crate) fn account_patch<'f>(
@@ -57,6 +92,7 @@ impl Plan<'_> {
         account: &Account,
         secrets: impl Iterator<Item = &'f Observed>,
         facts: &Facts,
+        now: i64,
     ) -> Option<Value> {
         let secrets: BTreeMap<&str, &Observed> =
             secrets.map(|observed| (observed.name.as_str(), observed)).collect();
@@ -65,13 +101,17 @@ impl Plan<'_> {
                 .get(name)
                 .is_some_and(|it| self.ownership(it) == Ownership::Own && self.is_responsible_for(it))
         };
-        let disposition = |name: &str| self.disposition(name, secrets.get(name).copied(), facts);
+        let expiries_key = self.owner.expiries_key(self.source);
+        let expiries = account.expiries(&expiries_key);
+        let disposition = |name: &str| match secrets.get(name) {
+            Some(observed) => self.disposition(observed, facts),
+            None => self.disposition_without_secret(name, expiries.get(name).copied(), facts, now),
+        };
 
         // Releases up to 0.3.0 recorded the added names in one annotation for all tenants. The
         // names of this sync's copies move from there to its own annotation.
-        let Owner { cluster, region, tenant } = self.owner;
-        let own_key = format!("{tenant}.{region}.{cluster}.secrets.pi/{}", self.source);
-        let shared_key = format!("{region}.secrets.pi/{}", self.source);
+        let own_key = self.owner.added_key(self.source);
+        let shared_key = format!("{}.secrets.pi/{}", self.owner.region, self.source);
         let (moved, shared): (BTreeSet<&str>, BTreeSet<&str>) = account
             .record(&shared_key)
             .into_iter()
@@ -88,14 +128,26 @@ impl Plan<'_> {
             .copied()
             .filter(|name| !added.contains(name) || disposition(name) != Disposition::Removed);
         let wanted: Vec<&str> = kept.chain(new.clone()).collect();
-        let own: BTreeSet<&str> =
-            added.iter().copied().filter(|name| disposition(name) == Disposition::Stays).chain(new).collect();
-        if wanted == listed && own == added && moved.is_empty() {
+
+        let mut own: BTreeSet<&str> = new.collect();
+        let mut expiring = BTreeMap::new();
+        for &name in &added {
+            match disposition(name) {
+                Disposition::Stays => {}
+                Disposition::Expires(time) => _ = expiring.insert(name, time),
+                Disposition::Released | Disposition::Removed => continue,
+            }
+            own.insert(name);
+        }
+        if wanted == listed && own == added && expiring == expiries && moved.is_empty() {
             return None;
         }
 
         let record = |names: BTreeSet<&str>| (!names.is_empty()).then(|| Vec::from_iter(names).join(","));
-        let annotations = json!({own_key: record(own), shared_key: record(shared)});
+        let expiring = Vec::from_iter(expiring.iter().map(|(name, time)| format!("{name}={time}")));
+        let expiring = expiring.iter().map(String::as_str).collect();
+        let annotations =
+            json!({own_key: record(own), shared_key: record(shared), expiries_key: record(expiring)});
         let references: Vec<Value> = wanted.iter().map(|name| json!({"name": name})).collect();
         Some(json!({
             "metadata": {"resourceVersion": account.version, "annotations": annotations},
@@ -103,16 +155,36 @@ impl Plan<'_> {
         }))
     }
 
-    fn disposition(&self, name: &str, observed: Option<&Observed>, facts: &Facts) -> Disposition {
-        // In a namespace that its label selector does not match, the sync removes only the names of
-        // copies that it deleted.
-        let is_responsible = self.is_selected || facts.deleted.contains(name);
-        match observed.map(|observed| self.ownership(observed)) {
-            _ if !is_responsible => Disposition::Stays,
-            Some(Ownership::Own | Ownership::Legacy) => Disposition::Stays,
-            None if self.wants(name) => Disposition::Stays,
-            Some(Ownership::OtherSync) => Disposition::Released,
-            Some(Ownership::User) | None => Disposition::Removed,
+    /// In a namespace that its label selector does not match, the sync removes only the names of
+    /// copies that it deleted.
+    fn may_remove(&self, name: &str, facts: &Facts) -> bool {
+        self.is_selected || facts.deleted.contains(name)
+    }
+
+    fn disposition(&self, observed: &Observed, facts: &Facts) -> Disposition {
+        match self.ownership(observed) {
+            _ if !self.may_remove(&observed.name, facts) => Disposition::Stays,
+            Ownership::Own | Ownership::Legacy => Disposition::Stays,
+            Ownership::OtherSync => Disposition::Released,
+            Ownership::User => Disposition::Removed,
+        }
+    }
+
+    /// For a name that no Secret has. `expiry` is the time that the account records for it.
+    fn disposition_without_secret(
+        &self,
+        name: &str,
+        expiry: Option<i64>,
+        facts: &Facts,
+        now: i64,
+    ) -> Disposition {
+        let is_personal = self.listing.personal.contains(name) || facts.personal.contains(name);
+        match expiry {
+            _ if self.wants(name) => Disposition::Stays,
+            None if !self.may_remove(name, facts) => Disposition::Stays,
+            None if self.is_selected && !is_personal => Disposition::Expires(now + NAME_KEPT_SECONDS),
+            Some(time) if time > now && !is_personal => Disposition::Expires(time),
+            None | Some(_) => Disposition::Removed,
         }
     }
 }

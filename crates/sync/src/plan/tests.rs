@@ -1,11 +1,16 @@
 //! Tests of every decision of the plan, and of the objects and patches that the sync sends.
 
+use std::rc::Rc;
+
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+use pi_types::docker_config::{Logins, PERSONAL_LOGINS};
 
 use super::*;
 
 const LEGACY_RECORD: &str = "us.secrets.pi/prod";
 const RECORD: &str = "acme.us.pi.secrets.pi/prod";
+const EXPIRIES: &str = "expires.acme.us.pi.secrets.pi/prod";
+const NOW: i64 = 1_000;
 
 /// A region as one read shows it.
 #[derive(Clone)]
@@ -402,7 +407,7 @@ fn patched(
     let account = serde_json::from_value::<ServiceAccount>(account).unwrap().into();
     let facts = Facts { deleted: deleted.iter().map(|it| (*it).to_owned()).collect(), ..Facts::default() };
 
-    let patch = plan.account_patch(&account, secrets.iter().copied(), &facts)?;
+    let patch = plan.account_patch(&account, secrets.iter().copied(), &facts, NOW)?;
     let names = patch["imagePullSecrets"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
     let record = |key: &str| patch["metadata"]["annotations"][key].as_str().unwrap_or_default().to_owned();
     Some([names.collect::<Vec<_>>().join(","), record(RECORD), record(LEGACY_RECORD)])
@@ -414,7 +419,8 @@ fn a_service_account_loses_only_names_that_the_sync_added() {
     let (plan, a, b) = (region.plan(), region.copy("a"), region.copy("b"));
     assert_eq!(patched(plan, ["x", "", ""], &[&a, &b], &[]).unwrap(), ["x,a,b", "a,b", ""]);
     assert_eq!(patched(plan, ["x,a,b", "a,b", ""], &[&a], &[]), None);
-    assert_eq!(patched(empty.plan(), ["x,a,b", "a,b", ""], &[&b], &[]).unwrap(), ["x,b", "b", ""]);
+    let theirs = edited(plan, "a", |it| it["metadata"] = json!({"name": "a"}));
+    assert_eq!(patched(empty.plan(), ["x,a,b", "a,b", ""], &[&theirs, &b], &[]).unwrap(), ["x,b", "b", ""]);
     // An entry that the sync did not add is never removed.
     assert_eq!(patched(plan, ["a", "", ""], &[&a], &[]), None);
     assert_eq!(patched(empty.plan(), ["a", "", ""], &[], &["a"]), None);
@@ -432,7 +438,7 @@ fn the_names_of_other_tenants_stay_in_a_service_account() {
 
     // Own names leave the record that older releases shared.
     let after = patched(region.plan(), ["a,c,gone", "", "a,c,gone"], &[&region.copy("a")], &["gone"]);
-    assert_eq!(after.unwrap(), ["a,c", "a", "c"]);
+    assert_eq!(after.unwrap(), ["a,c,gone", "a,gone", "c"]);
 }
 
 #[test]
@@ -441,4 +447,95 @@ fn outside_its_selection_a_sync_removes_only_the_names_of_copies_that_it_deleted
     let plan = Plan { selector: Some("a=1"), is_selected: false, ..region.plan() };
     assert_eq!(patched(plan, ["a,b", "a", "b"], &[&region.copy("b")], &[]), None);
     assert_eq!(patched(plan, ["a,b", "a,b", ""], &[], &["a"]).unwrap(), ["b", "b", ""]);
+}
+
+/// An account to which the sync has added the name `a`.
+fn account_with(expiries: &str) -> Account {
+    let account = json!({
+        "metadata": {"annotations": {RECORD: "a", EXPIRIES: expiries}},
+        "imagePullSecrets": [{"name": "a"}],
+    });
+    serde_json::from_value::<ServiceAccount>(account).unwrap().into()
+}
+
+/// Whether the account has the name `a` after its patch, and its expiries. `None` without a patch.
+fn expired(plan: Plan<'_>, expiries: &str, secrets: &[&Observed], facts: &Facts) -> Option<(bool, Value)> {
+    let patch = plan.account_patch(&account_with(expiries), secrets.iter().copied(), facts, NOW)?;
+    Some((patch["imagePullSecrets"] != json!([]), patch["metadata"]["annotations"][EXPIRIES].clone()))
+}
+
+#[test]
+fn the_name_of_a_deleted_secret_stays_for_a_day() {
+    let (restored, empty, facts) = (first(), region("g1", &[]), Facts::default());
+    assert_eq!(expired(empty.plan(), "", &[], &facts), Some((true, json!("a=87400"))));
+    assert_eq!(expired(empty.plan(), "a=soon", &[], &facts), Some((true, json!("a=87400"))));
+    assert_eq!(expired(restored.plan(), "a=1001", &[&restored.copy("a")], &facts), Some((true, Value::Null)));
+    assert_eq!(expired(restored.plan(), "a=1000", &[], &facts), Some((true, Value::Null)));
+
+    // The recorded time also holds for a sync whose selector does not match the namespace.
+    for plan in [empty.plan(), Plan { is_selected: false, ..empty.plan() }] {
+        assert_eq!(expired(plan, "a=1001", &[], &facts), None);
+        assert_eq!(expired(plan, "a=1000", &[], &facts), Some((false, Value::Null)));
+    }
+
+    let wait =
+        |expiries| account_with(expiries).next_expiry(&empty.owner, "prod", NOW).map(|it| it.as_secs());
+    let waits = ["", "a=1060,b=2000", "a=-5", "a=9223372036854775807"].map(wait);
+    assert_eq!(waits, [None, Some(60), Some(1), Some(86_400)]);
+}
+
+#[test]
+fn the_name_of_a_personal_copy_leaves_immediately() {
+    let mut personal = first();
+    personal.listing.personal.insert("a".to_owned());
+    assert_eq!(expired(personal.plan(), "", &[], &Facts::default()), Some((false, Value::Null)));
+
+    let mut facts = Facts::default();
+    facts.note(&copy_of(&with_logins("alice@r.test", "r.test")));
+    assert_eq!(expired(region("g1", &[]).plan(), "", &[], &facts), Some((false, Value::Null)));
+}
+
+/// The secret `a` with logins such as `bob@r.test`, of which those for `personal` are personal.
+fn with_logins(logins: &str, personal: &str) -> Original {
+    let logins = logins.split(' ').map(|login| login.split_once('@').unwrap());
+    let auths: Value =
+        logins.map(|(user, host)| (host, json!({"username": user, "password": "pw-1"}))).collect();
+
+    let mut metadata = original(first().plan(), "a", "").metadata;
+    metadata
+        .annotations
+        .extend((!personal.is_empty()).then(|| (PERSONAL_LOGINS.to_owned(), personal.to_owned())));
+    Original::new(metadata, Zeroizing::new(json!({"auths": auths}).to_string().into()))
+}
+
+fn copy_of(original: &Original) -> Observed {
+    serde_json::from_value::<Secret>(first().plan().copy(original, None)).unwrap().into()
+}
+
+#[test]
+fn a_copy_never_gains_a_personal_login_and_keeps_one_that_it_has() {
+    let region = first();
+    let shared = |logins: &str, personal: &str, copy: Option<&Observed>| {
+        let part = region.plan().shareable(Rc::new(with_logins(logins, personal)), copy)?;
+        let logins = Logins::parse(&part.payload).unwrap();
+        let marks = part.metadata.annotations.get(PERSONAL_LOGINS).cloned().unwrap_or_default();
+        Some(format!("{} [{marks}]", Vec::from_iter(logins.iter().map(|it| it.address)).join(" ")))
+    };
+    let all = "alice@r.test alice@https://R.test/v2/ alice@s.test alice@other.test";
+    let part_for = |copy: &Observed| shared(all, "r.test,s.test", Some(copy)).unwrap();
+    assert_eq!(shared(all, "r.test,s.test", None).unwrap(), "other.test []");
+
+    let plain = copy_of(&with_logins("alice@other.test", ""));
+    assert_eq!(part_for(&plain), "other.test []");
+    assert_eq!(shared("alice@r.test", "r.test", Some(&plain)), None, "after a logout from other.test");
+    assert_eq!(part_for(&copy_of(&with_logins("bot@s.test", ""))), "other.test []");
+
+    for (login, personal) in [("alice@s.test", "s.test"), ("alice@s.test", ""), ("former@s.test", "s.test")] {
+        let mut copy = copy_of(&with_logins(login, personal));
+        assert_eq!(part_for(&copy), "s.test other.test [s.test]");
+
+        // A Secret that is adopted was no copy.
+        copy.labels.clear();
+        assert_eq!(part_for(&copy), "other.test []");
+    }
 }

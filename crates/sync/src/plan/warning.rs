@@ -1,10 +1,11 @@
 //! Decides which *copies* (Secrets that a sync wrote) deserve a warning in the log although they
-//! need no write: those that this sync does not update, and those with a person's `docker login`.
+//! need no write: those that this sync does not update, and those of secrets with personal logins.
 //!
 //! They raise no alert, because another sync may own them, or the operator may want them.
 
-use pi_types::docker_config::PERSONAL_LOGINS;
+use pi_client::secrets::Secret as PiSecret;
 
+use super::personal::is_marked;
 use super::{Observed, Original, Owner, Ownership, Plan, REGION, Step, TENANT};
 
 impl Owner {
@@ -23,10 +24,12 @@ impl Owner {
 }
 
 impl Plan<'_> {
-    /// The warning for a Secret that gets `step`. `original` is the secret that it should equal.
+    /// The warning for a Secret that gets `step`. `listed` is the secret of that name in Pi, and
+    /// `original` the part of it that the Secret should equal.
     pub(crate) fn warning(
         &self,
         step: &Step,
+        listed: Option<&PiSecret>,
         original: Option<&Original>,
         observed: Option<&Observed>,
     ) -> Option<String> {
@@ -34,8 +37,8 @@ impl Plan<'_> {
             (Step::Nothing, None, Some(observed)) => {
                 self.owner.left_behind(self.namespace, observed, &self.why_not_updated(observed))
             }
-            (Step::Nothing, Some(original), Some(_)) | (Step::Write(_), Some(original), _) => {
-                self.personal_login(original)
+            (Step::Nothing | Step::Write(_), ..) if self.is_selected => {
+                self.personal_logins(listed?, original)
             }
             _ => None,
         }
@@ -46,22 +49,32 @@ impl Plan<'_> {
             Ownership::OtherSync => format!("it was synced from {}", observed.origin()),
             Ownership::User => "it is a duplicate of another copy".to_owned(),
             _ if !self.is_selected => "its namespace does not match --namespace-selector".to_owned(),
+            _ if self.listing.personal.contains(&observed.name) => {
+                "its secret has only personal logins, and --keep is set".to_owned()
+            }
             _ => "its secret is not in Pi, and --keep is set".to_owned(),
         }
     }
 
-    fn personal_login(&self, original: &Original) -> Option<String> {
-        let secret = &original.metadata;
-        secret.annotations.get(PERSONAL_LOGINS)?;
+    /// Names the personal logins of `secret` that its copy has, and those that the copy lacks.
+    fn personal_logins(&self, secret: &PiSecret, copied: Option<&Original>) -> Option<String> {
+        let personal =
+            secret.registries.iter().map(String::as_str).filter(|it| is_marked(&secret.annotations, it));
+        let (kept, left_out): (Vec<&str>, Vec<&str>) = personal
+            .partition(|registry| copied.is_some_and(|it| is_marked(&it.metadata.annotations, registry)));
 
-        let remedy = if super::is_personal(secret) {
-            format!("If no pod needs it: `{}`", self.delete_command(&secret.name))
-        } else {
-            "It is copied because the secret has other logins too. Its user can remove it with `docker logout`"
-                .to_owned()
-        };
-        Some(format!(
-            "this copy has a user's personal login, which every pod in the namespace can read. {remedy}"
-        ))
+        let mut sentences = Vec::new();
+        if !left_out.is_empty() {
+            sentences.push(format!("the personal login for {} is not copied", left_out.join(", ")));
+        }
+        if !kept.is_empty() {
+            sentences.push(format!(
+                "this copy has a user's personal login for {}, which every pod in the namespace can read. If no \
+                 pod needs that login: `{}`",
+                kept.join(", "),
+                self.delete_command(&secret.name)
+            ));
+        }
+        (!sentences.is_empty()).then(|| sentences.join("; "))
     }
 }

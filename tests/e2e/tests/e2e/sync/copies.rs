@@ -1,7 +1,8 @@
 //! Which Secrets and fields `pi sync` writes, repairs, adopts and leaves alone.
 
-use pi_e2e::request::store;
-use pi_e2e::{ControlPlane, US, payload, shared, tenant};
+use pi_client::{CallOptions, secrets};
+use pi_e2e::request::{create, store};
+use pi_e2e::{ControlPlane, US, eventually, payload, shared, tenant};
 use serde_json::json;
 
 use super::fixture::{RBAC, Site, account_path, data, end, secret_path};
@@ -33,7 +34,7 @@ async fn copies_follow_pi_and_keep_the_fields_of_other_controllers() {
     site.delete("regcred").await;
     site.await_gone(&prod, "regcred").await;
     site.await_gone(&team, "regcred").await;
-    site.await_pull_secrets(&prod, &["manual"]).await;
+    site.await_pull_secrets(&prod, &["manual", "regcred"]).await;
     end(sync).await;
     assert_eq!(site.secret(&prod, "chart").await.unwrap(), duplicate);
 }
@@ -182,6 +183,59 @@ async fn an_installation_of_release_0_2_keeps_its_role_and_its_copies() {
     site.update("regcred", "third").await;
     site.create("new", "first").await;
     site.await_copy(&prod, "regcred", "third").await;
-    site.await_pull_secrets(&prod, &["new", "regcred"]).await;
+    site.await_pull_secrets(&prod, &["gone", "new", "regcred"]).await;
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_keeps_the_name_of_a_deleted_secret_for_a_day_even_across_a_restart() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    let now = || i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+    let key = format!("expires.{}.{US}.pi-dev.secrets.pi/default", site.name);
+    let expiry = || async {
+        let account = site.kube.get(&account_path(&prod)).await.unwrap()?;
+        account["metadata"]["annotations"][&key].as_str()?.strip_prefix("regcred=")?.parse::<i64>().ok()
+    };
+    site.create("regcred", "first").await;
+    let sync = site.sync(&[&prod], &["--service-accounts=default"]);
+    site.await_pull_secrets(&prod, &["regcred"]).await;
+
+    let before = now();
+    site.delete("regcred").await;
+    let time = eventually("the name has an expiry", expiry).await.unwrap();
+    assert!((before..=now()).contains(&(time - 24 * 60 * 60)), "{time}");
+    end(sync).await;
+
+    let sync = site.sync(&[&prod], &["--service-accounts=default"]);
+    sync.await_logged("in sync with").await;
+    site.await_pull_secrets(&prod, &["regcred"]).await;
+    assert_eq!(expiry().await, Some(time));
+
+    site.create("regcred", "second").await;
+    eventually("the expiry is gone", || async { expiry().await.is_none().then_some(()) }).await.unwrap();
+    site.delete("regcred").await;
+    eventually("the name has an expiry again", expiry).await.unwrap();
+
+    // No event marks the end of the day, so only the sync's timer can remove the name.
+    let soon = json!({"metadata": {"annotations": {&key: format!("regcred={}", now() + 3)}}});
+    site.kube.patch(&account_path(&prod), &soon).await.unwrap();
+    site.await_pull_secrets(&prod, &[]).await;
+    assert_eq!(expiry().await, None);
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_annotation_reaches_the_copy_with_characters_that_yaml_treats_specially() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    let note = "a\u{7f}b\u{85}c\u{9f}d \u{2028} e\u{feff}\u{ffff}\u{1}\\u0041 é😀\n";
+    let annotations = [("note".to_owned(), note.to_owned())].into();
+    let request = secrets::CreateRequest { annotations, ..create("regcred", payload("first")) };
+    site.pi.create(request, CallOptions::default()).await.unwrap();
+
+    let sync = site.sync(&[&prod], &[]);
+    let copy = site.await_copy(&prod, "regcred", "first").await;
+    assert_eq!(copy["metadata"]["annotations"]["note"], note);
     end(sync).await;
 }

@@ -55,7 +55,7 @@ async fn a_sync_that_is_cut_off_from_its_region_writes_nothing() {
     await_monitored(&monitor, "/readyz", "[-] region").await;
     let log = cut_off.output();
     assert_eq!(log.lines().filter(|line| line.starts_with(&prod)).count(), before, "{log}");
-    site.await_pull_secrets(&prod, &["fresh", "regcred"]).await;
+    site.await_pull_secrets(&prod, &["fresh", "regcred", "removed"]).await;
 
     // A sync that starts now waits. Both make up for what they missed.
     let late = site.sync(&[&prod], &[&second]);

@@ -1,9 +1,11 @@
 //! Copies that the sync does not update, and secrets with personal logins.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use pi_client::{CallOptions, secrets};
 use pi_e2e::command::execute;
 use pi_e2e::files::read;
-use pi_e2e::{ControlPlane, Pi};
+use pi_e2e::{ControlPlane, Pi, request};
 use serde_json::json;
 
 use super::fixture::{Site, end, secret_path};
@@ -90,6 +92,38 @@ async fn a_personal_login_gets_no_copy_but_an_existing_one_stays_current_until_i
 
     let account = Pi::with_config(site.file("credential")).ok(&["integrate", "kubernetes"]).await.out;
     assert!(account.contains("regcred") && !account.contains("alice"), "{account}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_with_other_logins_is_copied_without_the_personal_one() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    let hers = json!({"username": "alice", "password": "her-own"});
+    let other = json!({"username": "alice", "password": "for-all"});
+    let store_logins = async |auths: serde_json::Value| {
+        let update = request::update("alice", json!({"auths": auths}).to_string().into_bytes());
+        site.pi.update(update, CallOptions::default()).await.unwrap();
+    };
+    site.create("alice", "her-own").await;
+    mark_as_personal(&site, "alice").await;
+
+    let sync = site.sync(&[&prod], &["--service-accounts=default"]);
+    sync.await_logged("secret/alice: the personal login for registry.example.com is not copied").await;
+    store_logins(json!({"registry.example.com": hers, "other.test": other})).await;
+    site.await_pull_secrets(&prod, &["alice"]).await;
+    let copy = site.secret(&prod, "alice").await.unwrap();
+    let expected = STANDARD.encode(json!({"auths": {"other.test": other}}).to_string());
+    assert_eq!(copy["data"][".dockerconfigjson"], expected);
+
+    let export = ["secret", "get", "alice", "--reveal", "-o", "kubernetes"];
+    let warning = Pi::with_config(site.file("credential")).ok(&export).await.err;
+    assert!(warning.contains("personal login for registry.example.com"), "{warning}");
+
+    // After a logout from the other registry, the copy must not get the remaining login.
+    store_logins(json!({"registry.example.com": hers})).await;
+    site.await_gone(&prod, "alice").await;
+    site.await_pull_secrets(&prod, &[]).await;
+    end(sync).await;
 }
 
 async fn mark_as_personal(site: &Site, name: &str) {
