@@ -8,14 +8,6 @@ set -eu
 umask 077
 file=/cluster/cluster.toml
 
-# Shows only errors and warnings. The line `Next:` is for machines, not for containers.
-generate() {
-    status=0
-    messages=$(pi-region generate "$file" "$@" 2>&1 >/dev/null) || status=$?
-    printf %s "$messages" | grep -v '^Next: ' >&2 || true
-    return $status
-}
-
 # Writes the cluster file. Its arguments are the nodes' services, such as us-central1-1.
 describe() {
     cat >"$file" <<END
@@ -60,7 +52,7 @@ import() {
     done
     cp -n /cluster/operator/operator.toml /cluster/keys/
     describe /cluster/nodes/*
-    generate --import /cluster
+    pi-region generate "$file" --import /cluster >/dev/null
 }
 
 # The operator's files get the same owner as the directory.
@@ -91,7 +83,7 @@ node)
     # `pi-region` reads only keys that belong to its own user.
     chown -R 0:0 /cluster/keys
     list "$2-$3"
-    generate
+    pi-region generate "$file" >/dev/null
     node "$2-$3"
     exit
     ;;
@@ -114,7 +106,7 @@ trap hand_over EXIT
 mkdir /cluster/operator /cluster/gateway
 set -- us-central1-1 us-central1-2 us-central1-3 eu-west1-1 eu-west1-2 eu-west1-3
 describe "$@"
-generate --new
+pi-region generate "$file" --new >/dev/null
 for service; do node "$service"; done
 
 # The gateway's configuration is pi-gateway.toml, next to compose.yaml.

@@ -45,7 +45,7 @@ pub(crate) struct Generate {
 }
 
 impl Generate {
-    /// Prints its output itself, because a hint on standard error follows it.
+    /// Returns the command's output.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
         let options = generate::Options {
             creates_keys: self.new,
@@ -56,8 +56,7 @@ impl Generate {
             backup: self.backup.as_deref(),
             preview: self.preview.as_deref(),
         };
-        generate::run(&self.file, &options)?;
-        Ok(String::new())
+        generate::run(&self.file, &options)
     }
 }
 

@@ -13,7 +13,7 @@ use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
-use pi_runtime::{console, errln, files, git};
+use pi_runtime::{errln, files, git};
 use pi_seal::kms::key_file::key_ids;
 use pi_types::RegionName;
 use pi_types::terminal::shell_path;
@@ -82,8 +82,8 @@ impl NodeChoice {
     }
 }
 
-/// Generates everything for the cluster file at `file`, and prints what has changed.
-pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<()> {
+/// Generates everything for the cluster file at `file`. Returns the command's output.
+pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let mut directory = Directory::open(file, options)?;
     if let Some(preview) = options.preview {
         directory.keys = directory.keys.copy_to(preview.join("keys"))?;
@@ -95,8 +95,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<()> {
     };
     text += &directory.generate(options)?;
     if text.is_empty() {
-        console::print("Nothing changed.\n");
-        return Ok(());
+        return Ok("Nothing changed.\n".to_owned());
     }
 
     let keys = &directory.keys;
@@ -115,16 +114,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<()> {
             );
         }
     }
-    console::print(text);
-
-    // `pi cluster deploy` shows the standard output, and is itself the next step for machines.
-    let next = directory.next_steps("");
-    if directory.cluster.in_kubernetes().is_some() {
-        console::print(next);
-    } else {
-        console::eprint(next);
-    }
-    Ok(())
+    Ok(text + &directory.next_steps(""))
 }
 
 /// A checked cluster file, and the keys next to it.

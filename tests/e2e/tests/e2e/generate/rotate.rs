@@ -118,7 +118,7 @@ async fn a_node_keeps_a_retired_key_that_its_file_lacks_until_the_file_is_delete
     }
 
     fs::remove_file(retired).unwrap();
-    assert_eq!(cluster.generate(&[]).await.unwrap().err, "Next: `pi cluster deploy -f cluster.toml`\n");
+    assert_eq!(cluster.generate(&[]).await.unwrap().err, "");
     assert_ends(&install(&cluster, 2, REPLACE).await, 0, "");
     assert!(held(2) == held(3));
 }

@@ -65,7 +65,7 @@ impl<'a> Installer<'a> {
         let printed = printed?;
         let is_shown =
             |line: &&str| !["Next:", "Nothing changed"].iter().any(|start| line.starts_with(start));
-        printed.err.lines().filter(is_shown).for_each(|line| cx.show(line));
+        printed.err.lines().for_each(|line| cx.show(line));
         for line in printed.out.lines().filter(is_shown) {
             cx.changes.record();
             cx.line(line.to_owned());
@@ -140,7 +140,7 @@ impl<'a> Installer<'a> {
         let previews = async {
             let options = [options, &["--preview".into(), dir.clone().into()]].concat();
             let generated = self.run_generate(&["generate"], &options).await?;
-            generated.err.lines().filter(|line| !line.starts_with("Next:")).for_each(|line| cx.show(line));
+            generated.err.lines().for_each(|line| cx.show(line));
 
             let work = async |machine| install.run(machine, &dir.join("hosts"), &["--dry-run"]).await;
             ssh::on_each(self.file.machines(), cx, work).await
