@@ -21,7 +21,8 @@ for key in 1:seal-key 2:ca; do
     succeeds deploy
     follow emergencies.md 'Abandon a rotation' "${key%:*}"
 done
-[ "$(files | grep -v stages)" = "$(grep -v stages <<<"$before")" ] || fail "an abandoned rotation has left a key on a machine"
+records='[.](stages|step-back)$'
+[ "$(files | grep -vE "$records")" = "$(grep -vE "$records" <<<"$before")" ] || fail "an abandoned rotation has left a key on a machine"
 ok "both rotations can be abandoned"
 
 for key in seal-key ca; do
