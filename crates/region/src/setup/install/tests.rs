@@ -124,6 +124,7 @@ fn only_the_data_of_a_named_node_is_set_aside_also_after_an_interruption() {
             takes_over: false,
             replaces_seal_keys: false,
             is_dry_run: false,
+            steps_back: false,
             set_aside,
         };
         run(&bundle, &options, &FakeMachine::default())
