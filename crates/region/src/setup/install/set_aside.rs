@@ -17,17 +17,21 @@ use toml::Table;
 use super::MARKER_FILE;
 use crate::setup::disk;
 
-/// The subdirectory of the data directory, with one directory for each earlier node.
+/// The subdirectory of the data and audit directories, with one directory for each earlier node.
 const SET_ASIDE_DIR: &str = ".set-aside";
 /// The entries of a data directory that belong to no current node.
 const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
 /// The file with the hashes that `pi-region audit verify --heads` checks the audit trail against.
 const HEADS_FILE: &str = "heads.jsonl";
+/// The file of an audit trail that names the last record sent to the log receiver.
+const FORWARDED_FILE: &str = "forwarded";
 
 /// A removed node whose data is still in the data directory.
 pub(super) struct EarlierNode {
     owner: Expect,
     data_dir: PathBuf,
+    /// The directory of the audit trail, unless it is inside the data directory.
+    audit_dir: Option<PathBuf>,
 }
 
 impl EarlierNode {
@@ -35,12 +39,13 @@ impl EarlierNode {
     /// `installed` is the machine's present configuration.
     pub(super) fn find(config: &Checked, installed: Option<&Table>, removed: &[u64]) -> Option<Self> {
         let data_dir = config.plain.data_dir.clone();
+        let audit_dir = config.plain.audit.dir.clone().filter(|dir| !dir.starts_with(&data_dir));
         let installed_id = installed.and_then(|config| config.get("node_id")?.as_integer());
 
-        // A damaged disk may have lost the marker. The files are then those of the installed node.
-        let has_only_remains = !data_dir.join(MARKER_FILE).exists()
-            && data_dir.exists()
-            && RocksStore::check_empty(&data_dir).is_err();
+        // A damaged or new disk has no marker. The files are then those of the installed node.
+        let has_files = data_dir.exists() && RocksStore::check_empty(&data_dir).is_err()
+            || audit_dir.as_deref().is_some_and(|dir| !trail_files(dir).is_empty());
+        let has_only_remains = has_files && !data_dir.join(MARKER_FILE).exists();
         let owns_data = |owner: &Expect| {
             Marker::check(&data_dir, owner).is_ok()
                 || has_only_remains && installed_id == Some(owner.node_id.cast_signed())
@@ -48,7 +53,7 @@ impl EarlierNode {
 
         let others = removed.iter().filter(|id| **id != config.identity.node_id);
         let owner = others.map(|&node_id| Expect { node_id, ..config.expected_marker() }).find(owns_data)?;
-        Some(Self { owner, data_dir })
+        Some(Self { owner, data_dir, audit_dir })
     }
 
     pub(super) const fn id(&self) -> u64 {
@@ -57,30 +62,31 @@ impl EarlierNode {
 
     /// Moves the data of the stopped node, and returns its new place.
     pub(super) fn set_aside(&self) -> Result<PathBuf> {
+        // The new node must not continue this node's audit trail.
+        if let Some(dir) = &self.audit_dir {
+            let trail = trail_files(dir);
+            if !trail.is_empty() {
+                move_into(&self.free_directory(dir, &trail), &trail)?;
+            }
+        }
+
         let entries = disk::entries(&self.data_dir).into_iter();
         let mut entries: Vec<_> =
             entries.filter(|path| !STAYING.iter().any(|it| path.ends_with(it))).collect();
         entries.sort_by_key(|path| path.ends_with(MARKER_FILE));
 
-        let target = self.free_directory(&entries);
-        disk::create_dir(&target)?;
+        let target = self.free_directory(&self.data_dir, &entries);
         if let Some(heads) = self.audit_heads() {
+            disk::create_dir(&target)?;
             disk::write(&target.join(HEADS_FILE), &heads)?;
         }
-
-        for path in entries {
-            let moved = in_directory(&target, &path);
-            fs::rename(&path, &moved)
-                .and_then(|()| files::sync_dir(&target))
-                .and_then(|()| files::sync_dir(&self.data_dir))
-                .with_context(|| format!("cannot move {} to {}", path.display(), moved.display()))?;
-        }
+        move_into(&target, &entries)?;
         Ok(target)
     }
 
-    /// The first of `node-ID`, `node-ID.2`, … in which none of `entries` would replace anything.
-    fn free_directory(&self, entries: &[PathBuf]) -> PathBuf {
-        let first = self.data_dir.join(SET_ASIDE_DIR).join(format!("node-{}", self.id()));
+    /// The first of `node-ID`, `node-ID.2`, … below `dir` in which no entry would replace a file.
+    fn free_directory(&self, dir: &Path, entries: &[PathBuf]) -> PathBuf {
+        let first = dir.join(SET_ASIDE_DIR).join(format!("node-{}", self.id()));
         let further = (2..u64::MAX).map(|number| first.with_extension(number.to_string()));
         let is_free = |dir: &PathBuf| !entries.iter().any(|entry| in_directory(dir, entry).exists());
         [first.clone()].into_iter().chain(further).find(is_free).expect("a disk has finitely many files")
@@ -91,6 +97,26 @@ impl EarlierNode {
         let state = RocksStore::read_only(&self.data_dir, &self.owner).ok()?;
         Some(anchors(&state).ok()?.iter().map(|anchor| anchor.line() + "\n").collect())
     }
+}
+
+/// The records and the forwarding position of an audit trail. Its directory may have other files.
+fn trail_files(dir: &Path) -> Vec<PathBuf> {
+    let segments = pi_audit::files::segments(dir).into_iter().flatten().map(|segment| segment.path);
+    let forwarded = Some(dir.join(FORWARDED_FILE)).filter(|path| path.exists());
+    forwarded.into_iter().chain(segments).collect()
+}
+
+/// Moves the entries durably, in their order.
+fn move_into(target: &Path, entries: &[PathBuf]) -> Result<()> {
+    disk::create_dir(target)?;
+    for path in entries {
+        let moved = in_directory(target, path);
+        fs::rename(path, &moved)
+            .and_then(|()| files::sync_dir(target))
+            .and_then(|()| files::sync_parent(path))
+            .with_context(|| format!("cannot move {} to {}", path.display(), moved.display()))?;
+    }
+    Ok(())
 }
 
 fn in_directory(dir: &Path, entry: &Path) -> PathBuf {

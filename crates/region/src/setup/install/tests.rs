@@ -150,3 +150,39 @@ fn only_the_data_of_a_named_node_is_set_aside_also_after_an_interruption() {
     install(4, &[1, 2, 3]).unwrap();
     assert!(data.join(".set-aside/node-3.2/db/CURRENT").exists() && kept.join("db/CURRENT").exists());
 }
+
+#[test]
+fn an_audit_trail_on_another_disk_is_set_aside_there_even_if_the_data_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, root, trail) =
+        (dir.path().join("cluster.toml"), dir.path().join("root"), dir.path().join("audit"));
+    let install = |id: u64| {
+        let region = format!("[regions.eu]\nnodes.{id} = '127.0.0.1'\nsettings.audit.dir = {trail:?}");
+        fs::write(&file, format!("name = 'pi'\ngateways = ['127.0.0.2']\n{region}")).unwrap();
+        generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
+
+        let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
+        let options = Options {
+            root: &root,
+            takes_over: false,
+            replaces_seal_keys: false,
+            is_dry_run: false,
+            steps_back: false,
+            set_aside: &[1, 2],
+        };
+        run(&bundle, &options, &FakeMachine::default()).unwrap();
+        fs::write(pi_audit::files::segment_path(&trail, 1), id.to_string()).unwrap();
+    };
+
+    install(1);
+    fs::write(trail.join("unrelated"), "").unwrap();
+    install(2);
+    fs::remove_dir_all(root.join("var/lib/pi-region")).unwrap();
+    install(3);
+
+    for id in ["1", "2"] {
+        let kept = pi_audit::files::segment_path(&trail.join(format!(".set-aside/node-{id}")), 1);
+        assert_eq!(fs::read_to_string(kept).unwrap(), id);
+    }
+    assert!(trail.join("unrelated").exists());
+}
