@@ -49,6 +49,9 @@ type Versions = BTreeMap<PathBuf, Option<SystemTime>>;
 
 impl<'a> Installer<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
+        // An interrupted preview has left its copy of the keys.
+        _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
+
         let (keys_before, formed_before) = (versions(&file.beside("keys")), versions(&file.beside("formed")));
         Self { file, ca_key, keys_before, formed_before, needs_restart: Cell::new(false) }
     }
@@ -133,10 +136,7 @@ impl<'a> Installer<'a> {
         install: &Install<'_>,
         cx: &Context,
     ) -> Result<BTreeMap<&'a Host, Printed>> {
-        // An interrupted run may have left the directory.
         let dir = self.file.beside(PREVIEW_DIR);
-        _ = fs::remove_dir_all(&dir);
-
         let previews = async {
             let options = [options, &["--preview".into(), dir.clone().into()]].concat();
             let generated = self.run_generate(&["generate"], &options).await?;

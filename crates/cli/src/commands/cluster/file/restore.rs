@@ -100,7 +100,8 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         }
     }
     if cx.dry_run.is_set() {
-        cx.line(format!("region/{} would be restored (dry run)", region.name));
+        let outcome = if stage == Stage::Restored { "is already restored" } else { "would be restored" };
+        cx.line(format!("region/{} {outcome} (dry run)", region.name));
         return Ok(());
     }
     restore.finish(&file.operator_context(cx)).await
@@ -265,6 +266,10 @@ impl<'a> Restore<'a> {
             let cause = match target.leader_status().await {
                 Ok(Some(status)) if region.nodes.contains_key(&status.leader_id) => return Ok(()),
                 Ok(_) => "no restored node answers as the leader".to_owned(),
+                Err(failure) if failure.is_unknown_credential() => format!(
+                    "{failure}\nThe restored region knows only the operators of the backup, and the one in \
+                     keys/operator.toml. If yours is newer, choose one of those with --config"
+                ),
                 Err(failure) => cause_of(&failure),
             };
             retry.pause(&cause).await?;
