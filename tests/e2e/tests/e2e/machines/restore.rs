@@ -47,7 +47,9 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
         [(3, "disable --now"), (2, "--set-aside 1,2,3 -"), (1, "pi-region restore"), (3, "enable --now")]
     {
         let _fault = machines.inject(machine, Fault::DisconnectsAt(step));
-        assert_has(&run(&machines, CONFIRMED, 3).await, &[&format!("error: {}: ", cluster.host(machine))]);
+        let printed = run(&machines, CONFIRMED, 3).await;
+        assert_has(&printed, &[&format!("error: {}: ", cluster.host(machine))]);
+        assert!(!printed.contains("is disabled") && !printed.contains("Unless a restore"), "{printed}");
     }
     let fault = machines.inject(GATEWAY, Fault::DisconnectsAt("install"));
     assert_has(&run(&machines, CONFIRMED, 3).await, &["nodes 4, 5, 6"]);

@@ -69,9 +69,9 @@ impl DeployArgs {
         flags.into_iter().flatten().map(str::to_owned).chain(formats).map(OsString::from).collect()
     }
 
-    fn install_flags(&self) -> Vec<&'static str> {
+    fn install<'a>(&self, set_aside: BTreeMap<&'a Host, Vec<u64>>) -> Install<'a> {
         let flags = [self.take_over.then_some("--take-over"), self.step_back.then_some("--step-back")];
-        flags.into_iter().flatten().collect()
+        Install { flags: flags.into_iter().flatten().collect(), set_aside, ..Install::default() }
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
     }
     let cx = &file.operator_context(cx);
     let running = check_regions(file, cx).await?;
-    let install = Install { flags: args.install_flags(), set_aside: displaced_nodes(file, &running).await? };
+    let install = args.install(displaced_nodes(file, &running).await?);
     if !generates_first {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
     }
@@ -127,7 +127,7 @@ async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> 
     let file = installer.file;
     let running =
         if ClusterFile::is_configured(cx) { check_regions(file, cx).await? } else { Running::new() };
-    let install = Install { flags: args.install_flags(), set_aside: displaced_nodes(file, &running).await? };
+    let install = args.install(displaced_nodes(file, &running).await?);
 
     for (host, printed) in installer.preview(&args.generate_options(), &install, cx).await? {
         installer::show(host, &printed, cx);

@@ -42,6 +42,8 @@ pub(super) struct Install<'a> {
     pub flags: Vec<&'static str>,
     /// The removed nodes whose data a machine may set aside.
     pub set_aside: BTreeMap<&'a Host, Vec<u64>>,
+    /// Words of the warnings that are hidden, because the command itself has caused them.
+    pub expected_warnings: &'static [&'static str],
 }
 
 /// When each file below a directory was last written.
@@ -120,7 +122,9 @@ impl<'a> Installer<'a> {
 
     async fn install_on(&self, machine: Machine<'_>, install: &Install<'_>, cx: &Context) -> Result {
         cx.changes.record();
-        let printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
+        let mut printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
+        let is_expected = |line: &str| install.expected_warnings.iter().any(|words| line.contains(words));
+        printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
         let asks = |words: &&str| printed.out.contains(words) || printed.err.contains(words);
         self.needs_restart.set(self.needs_restart.get() || ASKS_FOR_RESTART.iter().any(asks));

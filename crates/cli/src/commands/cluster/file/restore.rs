@@ -31,6 +31,9 @@ use crate::failure::{Failure, Result};
 
 /// How many times longer than `--wait` a machine may take to receive and restore the backup.
 const RESTORE_FACTOR: u32 = 10;
+/// The warnings of `pi-region install` about the restore's own steps.
+const EXPECTED_WARNINGS: [&str; 2] =
+    ["the file adds the retired seal key", "is disabled, so it was not started"];
 
 /// `pi cluster restore`.
 #[derive(Debug, Args)]
@@ -156,7 +159,7 @@ impl<'a> Restore<'a> {
     fn install_options(&self) -> Install<'a> {
         let removed = Vec::from_iter(self.region.removed.iter().copied());
         let set_aside = self.region.nodes.values().map(|node| (&node.host, removed.clone())).collect();
-        Install { set_aside, ..Install::default() }
+        Install { set_aside, expected_warnings: &EXPECTED_WARNINGS, ..Install::default() }
     }
 
     /// Runs all checks, and prints the consequences. Returns the other machines with old nodes.
@@ -190,7 +193,7 @@ impl<'a> Restore<'a> {
             return Ok(());
         }
         Err(Failure::local(
-            "the restore was not confirmed, so nothing was changed. To skip the question, add --yes",
+            "the restore was not confirmed, so nothing was changed. Type the region's name on a terminal, or add --yes",
         ))
     }
 
