@@ -5,7 +5,7 @@
 //! forged one reveals only other pages of the caller's own tenant.
 //!
 //! A request for all namespaces also depends on the caller's *scope*: its credential's namespaces.
-//! Nodes of 0.6.2 refuse a token with further bytes, so [`Scope`] changes existing fields instead.
+//! Nodes of 0.6.2 refuse a token with further bytes, so `Scope` changes existing fields instead.
 
 use std::str::FromStr;
 
