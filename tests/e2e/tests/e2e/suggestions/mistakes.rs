@@ -96,6 +96,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi secret update db -l team=db --expect-revision 1", 1, "has been modified"),
     mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", 0, "unexpanded"),
     mistake("pi secret rollback far -r eu-west1", 1, "no earlier payload"),
+    mistake("pi secret rollback far --all-regions", 2, "one region at a time"),
     mistake("pi secret create new --from-file=desktop.json", 1, "uses a credential helper")
         .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),
     // Quotas.
