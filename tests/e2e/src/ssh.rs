@@ -54,8 +54,8 @@ impl Machines {
         Some(Self { _sshd: sshd, cluster, dir })
     }
 
-    /// Runs `pi cluster` with these words and `-f cluster.toml` in the operator's directory, without
-    /// naming a configuration.
+    /// Runs `pi cluster` with these words and `-f cluster.toml` in the operator's directory,
+    /// without naming a configuration.
     pub async fn run(&self, words: &str) -> CommandOutput {
         let mut command = self.cluster.operator().command(&["cluster"]).unwrap();
         command.args(words.split(' ')).args(["-f", "cluster.toml"]).current_dir(self.cluster.path(""));

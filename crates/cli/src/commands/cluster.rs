@@ -65,8 +65,8 @@ pub(crate) enum ClusterCommand {
     /// Replace a region by a backup, on the same machines or on new ones
     ///
     /// Every change after the backup is lost. The command checks the backup and the machines, and
-    /// asks before it stops a node. It keeps the old nodes' data on their disks. The restored region
-    /// needs new node ids, and the command prints the lines to write into the file. If it is
+    /// asks before it stops a node. It keeps the old nodes' data on their disks. The restored
+    /// region needs new node ids, and the command prints the lines to write into the file. If it is
     /// interrupted, run it again.
     ///
     /// It reaches the machines and the region as `pi cluster deploy` does.

@@ -114,7 +114,8 @@ pub(crate) struct Install {
     #[arg(long)]
     replace_seal_keys: bool,
     /// If the data directory belongs to one of these removed nodes, stop that node, and move its
-    /// data into the subdirectory `.set-aside`. Only if a majority runs without it, or for a restore.
+    /// data into the subdirectory `.set-aside`. Only if a majority runs without it, or for a
+    /// restore.
     #[arg(long, value_name = "ID,…", value_delimiter = ',')]
     set_aside: Vec<u64>,
     /// Take the step back of `pi-region rotate KEY abandon`. An outdated file is still refused.

@@ -96,7 +96,6 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi secret update db -l team=db --expect-revision 1", 1, "has been modified"),
     mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", 0, "unexpanded"),
     mistake("pi secret rollback far -r eu-west1", 1, "no earlier payload"),
-    mistake("pi secret rollback far --all-regions", 2, "one region at a time"),
     mistake("pi secret create new --from-file=desktop.json", 1, "uses a credential helper")
         .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),
     // Quotas.
@@ -181,4 +180,7 @@ pub const MISTAKES: &[Mistake] = &[
         "may be shared",
     )
     .after("export PI_REGION=eu-west1 PI_NAMESPACE=logout PI_LOGIN_SECRET=team"),
+    // This one comes last, because its secret counts towards the quotas above.
+    mistake("pi secret rollback db --all-regions", 2, "one region at a time")
+        .after("pi secret create db --from-file=login.json --all-regions >/dev/null 2>&1"),
 ];

@@ -83,8 +83,8 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
         return preview(&installer, args, &file.operator_context(cx)).await;
     }
 
-    // In a new clone, `generate` must first write the configuration with which `pi` asks the regions.
-    // Otherwise it runs after the checks, so that a refused file changes nothing.
+    // In a new clone, `generate` must first write the configuration with which `pi` asks the
+    // regions. Otherwise it runs after the checks, so that a refused file changes nothing.
     let generates_first = !file.beside("config").exists();
     if generates_first {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
@@ -135,8 +135,8 @@ async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> 
     apply::run(&file.only(|region| running.contains_key(&region.name)), cx).await
 }
 
-/// Refuses a file that conflicts with a region. A region that does not answer stops nothing, because
-/// the installation may repair it.
+/// Refuses a file that conflicts with a region. A region that does not answer stops nothing,
+/// because the installation may repair it.
 async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> {
     let check = async |region: &Region| {
         let observe = async |target: &FileRegion<'_>| {

@@ -99,7 +99,8 @@ impl<'a> Installer<'a> {
         ssh::on_each(self.file.machines(), cx, work).await.map(drop)
     }
 
-    /// Like [`Self::install`], and fails for each machine on which a server does not run afterwards.
+    /// Like [`Self::install`], and fails for each machine on which a server does not run
+    /// afterwards.
     pub(super) async fn install_and_check(&self, install: &Install<'_>, cx: &Context) -> Result {
         let work = async |machine: Machine<'_>| {
             self.install_on(machine, install, cx).await?;

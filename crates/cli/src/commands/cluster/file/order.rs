@@ -1,5 +1,6 @@
 //! Chooses the next node to restart, as a pure function of the nodes' processes and the region's
-//! status. A process is a pod for `pi cluster rollout`, and a systemd unit for `pi cluster restart`.
+//! status. A process is a pod for `pi cluster rollout`, and a systemd unit for `pi cluster
+//! restart`.
 //!
 //! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
 //! one node at most.
@@ -38,7 +39,7 @@ pub(super) enum Next {
     Restart(u64),
 }
 
-/// An outdated process whose node process is not running, unless an updated process is down too. No alarm
+/// An outdated process that does not run its node, unless an updated process is down too. No alarm
 /// delays its restart, so a Helm rollback can repair a release that crashes.
 pub(super) fn stopped(processes: &Processes) -> Option<u64> {
     let mut stopped = processes.iter().filter(|(_, process)| !process.runs_node);
@@ -48,8 +49,8 @@ pub(super) fn stopped(processes: &Processes) -> Option<u64> {
     stopped.next().map(|(id, _)| *id)
 }
 
-/// An outdated process that the region does not need, and that cannot be drained because its node is no
-/// member or does not answer the leader.
+/// An outdated process that the region does not need, and that cannot be drained because its node
+/// is no member or does not answer the leader.
 pub(super) fn silent(processes: &Processes, region: &InspectRegionResponse) -> Option<u64> {
     let is_healthy = |id| problem(id, processes, region).is_none();
     let waits_to_join = |id| processes[&id].runs_node && report(id, region).is_none();

@@ -207,7 +207,8 @@ impl<'a> Restore<'a> {
         ssh::on_each(old.map(|host| self.file.machine(host)), cx, &stop).await?;
         cx.line("the old nodes are stopped".to_owned());
 
-        // `pi-region restore` takes any node that answers at an address of the backup for an old one.
+        // `pi-region restore` takes any node that answers at an address of the backup for an old
+        // one.
         self.installer.install(&self.install_options(), cx).await?;
         ssh::on_each(self.node_machines(), cx, &stop).await?;
 

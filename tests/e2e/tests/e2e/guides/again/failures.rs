@@ -36,8 +36,8 @@ pi-region generate cluster.toml --new && deliver
 node=~/machines/127.0.0.1/etc/pi-region seal=keys/regions/us-central1/seal.keys machines=127.0.0.1
 "#;
 
-/// The shell blocks of a section, with the machines and paths of [`SITE`]. The single steps take the
-/// place of `pi cluster deploy`, which needs running servers.
+/// The shell blocks of a section, with the machines and paths of [`SITE`]. The single steps take
+/// the place of `pi cluster deploy`, which needs running servers.
 fn blocks(page: &str, heading: &str) -> Vec<String> {
     let text = read(page)
         .replace("pi cluster deploy -f cluster.toml", "pi-region generate cluster.toml && deliver")

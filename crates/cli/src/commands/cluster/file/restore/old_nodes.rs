@@ -58,8 +58,8 @@ impl OldNodes {
         self.nodes.iter().map(|(id, _)| *id).collect()
     }
 
-    /// The machines that have an old node, but no new one. Fails if an old node runs that the restore
-    /// cannot stop.
+    /// The machines that have an old node, but no new one. Fails if an old node runs that the
+    /// restore cannot stop.
     pub(super) async fn on_other_machines(
         &self,
         file: &ClusterFile<'_>,
