@@ -48,7 +48,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// `rpassword` restores the modes that it finds, so echo must already be off for later lines.
+    /// Opens the terminal and turns off echo. After the first line, `rpassword` restores the modes
+    /// that it found. If echo were on in those, the rest of a pasted key would appear on screen.
     fn without_echo() -> io::Result<Self> {
         let file = File::open("/dev/tty")?;
         let terminal = Self { earlier: tcgetattr(&file)?, file };
@@ -65,8 +66,9 @@ impl Terminal {
         Ok(tcsetattr(&self.file, OptionalActions::Now, &modes)?)
     }
 
-    /// Discards input until it has more than white space and control keys, and then returns true.
-    /// Returns false if the input first pauses for `wait` tenths of a second.
+    /// Reads and discards input. Returns true as soon as it reads a character that is neither a
+    /// space nor a control character. Returns false if the input first pauses for `wait` tenths of
+    /// a second.
     fn discard_input(&self, wait: u8) -> io::Result<bool> {
         self.set_modes(wait)?;
 

@@ -73,8 +73,10 @@ pub struct Edit {
     removed: BTreeSet<u64>,
 }
 
-/// `known` has the ids that `formed` and the running region name. `installed` has the nodes on the
-/// file's machines.
+/// Decides how far the restore of `backup` has come.
+///
+/// `known` has the node ids that are recorded in the directory `formed`, or that the running region
+/// reports. `installed` has the nodes on the machines of the cluster file.
 pub fn stage(file: &Region, backup: &Backup, known: &BTreeSet<u64>, installed: &[InstalledNode]) -> Stage {
     let joined = || installed.iter().filter(|node| node.has_joined && node.belongs_to(backup));
     let is_restored = |node: &InstalledNode| node.restored_from.as_ref() == Some(&backup.id);
@@ -103,7 +105,8 @@ impl InstalledNode {
 }
 
 impl Edit {
-    /// Gives the file's machines the next free ids, and removes their present ones and `removed`.
+    /// Gives the file's machines the next free node ids. The edit lists their present ids as
+    /// removed, together with the ids in `removed`.
     pub fn with_new_ids(file: &Region, removed: &BTreeSet<u64>) -> Self {
         let removed: BTreeSet<u64> = file.nodes.keys().chain(removed).copied().collect();
         let first = removed.last().map_or(1, |highest| highest + 1);

@@ -83,7 +83,8 @@ pub(crate) fn trailers_only(trailers: HeaderMap) -> Response<Body> {
 
 /// A status after response headers. No gRPC library or proxy retries a call that got headers.
 pub(crate) fn headers_then_trailers(mut trailers: HeaderMap) -> Response<Body> {
-    // A node's Trailers-Only response has these two.
+    // If the node sent its status in a single HEADERS frame, `trailers` also has these two response
+    // headers, which do not belong in trailers.
     trailers.remove(CONTENT_TYPE);
     trailers.remove(CONTENT_LENGTH);
     grpc_response(Body::complete(None, Frame::trailers(trailers)))

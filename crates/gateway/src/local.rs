@@ -91,7 +91,8 @@ impl health_server::Health for Health {
         let mut status = self.status.subscribe();
         status.mark_changed();
         let changes = stream::unfold((status, self.ending.clone()), |(mut status, ending)| async move {
-            // A slow watcher gets the last status before the end.
+            // `biased` checks for a new status first, so that a slow watcher still gets the last
+            // status before the shutdown ends its stream.
             tokio::select! {
                 biased;
                 changed = status.changed() => changed.ok()?,

@@ -25,15 +25,17 @@ pub(crate) async fn find(regions: &Regions, image: &ImageName) -> Result<ImageLo
     found
 }
 
-/// Asks one region. A region that is down leaves a quarter of the time for the check's other calls.
+/// Asks one region, within three quarters of the remaining time. So even if the region is down, a
+/// quarter is left for the check's other calls.
 async fn ask(region: &Region, image: &ImageName) -> Result<ImageLogin, Fault> {
     let deadline = region.deadline - region.deadline.saturating_duration_since(Instant::now()) / 4;
     let client = region.client.without_waiting_for_regions();
     Region { client, deadline, ..region.clone() }.find(image).await
 }
 
-/// Why a pull would not get the login `found` from `region`. Prints a warning instead if that needs
-/// no repair.
+/// Why a pull would not get the login `found` from `region`. Only prints a warning, and returns
+/// `None`, if the region is unreachable, or has another login because `docker login` stored the
+/// user's own only in the first region.
 fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&ImageLogin>) -> Option<String> {
     let Region { name, namespace, .. } = region;
     let compare = |found: &ImageLogin| {
@@ -43,7 +45,8 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
 
     match (answer, found) {
         (Err(Fault::Other(why)), _) => Some(format!("region {name} refuses the lookup: {why}")),
-        // The lookup's own error is the one to repair first.
+        // The normal lookup has failed, so there is no login to compare with. The user must fix
+        // that error first.
         (_, None) => None,
         (Err(Fault::Unavailable(_)), _) => {
             warn(format_args!("region {name} is unreachable, so its login was not checked"));

@@ -98,8 +98,9 @@ impl Options {
             max_in_snapshot_log_to_keep: self.keep_logs,
             // openraft uses this only to decide when a blocking `add_learner` has caught up.
             replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_logs).saturating_mul(2),
-            // Only a snapshot or a start purges, so no purge is too small. A skipped one would let
-            // the log exceed `snapshot_every + keep_logs`.
+            // openraft skips a purge of fewer entries than this. Purges are rare, only after a
+            // snapshot or at a start, so small ones cost little. A skipped purge would let the log
+            // exceed `snapshot_every + keep_logs`.
             purge_batch_size: 1,
             // A follower whose log shrank has lost acknowledged data and must not count again.
             allow_log_reversion: Some(false),

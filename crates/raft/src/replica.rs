@@ -430,8 +430,11 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 /// Purges the entries that the current snapshot covers, except the last `keep_logs`.
 ///
 /// At a start, the stored state becomes the current snapshot. openraft counts `snapshot_every` from
-/// there, and purges only after it has built a snapshot itself. So each restart would postpone the
-/// purge. openraft never purges beyond the snapshot, and the store never beyond its state.
+/// there, and purges only after it has built a snapshot itself. Without this function, each restart
+/// would therefore postpone the purge.
+///
+/// The purge is safe: openraft never purges entries after the snapshot, and the store never purges
+/// entries that its stored state lacks.
 async fn purge_at_start(group: &Group, store: &dyn Store, keep_logs: u64) -> Result<(), StartError> {
     let snapshot = store.current()?.and_then(|view| view.meta().last_log_id);
     let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(keep_logs)) else { return Ok(()) };

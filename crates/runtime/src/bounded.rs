@@ -52,8 +52,8 @@ pub fn read_at_most(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>
     read_bounded(File::open(path)?, bytes_max)
 }
 
-/// Fails if `path` is a regular file of more than `bytes_max` bytes. Its reader reports other
-/// problems.
+/// Fails if `path` is a regular file of more than `bytes_max` bytes. Other problems, such as a
+/// missing file, are left to the code that then reads the file.
 pub fn check_size(path: &Path, bytes_max: u64) -> io::Result<()> {
     let is_large = path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > bytes_max);
     if is_large { Err(too_large(bytes_max)) } else { Ok(()) }

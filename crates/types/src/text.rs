@@ -90,7 +90,10 @@ pub fn check_password(password: &str) -> Result<(), NotText> {
 }
 
 /// Names the first damage that pasting or a transfer left in a text, for the error of a parser that
-/// has refused it. The result is empty, or a period and a further sentence. Comments are skipped.
+/// has refused it.
+///
+/// The result is empty if there is no damage. Otherwise it begins with a period, so that the caller
+/// can append it to the error. Non-breaking spaces after a `#` are ignored.
 pub fn paste_hint(text: impl AsRef<[u8]>) -> String {
     let lines = text.as_ref().split(|byte| *byte == b'\n').zip(1..);
     let mut hints = lines.filter_map(|(line, number): (_, usize)| {

@@ -628,7 +628,8 @@ impl World<'_> {
         true
     }
 
-    /// All machines of a world have the same settings.
+    /// Describes a node of the region whose log is too long. It uses the first machine's settings,
+    /// because all machines of a world have the same.
     fn long_log(&self, region: usize) -> Option<String> {
         long_log(&self.nodes(region), &self.sites[region][0].machine.raft)
     }

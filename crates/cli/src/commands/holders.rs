@@ -37,7 +37,8 @@ impl Holder {
         Ok(Some(Holder { region: region.name.clone(), id: id.clone(), secret, payload, logins }))
     }
 
-    /// The login that `server` names: by its spelling, else by its address, else by its host.
+    /// The login that `server` names. The first of three rules that matches decides: the exact
+    /// spelling, the same registry in another spelling, or the same host and port.
     pub(super) fn login_for(&self, server: &str) -> Result<Option<&Login>> {
         let rules: [fn(&Login, &str) -> bool; 3] = [
             |login, server| login.key.as_str() == server,

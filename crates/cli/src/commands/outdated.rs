@@ -2,7 +2,7 @@
 //! password. `holders::search` decides which those are.
 //!
 //! **Invariant:** the command succeeds only if it has seen every region, the regions agree on the
-//! current login, and no other login has that login's user.
+//! current login, and no other login of that user, or of the user in `--old-username`, is left.
 
 use std::path::PathBuf;
 
@@ -114,7 +114,8 @@ fn search_for<'a>(
     Ok((search, chosen.is_empty()))
 }
 
-/// All logins of a secret. Fails if one user or one registry has two, because one may be the old.
+/// All logins of a secret. Fails if the secret has two different logins of one user, or for one
+/// registry. The command could not tell which of the two has the current password.
 fn unambiguous_logins(copy: &Holder) -> Result<Vec<&Login>> {
     let is_outdated_by = |login: &Login, current| {
         Search { current: vec![current], former_user: None, old: None }.judge(login).is_some()

@@ -3,8 +3,9 @@
 //!
 //! **Invariant:** the new password goes only into entries that have the named host, and the old
 //! user and password.
-//! **Invariant:** the named secret changes only after all others, and only if nothing has failed.
-//! No region returns an earlier payload, so a second run can learn the old login nowhere else.
+//! **Invariant:** the named secret changes only after all others, and only if nothing has failed. A
+//! second run must read the old login from the named secret, because no region returns an earlier
+//! payload.
 
 mod old;
 mod replace;

@@ -18,7 +18,8 @@ pub(super) fn check(
     args: &[OsString],
     matches: &ArgMatches,
 ) -> Result<(), clap::Error> {
-    // The message does not name the option, which may be a password after all.
+    // The message does not repeat the word after `--docker-password`. That word looks like an
+    // option, but may really be the password.
     if has_option_as_password(definition, args, matches) {
         return Err(clap::Error::raw(
             ErrorKind::InvalidValue,
@@ -38,8 +39,9 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Finds `--docker-password $TOKEN --verify` with an empty variable. Other options refuse a value
-/// that begins with a dash, but a password may begin with one.
+/// Finds `--docker-password $TOKEN --verify` with an empty variable. clap takes `--verify` for the
+/// password there: unlike other options, `--docker-password` accepts a value that begins with a
+/// dash, because a password may begin with one.
 fn has_option_as_password(definition: fn() -> Command, args: &[OsString], matches: &ArgMatches) -> bool {
     let levels = Vec::from_iter(std::iter::successors(Some(matches), |it| Some(it.subcommand()?.1)));
     let password = levels.iter().find_map(|it| it.try_get_raw("docker_password").ok()??.next()?.to_str());
@@ -64,7 +66,8 @@ fn spells(word: &str, option: &Arg) -> bool {
             || option.get_all_aliases().is_some_and(|it| it.contains(&long));
     }
 
-    // `-nprod` is an option, but a random password such as `-nX7q` is not: names have no capitals.
+    // `-nprod` is an option, but a random password such as `-nX7q` is not, because the names of
+    // namespaces and regions have no capital letters.
     let is_of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.,:/".contains(c);
     let attached = option.get_short().and_then(|short| name.strip_prefix('-')?.strip_prefix(short));
     attached

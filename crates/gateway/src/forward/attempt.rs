@@ -19,8 +19,11 @@ use crate::node::Node;
 const SLOW_AFTER: Duration = Duration::from_millis(50);
 /// How long a node may still answer after another one leads. After a transfer it usually does.
 const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
-/// A larger error follows headers, because nginx by default replaces over 4 KiB of response headers
-/// with status 502. Only errors about a request's content are so large, and no retry helps those.
+/// Maximum size of an error that is sent in a single HEADERS frame. A larger error is sent as
+/// trailers, because nginx by default returns status 502 for over 4 KiB of response headers.
+///
+/// A gRPC library does not retry an error in trailers. That does no harm here: only errors about a
+/// request's content are so large, and a retry would fail in the same way.
 const TRAILERS_ONLY_BYTES_MAX: usize = 4_000;
 /// These requests change the leader themselves, so they are not retried at the new one. It would
 /// refuse to form the region, or hand over again.
@@ -116,7 +119,8 @@ fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
     let bytes: usize = trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let answer = match reason {
         _ if bytes > TRAILERS_ONLY_BYTES_MAX => headers_then_trailers(trailers),
-        // A node also returns REGION_UNAVAILABLE if it cannot read the result of a change.
+        // REGION_UNAVAILABLE normally means that nothing was changed. But a node also returns it
+        // after a change, if the state machine's response does not match the command.
         None | Some(reason::OUTCOME_UNKNOWN | reason::REGION_UNAVAILABLE) => call.maybe_executed(trailers),
         Some(_) => trailers_only(trailers),
     };

@@ -83,8 +83,9 @@ impl<'a> List<'a> {
         arguments: Fingerprint,
         convert: impl Fn(&View, T) -> Result<T::Wire>,
     ) -> Result<Listed<T::Wire>> {
-        // Earlier pages for another scope may lack a namespace. Those of an unlimited caller lack
-        // none, so its token records no scope.
+        // A token records the caller's namespaces (its scope). If they change between two pages,
+        // the earlier pages may lack a namespace, so the token is refused. The pages of a caller
+        // with access to all namespaces lack nothing, so that caller's token records no scope.
         let scope = call.identified.caller.namespaces();
         let scoped = match scope {
             Some(_) if self.namespace.is_none() => Scope::of(scope).mark_arguments(arguments),

@@ -75,8 +75,9 @@ impl Scope {
         Fingerprint(arguments.0 ^ self.0)
     }
 
-    /// The group id for a resume token: its second half changes. A node of 0.6.2 sees another
-    /// group, and returns `WATCH_TOO_OLD`, from which every watcher recovers.
+    /// The group id for a resume token, with the scope XORed into its last 8 bytes. A node of 0.6.2
+    /// takes the result for the id of another Raft group, and returns `WATCH_TOO_OLD`, from which
+    /// every watcher recovers.
     pub(crate) fn mark_group(self, group: GroupId) -> GroupId {
         GroupId::from_bytes((u128::from_be_bytes(group.to_bytes()) ^ u128::from(self.0)).to_be_bytes())
     }

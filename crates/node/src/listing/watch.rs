@@ -20,8 +20,9 @@
 //! - A watch ends at the caller's deadline, if there is one.
 //! - A watch ends within a second after its credential is disabled, is deleted, expires or loses
 //!   the role. It ends when an OIDC token expires, but not when a token signed with a key does.
-//! - A watch shows only the namespaces that its credential covers. A caller with other namespaces
-//!   gets `WATCH_TOO_OLD` for the token, because the feed lacks the objects that appear or vanish.
+//! - A watch shows only the namespaces that its credential covers. If the caller's namespaces have
+//!   changed since a resume token was issued, the caller gets `WATCH_TOO_OLD`. The feed has no
+//!   events for the objects that the caller can newly see, or can no longer see.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -104,7 +105,8 @@ impl Watch {
         let resume =
             read_token("resume_token", token, |token| ResumeToken::decode(token, core.region(), arguments))?;
 
-        // Admission has checked that the caller may see a namespace that the request names.
+        // A watch of one namespace needs no scope in its token, because admission has already
+        // checked that the caller may see that namespace.
         let scope = if self.namespace.is_some() { Scope::UNRECORDED } else { Scope::of(self.scope.as_ref()) };
 
         let permit = watches.enter(&call.identified.caller)?;

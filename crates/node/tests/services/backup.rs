@@ -167,7 +167,8 @@ async fn a_node_without_a_majority_backs_up_its_last_change_once_and_shows_its_a
     let downloaded = download(&survivor).await;
     assert_eq!((downloaded.confirmation, downloaded.data_ms), (Confirmation::Unconfirmed, last.data_ms));
 
-    // A clock for the test: another node with the same interval takes three backups.
+    // Instead of sleeping, wait until another node with the same interval has taken three backups.
+    // The survivor must take no further backup in that time.
     let elsewhere = tempfile::tempdir().unwrap();
     let other = Harness::start_configured(|config| schedule(config, elsewhere.path(), 1_000)).await;
     await_backups(elsewhere.path(), 3, |_| true).await;

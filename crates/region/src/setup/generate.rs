@@ -212,7 +212,8 @@ impl<'a> Directory<'a> {
             return Ok(());
         }
 
-        // Use only the generated `config`: that of `pi` may be for another cluster.
+        // Use only the generated `config`. The user's own configuration of `pi` may be for another
+        // cluster.
         let config = file.with_file_name("config");
         if !config.exists() {
             clients::write_pi_config(output, cluster, keys, trusted)?;
@@ -223,8 +224,8 @@ impl<'a> Directory<'a> {
         Ok(())
     }
 
-    /// The line with the command that brings the files to the servers. `options` ends the command
-    /// for machines.
+    /// The line with the command that brings the files to the servers. `options` is appended to
+    /// `pi cluster deploy`, and is not used for a region in Kubernetes.
     pub(super) fn next_steps(&self, options: &str) -> String {
         if let Some(release) = Release::of(&self.cluster) {
             return release.next_steps(self.dir());

@@ -72,7 +72,8 @@ impl Keys {
         self.dir.join(format!("{OPERATOR}.yaml"))
     }
 
-    /// The section `[operator]` of the nodes, at first for [`Self::credential`].
+    /// The file with the nodes' section `[operator]`. It names the operator of
+    /// [`Self::credential`], until that operator is replaced.
     pub(super) fn operator(&self) -> PathBuf {
         self.dir.join("operator.toml")
     }

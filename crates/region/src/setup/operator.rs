@@ -1,8 +1,8 @@
 //! Keeps a disabled operator out of a region that starts empty.
 //!
 //! Such a region accepts only the *configured* operator, that of `keys/operator.toml`, and cannot
-//! know that other regions have disabled it. So `generate` asks those regions, and configures the
-//! operator of `config` instead.
+//! know that other regions have disabled it. So `generate` asks those regions, and replaces a
+//! disabled operator with the one whose credential is in the file `config` beside the cluster file.
 
 use std::path::Path;
 
@@ -46,12 +46,15 @@ pub(super) fn review(
     let own = own_keys(file, empty[0]);
     let is_own = own.as_ref().is_some_and(|(id, _)| id == configured);
 
-    // Do not delay a restore by asking its stopped region, if there is no other operator to choose.
+    // If `config` has the configured operator itself, there is no other operator to choose. The
+    // empty regions are then not asked: during a restore they are stopped, and would only delay it.
     let formed = cluster.regions.values().filter(|region| region.formed_record(file).exists());
     let asked = formed.map(|region| &region.name).filter(|name| !is_own || !empty.contains(name));
     let standing = asked.map(|name| standing(file, cluster, name, configured, empty.contains(&name))).max();
 
-    // Without an answer, the credential that `config` started with is not the better choice.
+    // If no region answers, the operator of `config` replaces the configured one, unless it is the
+    // cluster's first operator. `config` starts with that credential, so it may be the outdated
+    // one.
     let first = KeyFile::read(&keys.credential()).ok().map(|it| it.access_key.to_string());
     let path = keys.operator();
     let (id, secret) = match (standing.unwrap_or(Standing::Unknown), own) {
@@ -91,7 +94,8 @@ fn own_keys(file: &Path, region: &RegionName) -> Option<(String, SecretKey)> {
     })
 }
 
-/// Asks one region. If it `is_empty`, its nodes may already run and know no other credential.
+/// Asks one region about the operator `id`. The nodes of an empty region may already run, and know
+/// only their configured operator. So if they do not know the caller, that proves nothing.
 fn standing(file: &Path, cluster: &Cluster, region: &RegionName, id: &str, is_empty: bool) -> Standing {
     let ask = async |client: Client| match look_up(&client, region, id).await {
         Err(error) if is_empty && error.is_unknown_credential() => Ok(Standing::Unknown),

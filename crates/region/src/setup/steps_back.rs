@@ -19,11 +19,11 @@ use super::stages::Rotated;
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Action {
-    /// It left the keys that servers accept.
+    /// It was removed from the keys that servers accept.
     Abandoned,
     /// It was the active CA, and the old CA signs again.
     Returned,
-    /// `add` has continued its rotation after a return.
+    /// `add` has continued the key's rotation, after `abandon` had returned to the old CA.
     Resumed,
 }
 
@@ -92,8 +92,11 @@ impl StepsBack {
         Ok((!self.steps.is_empty()).then(|| toml::to_string(&self)).transpose()?)
     }
 
-    /// A server's `stages` after these steps. A return that is also in `taken` is skipped, so an
-    /// earlier file cannot undo a second `activate`.
+    /// A server's `stages` after these steps. `taken` has the steps that the server has already
+    /// installed.
+    ///
+    /// A return to the old CA is skipped if it is in `taken`. Otherwise an outdated file, which
+    /// still lists that return, could undo a later `activate`.
     pub(super) fn applied_to(&self, mut stages: Stages, taken: &Self) -> Stages {
         for step in &self.steps {
             match (step.action, stages.get(&step.new), stages.get(&step.active)) {
@@ -109,8 +112,10 @@ impl StepsBack {
         stages
     }
 
-    /// The id of a key whose step back is undone by a file from before that step. The file has the
-    /// list `offered`, and changes the server's stages from `old` to `new`.
+    /// Detects a file that was generated before one of the server's steps back, and would reverse
+    /// that step. Returns the id of the affected key.
+    ///
+    /// The file has the list `offered`, and changes the server's stages from `old` to `new`.
     pub(super) fn undone_by(&self, offered: &Self, old: &Stages, new: &Stages) -> Option<&str> {
         let mut unknown = self.steps.iter().filter(|step| !offered.has(step.action, &step.new));
         let undone = unknown.find(|step| {

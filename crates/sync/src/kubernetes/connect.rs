@@ -139,7 +139,8 @@ fn parse_kubeconfig(
     let mut cluster = cluster.ok_or_else(|| format!("{shown} has no cluster {:?}", context.cluster))?;
     let user = file.auth_infos.into_iter().find(|entry| Some(&entry.name) == context.user.as_ref());
     let user = user.and_then(|user| user.auth_info);
-    // After a non-breaking space in its indentation, `kube` takes a field for an unknown one.
+    // If a field's indentation has a non-breaking space, `kube` takes the space as part of the
+    // field's name, and ignores the field. The user's credential would be missing without an error.
     if user.is_none() && context.user.is_some() && !paste_hint(text).is_empty() {
         return Err(format!("{shown} has no credential for context {current:?}"));
     }

@@ -2,9 +2,10 @@
 //!
 //! An annotation on the account records the names that this sync added. It removes no others.
 //!
-//! A pod gets its account's names only when it is created. So the name of a deleted secret stays
-//! for a day: the pods of that time can pull as soon as the secret is restored. A second annotation
-//! records when each such name expires, so a restart of the sync does not change that time.
+//! Kubernetes copies an account's `imagePullSecrets` into a pod only when it creates the pod. So
+//! the name of a deleted secret stays for a day: pods that are created during that day can pull as
+//! soon as the secret is restored. A second annotation records when each such name expires, so a
+//! restart of the sync does not change that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,7 +51,8 @@ impl Account {
         entries.filter_map(|(name, time)| Some((name, time.parse().ok()?))).collect()
     }
 
-    /// How long after `now` the next name expires that a sync of `owner` keeps for `source`.
+    /// The time from `now` until the next name of a deleted secret expires. It covers the names
+    /// that the sync of `owner` has added from Pi's namespace `source`.
     pub(crate) fn next_expiry(&self, owner: &Owner, source: &str, now: i64) -> Option<Duration> {
         let time = self.expiries(&owner.expiries_key(source)).into_values().min()?;
         Some(Duration::from_secs(time.saturating_sub(now).clamp(1, NAME_KEPT_SECONDS).unsigned_abs()))
@@ -170,7 +172,8 @@ impl Plan<'_> {
         }
     }
 
-    /// For a name that no Secret has. `expiry` is the time that the account records for it.
+    /// Decides what happens to a name in the account if no Secret has that name. `expiry` is the
+    /// time at which the name expires, if the account records one.
     fn disposition_without_secret(
         &self,
         name: &str,

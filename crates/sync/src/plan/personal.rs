@@ -21,8 +21,9 @@ fn marked(annotations: &Map) -> impl Iterator<Item = &str> {
 }
 
 impl Observed {
-    /// Whether this Secret already has a login. Another user's login for the registry counts only
-    /// if it is personal too: a personal login must not take the place of a shared one.
+    /// Whether this Secret already has the personal login `login`, with any password. Another
+    /// user's login for the same registry counts only if it is personal too: a personal login must
+    /// not take the place of a shared one.
     fn has(&self, login: &LoginInfo<'_>) -> bool {
         self.logins.iter().any(|own| {
             same_registry(&own.registry, login.address)

@@ -534,7 +534,8 @@ fn a_copy_never_gains_a_personal_login_and_keeps_one_that_it_has() {
         let mut copy = copy_of(&with_logins(login, personal));
         assert_eq!(part_for(&copy), "s.test other.test [s.test]");
 
-        // A Secret that is adopted was no copy.
+        // Without the sync's labels, the Secret is not a copy, so adopting it adds no personal
+        // login.
         copy.labels.clear();
         assert_eq!(part_for(&copy), "other.test []");
     }

@@ -45,7 +45,8 @@ impl Finding {
 }
 
 impl Search<'_> {
-    /// Returns `None` if the login is current, or has both another user and another registry.
+    /// How `login` is outdated. Returns `None` if it equals a current login, or if it is unrelated:
+    /// it belongs to another user and is for another registry.
     pub(in crate::commands) fn judge(&self, login: &Login) -> Option<Finding> {
         let mut users = self.current.iter().map(|it| it.username.as_str()).chain(self.former_user);
 

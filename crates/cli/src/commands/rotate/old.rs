@@ -1,7 +1,8 @@
 //! Finds the login that a rotation replaces, in the copies of the secret that the user has named.
 //!
-//! Every holder of that login gets the new password. A writer in one region must not be able to
-//! choose it, so all regions that lack the new login must agree on the old one.
+//! Every secret with the old login gets the new password. A user who can write in only one region
+//! must not be able to choose the old login, because that would send the new password to secrets of
+//! that user's choice. So all copies that lack the new login must agree on the old one.
 
 use crate::commands::holders::login::Login;
 use crate::commands::holders::{self, Holder};
@@ -25,7 +26,8 @@ impl<'a> Sources<'a> {
         Ok(Self(sources))
     }
 
-    /// The stored login whose user also has the new password, if the command names no user.
+    /// Returns a stored login, whose username the new password gets if `--docker-username` is
+    /// absent. Fails if the copies have different usernames.
     pub(super) fn with_common_user(&self) -> Result<&'a Login> {
         let (first, login) = self.0[0];
         match self.0.iter().find(|(_, other)| other.username != login.username) {
@@ -53,7 +55,9 @@ impl<'a> Sources<'a> {
             )));
         }
 
-        // An unfinished rotation leaves behind only copies that already existed.
+        // If an earlier run was interrupted, the copies that it missed already existed during that
+        // run. If all pending copies were created later, their login may never have been the old
+        // one.
         let created_ms = pending.iter().map(|(copy, _)| copy.secret.create_time_ms).min();
         if let Some((rotated, _)) = done.iter().find(|(it, _)| Some(it.secret.update_time_ms) < created_ms) {
             return Err(Failure::local(format!(

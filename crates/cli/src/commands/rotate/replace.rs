@@ -139,7 +139,8 @@ impl<'a> Replacement<'a> {
         let check = Completion::Check(format!("pi secret history {name} -n {namespace}"));
         let updated = region.change(check, Client::update, region.addressed(&holder.id, change)).await;
 
-        // A rollback to the current revision changes nothing, so it also suits an unknown outcome.
+        // Record the rollback even if the update's outcome is unknown. If the update was not
+        // applied, `revision` is still the current one, and the rollback changes nothing.
         if updated.as_ref().err().is_none_or(Failure::may_have_happened) {
             if lacks_history {
                 region.cx().warn_once(&format!(

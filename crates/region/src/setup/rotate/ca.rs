@@ -110,7 +110,8 @@ impl<'a> Cas<'a> {
             self.current.certificate.display()
         );
 
-        // After this entry, `abandon` drops the new CA instead of repeating the return.
+        // If `abandon` has returned to the old CA, record that the rotation continues. The next
+        // `abandon` then drops the new CA, instead of repeating the return to the old one.
         let active = ca_id(&self.trusted[0].about);
         if let Some(at) = self.position()?
             && StepsBack::read(&self.steps_back())?.ends_with(Action::Returned, &active)

@@ -67,7 +67,7 @@ pub(super) struct Explanation {
 }
 
 impl Explanation {
-    /// Adds the faults of the single regions to the cause of a failed lookup.
+    /// Appends each region's own fault to the cause of a failed lookup.
     pub(super) fn with_failover_faults(&self, cause: String) -> String {
         self.failover_faults.iter().fold(cause, |text, fault| format!("{text}; {fault}"))
     }
