@@ -178,6 +178,30 @@ async fn a_node_without_a_majority_backs_up_its_last_change_once_and_shows_its_a
 }
 
 #[tokio::test]
+async fn a_node_that_starts_before_its_peers_backs_up_again_when_they_return() {
+    let share = tempfile::tempdir().unwrap();
+    let dir = share.path();
+    let mut others = three_steady().await;
+    let first = take_leader(&mut others).await;
+    first.create("recent").await.unwrap();
+    stop_all(others.split_off(1)).await;
+    let second = others.remove(0);
+    second.shutdown.trigger();
+    wait_for("stop", || async { second.has_stopped() }, |has_stopped| *has_stopped).await;
+
+    let hourly = |config: &mut Config| {
+        schedule(config, dir, 1_000);
+        config.backup.every_s = 3_600;
+    };
+    let first = first.restart_after(|config, _| hourly(config)).await;
+    assert_eq!(await_backups(dir, 1, |_| true).await.confirmation, Confirmation::Unconfirmed);
+
+    let second = second.restart().await;
+    await_backups(dir, 1, |it| it.confirmation == Confirmation::Confirmed).await;
+    stop_all(vec![first, second]).await;
+}
+
+#[tokio::test]
 async fn a_removed_node_does_not_make_old_data_look_new() {
     let share = tempfile::tempdir().unwrap();
     let dir = share.path();

@@ -28,6 +28,13 @@ pub(super) struct Directory {
     pub group: GroupId,
 }
 
+/// One of the node's own backups.
+#[derive(Clone)]
+pub(super) struct OwnBackup {
+    pub path: PathBuf,
+    pub about: Metadata,
+}
+
 impl Directory {
     /// The path of a backup that is being written.
     pub(super) fn unfinished(&self) -> PathBuf {
@@ -43,9 +50,15 @@ impl Directory {
 
     /// The node's newest backup. Ignores backups that a wrong clock dated after `now_ms`, because
     /// they would delay the next one.
-    pub(super) fn last(&self, now_ms: i64) -> anyhow::Result<Option<Metadata>> {
-        let named = self.list()?;
-        Ok(named.iter().filter_map(|path| self.read_own(path)).find(|about| about.time_ms <= now_ms))
+    ///
+    /// The file of `known` is not opened again, and counts as long as it exists. An operator's job
+    /// may encrypt each backup or change its owner, and that must not cause a backup at every check.
+    pub(super) fn last(&self, now_ms: i64, known: Option<&OwnBackup>) -> anyhow::Result<Option<OwnBackup>> {
+        let read = |path: PathBuf| match known {
+            Some(known) if known.path == path => Some(known.clone()),
+            _ => Some(OwnBackup { about: self.read_own(&path)?, path }),
+        };
+        Ok(self.list()?.into_iter().filter_map(read).find(|backup| backup.about.time_ms <= now_ms))
     }
 
     /// The backups to delete after one more was taken, so that `keep` of them remain.

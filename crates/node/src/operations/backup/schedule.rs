@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Backups;
 use super::confirm::confirm;
-use super::directory::Directory;
+use super::directory::{Directory, OwnBackup};
 use super::file::{Confirmation, Metadata, verify};
 use crate::operations::Operations;
 
@@ -72,10 +72,11 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     };
     let check_every = CHECK_EVERY.min(Duration::from_secs(config.every_s));
     let backups = &node.backups;
+    let mut last = None;
     while !shutdown.is_requested() {
         let done = tokio::select! {
             biased;
-            done = take_if_due(&node, &dir, threads) => done,
+            done = take_if_due(&node, &dir, &mut last, threads) => done,
             () = async {
                 shutdown.requested().await;
                 tokio::time::sleep(STOP_TIMEOUT).await;
@@ -92,19 +93,29 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     Ok(())
 }
 
-/// Takes a backup if the data in the last one is older than the interval.
-async fn take_if_due(node: &Operations, dir: &Path, threads: Threads) -> anyhow::Result<()> {
+/// Takes a backup if the data in the last one is older than the interval, or if a majority confirms
+/// data that it did not confirm for the last one. Updates `last`, the node's newest backup.
+async fn take_if_due(
+    node: &Operations,
+    dir: &Path,
+    last: &mut Option<OwnBackup>,
+    threads: Threads,
+) -> anyhow::Result<()> {
     let Backups { core, config, shutdown, .. } = &*node.backups;
     // In this order, because a node stores its group before it learns the members.
     let is_pristine = core.is_pristine();
     let directory =
         Directory { path: dir.to_owned(), identity: core.identity().clone(), group: core.group() };
 
-    let listed = directory.clone();
-    let last = threads.blocking(move || Ok(listed.last(now_ms()))).await??;
-    let last_ms = last.as_ref().map_or(0, |last| last.data_ms);
-    node.backups.note_success(last_ms);
-    if is_pristine || !config.has_passed(last_ms) {
+    let (listed, known) = (directory.clone(), last.clone());
+    *last = threads.blocking(move || Ok(listed.last(now_ms(), known.as_ref()))).await??;
+    let about = last.as_ref().map(|last| &last.about);
+    node.backups.note_success(about.map_or(0, |about| about.data_ms));
+
+    let is_current = |about: &Metadata| {
+        about.confirmation != Confirmation::Unconfirmed && !config.has_passed(about.data_ms)
+    };
+    if is_pristine || about.is_some_and(is_current) {
         return Ok(());
     }
 
@@ -112,13 +123,20 @@ async fn take_if_due(node: &Operations, dir: &Path, threads: Threads) -> anyhow:
     let Some(confirmation) = shutdown.run(confirm(node)).await else { return Ok(()) };
     let applied_index = core.replica().status()?.applied_index;
     if confirmation == Confirmation::Unconfirmed
-        && last.is_some_and(|last| !config.has_passed(last.time_ms) || is_repetition(&last, applied_index))
+        && about.is_some_and(|about| !config.has_passed(about.time_ms) || is_repetition(about, applied_index))
     {
         return Ok(());
     }
 
+    // If an operator is downloading a backup, retry at the next check.
+    let Ok(permit) = node.backups.enter() else { return Ok(()) };
     let backups = Arc::clone(&node.backups);
-    threads.blocking(move || Ok(take(&backups, &directory, time_ms, confirmation))).await?
+    let take = move || {
+        let _permit = permit;
+        Ok(take(&backups, &directory, time_ms, confirmation))
+    };
+    *last = Some(threads.blocking(take).await??);
+    Ok(())
 }
 
 /// Whether an unconfirmed backup at `applied_index` would equal `last`. Such copies would have new
@@ -129,9 +147,12 @@ fn is_repetition(last: &Metadata, applied_index: u64) -> bool {
 }
 
 /// Takes a backup, and then deletes the oldest ones. Blocks.
-fn take(backups: &Backups, dir: &Directory, time_ms: i64, confirmation: Confirmation) -> anyhow::Result<()> {
-    // If an operator is downloading a backup, retry at the next check.
-    let Ok(_permit) = backups.enter() else { return Ok(()) };
+fn take(
+    backups: &Backups,
+    dir: &Directory,
+    time_ms: i64,
+    confirmation: Confirmation,
+) -> anyhow::Result<OwnBackup> {
     let surplus = dir.surplus(backups.config.keep)?;
 
     // Only a backup that was read back gets its final name.
@@ -153,7 +174,7 @@ fn take(backups: &Backups, dir: &Directory, time_ms: i64, confirmation: Confirma
     for old in surplus {
         fs::remove_file(&old).with_context(|| format!("cannot delete {}", old.display()))?;
     }
-    Ok(())
+    Ok(OwnBackup { path, about })
 }
 
 fn write(backups: &Backups, path: &Path, time_ms: i64, confirmation: Confirmation) -> anyhow::Result<()> {

@@ -116,6 +116,11 @@ impl Harness {
         Self { channel, shutdown, member, dir, config, store, task }
     }
 
+    /// Whether the node has stopped after `shutdown` was triggered.
+    pub fn has_stopped(&self) -> bool {
+        self.task.is_finished()
+    }
+
     /// Stops the node and returns its result.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.shutdown.trigger();

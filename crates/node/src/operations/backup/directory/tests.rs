@@ -34,7 +34,7 @@ fn take_as_earlier_release(node: &Directory, second: i64) -> PathBuf {
 }
 
 fn last_second(node: &Directory) -> Option<i64> {
-    node.last(TIME_MS + 60_000).unwrap().map(|about| (about.time_ms - TIME_MS) / 1_000)
+    node.last(TIME_MS + 60_000, None).unwrap().map(|last| (last.about.time_ms - TIME_MS) / 1_000)
 }
 
 #[test]
@@ -87,6 +87,21 @@ fn a_file_of_unknown_origin_is_kept_and_does_not_count() {
 
     assert_eq!(last_second(&own), None);
     assert!(own.surplus(1).unwrap().is_empty());
+}
+
+#[test]
+fn a_known_backup_stays_the_last_one_if_it_is_encrypted_in_place_but_not_if_it_is_deleted() {
+    let share = tempfile::tempdir().unwrap();
+    let own = directory(share.path(), 1);
+    let [older, newest] = [1, 2].map(|second| take(&own, second));
+    let known = own.last(TIME_MS + 60_000, None).unwrap();
+    let last_path = || own.last(TIME_MS + 60_000, known.as_ref()).unwrap().unwrap().path;
+
+    fs::write(&newest, "encrypted").unwrap();
+    assert_eq!(last_path(), newest);
+
+    fs::remove_file(&newest).unwrap();
+    assert_eq!(last_path(), older);
 }
 
 #[test]
