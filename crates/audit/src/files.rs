@@ -29,6 +29,8 @@ use rustix::io::Errno;
 use crate::chain::{Head, Link};
 use crate::options::Options;
 
+/// The file with the number and the hash of the last record that was sent to the log receiver.
+pub const FORWARDED: &str = "forwarded";
 const PREFIX: &str = "audit-";
 const SUFFIX: &str = ".jsonl";
 const RESERVE: &str = "reserve";

@@ -22,11 +22,10 @@ use tokio::sync::oneshot;
 
 use crate::chain::{Hash, Head};
 use crate::destination::Destination;
+use crate::files::FORWARDED;
 use crate::options::Options;
 use reader::Position;
 
-/// The file with number and hash of the last delivered record.
-const CURSOR: &str = "forwarded";
 /// Poll interval while no records are pending.
 const IDLE: Duration = Duration::from_millis(200);
 /// How long a stop waits for the receiver. The rest is sent after the next start.
@@ -182,7 +181,7 @@ impl Worker {
 }
 
 fn read_cursor(dir: &Path) -> Option<Head> {
-    let text = pi_runtime::files::read_text(&dir.join(CURSOR)).ok()?;
+    let text = pi_runtime::files::read_text(&dir.join(FORWARDED)).ok()?;
     let (sequence, hash) = text.lines().next()?.split_once(' ')?;
     Some(Head { sequence: sequence.parse().ok()?, hash: Hash::from_hex(hash.as_bytes())? })
 }
@@ -191,5 +190,5 @@ fn read_cursor(dir: &Path) -> Option<Head> {
 /// syncs: an outdated or torn cursor only repeats records.
 fn write_cursor(dir: &Path, head: Head) -> io::Result<()> {
     let text = format!("{:020} {}\n", head.sequence, head.hash);
-    crate::files::private().open(dir.join(CURSOR))?.write_all_at(text.as_bytes(), 0)
+    crate::files::private().open(dir.join(FORWARDED))?.write_all_at(text.as_bytes(), 0)
 }

@@ -4,10 +4,12 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use pi_runtime::files::{self, Existing};
 use pi_runtime::git;
+use pi_seal::kms::key_file::{self, Key};
 
 /// Reads a text file, whatever its owner and mode. `None` if it does not exist.
 pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>> {
@@ -25,6 +27,11 @@ pub(super) fn read(path: &Path) -> Result<String> {
 /// Reads a key, and refuses one that other users can access.
 pub(super) fn read_key(path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&files::read_private(path)?).into_owned())
+}
+
+/// Reads a file of seal keys, such as `seal.keys`.
+pub(super) fn read_seal_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
+    Ok(key_file::parse(path, read_key(path)?.as_bytes())?)
 }
 
 /// Creates a directory with mode 0700, if it is missing. Missing parents get 0755, so that another

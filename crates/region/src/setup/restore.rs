@@ -58,10 +58,10 @@ impl<'a> Source<'a> {
         let dir = keys.region(self.region);
         let mut retired = Vec::new();
         for id in needed {
-            let find_in = |path: &Path| read_keys(path).ok()?.into_iter().find(|key| key.id == id);
+            let find_in = |path: &Path| disk::read_seal_keys(path).ok()?.into_iter().find(|key| key.id == id);
             if let Some(key) = find_in(&dir.join(format!("retired-{id}.keys"))) {
                 retired.push(key);
-            } else if !read_keys(&keys.seal(self.region))?.iter().any(|key| key.id == id) {
+            } else if !disk::read_seal_keys(&keys.seal(self.region))?.iter().any(|key| key.id == id) {
                 bail!(
                     "{} needs the seal key {id}, which is neither in seal.keys nor in retired-{id}.keys of {}. \
                      Either the backup is from another installation with the same names, or `keys` is not \
@@ -75,10 +75,6 @@ impl<'a> Source<'a> {
     }
 }
 
-fn read_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
-    Ok(key_file::parse(path, disk::read_key(path)?.as_bytes())?)
-}
-
 /// Appends the retired keys that a backup needs to its region's `seal.keys`, where they only
 /// decrypt. Returns a line for each.
 pub(super) fn add_retired_keys(cluster: &Cluster, keys: &Keys, backup: &Path) -> Result<String> {
@@ -87,7 +83,7 @@ pub(super) fn add_retired_keys(cluster: &Cluster, keys: &Keys, backup: &Path) ->
 
     let mut text = String::new();
     for key in source.retired_keys(keys)? {
-        let mut held = read_keys(&path)?;
+        let mut held = disk::read_seal_keys(&path)?;
         if !held.iter().any(|it| it.id == key.id) {
             text += &format!("Region {} gets the retired seal key {} back.\n", source.region, key.id);
             held.push(key);

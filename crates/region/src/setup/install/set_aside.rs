@@ -23,8 +23,6 @@ const SET_ASIDE_DIR: &str = ".set-aside";
 const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
 /// The file with the hashes that `pi-region audit verify --heads` checks the audit trail against.
 const HEADS_FILE: &str = "heads.jsonl";
-/// The file of an audit trail that names the last record sent to the log receiver.
-const FORWARDED_FILE: &str = "forwarded";
 
 /// A removed node whose data is still in the data directory.
 pub(super) struct EarlierNode {
@@ -102,7 +100,7 @@ impl EarlierNode {
 /// The records and the forwarding position of an audit trail. Its directory may have other files.
 fn trail_files(dir: &Path) -> Vec<PathBuf> {
     let segments = pi_audit::files::segments(dir).into_iter().flatten().map(|segment| segment.path);
-    let forwarded = Some(dir.join(FORWARDED_FILE)).filter(|path| path.exists());
+    let forwarded = Some(dir.join(pi_audit::files::FORWARDED)).filter(|path| path.exists());
     forwarded.into_iter().chain(segments).collect()
 }
 

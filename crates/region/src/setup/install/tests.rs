@@ -31,26 +31,37 @@ impl Machine for FakeMachine {
     }
 }
 
+/// Writes a cluster file whose region has these lines, and generates the file of 127.0.0.1.
+fn generate_bundle(dir: &Path, region: &str) -> Bundle {
+    let file = dir.join("cluster.toml");
+    fs::write(&file, format!("name = 'pi'\ngateways = ['127.0.0.2']\n[regions.eu]\n{region}")).unwrap();
+    generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
+    read_bundle(dir)
+}
+
+fn read_bundle(dir: &Path) -> Bundle {
+    Bundle::parse(&disk::read(&dir.join("hosts/127.0.0.1")).unwrap()).unwrap()
+}
+
+/// The options of `pi-region install --root ROOT`.
+const fn options(root: &Path) -> Options<'_> {
+    Options {
+        root,
+        takes_over: false,
+        replaces_seal_keys: false,
+        steps_back: false,
+        is_dry_run: false,
+        set_aside: &[],
+    }
+}
+
 #[test]
 fn only_a_new_node_is_enabled_even_after_an_interruption() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, root) = (dir.path().join("cluster.toml"), dir.path().join("root"));
+    let root = dir.path().join("root");
     let install = |id: u64, machine: FakeMachine| {
-        let text = format!("name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.{id} = '127.0.0.1'");
-        fs::write(&file, text).unwrap();
-        let new = generate::Options { creates_keys: true, ..Default::default() };
-        generate::run(&file, &new).unwrap();
-
-        let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
-        let options = Options {
-            root: &root,
-            takes_over: false,
-            replaces_seal_keys: false,
-            steps_back: false,
-            is_dry_run: false,
-            set_aside: &[],
-        };
-        run(&bundle, &options, &machine).map(|()| machine.is_enabled.get())
+        let bundle = generate_bundle(dir.path(), &format!("nodes.{id} = '127.0.0.1'"));
+        run(&bundle, &options(&root), &machine).map(|()| machine.is_enabled.get())
     };
 
     install(1, FakeMachine { is_broken: true, ..FakeMachine::default() }).unwrap_err();
@@ -77,24 +88,16 @@ fn a_changed_setting_is_reported_until_the_server_restarts() {
 fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
     let dir = tempfile::tempdir().unwrap();
     let (file, root) = (dir.path().join("cluster.toml"), dir.path().join("root"));
-    fs::write(&file, "name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.1 = '127.0.0.1'").unwrap();
-    generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
+    generate_bundle(dir.path(), "nodes.1 = '127.0.0.1'");
     let install = |bundle: &Bundle| {
-        let options = Options {
-            root: &root,
-            takes_over: false,
-            replaces_seal_keys: true,
-            steps_back: false,
-            is_dry_run: false,
-            set_aside: &[],
-        };
+        let options = Options { replaces_seal_keys: true, ..options(&root) };
         run(bundle, &options, &FakeMachine::default()).map_err(|error| format!("{error:#}"))
     };
 
     let [_, activated, retired] = [Step::Add, Step::Activate, Step::Retire].map(|step| {
         let options = rotate::Options { kind: Kind::SealKey, step, region: None, ca_key: None, wait: None };
         rotate::run(&file, &options).unwrap();
-        let mut bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
+        let mut bundle = read_bundle(dir.path());
         bundle.servers[0].files.retain(|name, _| !is_record(name));
         install(&bundle).unwrap();
         bundle
@@ -111,23 +114,11 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
 #[test]
 fn only_the_data_of_a_named_node_is_set_aside_also_after_an_interruption() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, root) = (dir.path().join("cluster.toml"), dir.path().join("root"));
+    let root = dir.path().join("root");
     let data = root.join("var/lib/pi-region");
     let install = |id: u64, set_aside: &[u64]| {
-        let text = format!("name = 'pi'\ngateways = ['127.0.0.2']\nregions.eu.nodes.{id} = '127.0.0.1'");
-        fs::write(&file, text).unwrap();
-        generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
-
-        let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
-        let options = Options {
-            root: &root,
-            takes_over: false,
-            replaces_seal_keys: false,
-            is_dry_run: false,
-            steps_back: false,
-            set_aside,
-        };
-        run(&bundle, &options, &FakeMachine::default())
+        let bundle = generate_bundle(dir.path(), &format!("nodes.{id} = '127.0.0.1'"));
+        run(&bundle, &Options { set_aside, ..options(&root) }, &FakeMachine::default())
     };
 
     install(1, &[]).unwrap();
@@ -154,23 +145,11 @@ fn only_the_data_of_a_named_node_is_set_aside_also_after_an_interruption() {
 #[test]
 fn an_audit_trail_on_another_disk_is_set_aside_there_even_if_the_data_is_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, root, trail) =
-        (dir.path().join("cluster.toml"), dir.path().join("root"), dir.path().join("audit"));
+    let (root, trail) = (dir.path().join("root"), dir.path().join("audit"));
     let install = |id: u64| {
-        let region = format!("[regions.eu]\nnodes.{id} = '127.0.0.1'\nsettings.audit.dir = {trail:?}");
-        fs::write(&file, format!("name = 'pi'\ngateways = ['127.0.0.2']\n{region}")).unwrap();
-        generate::run(&file, &generate::Options { creates_keys: true, ..Default::default() }).unwrap();
-
-        let bundle = Bundle::parse(&disk::read(&dir.path().join("hosts/127.0.0.1")).unwrap()).unwrap();
-        let options = Options {
-            root: &root,
-            takes_over: false,
-            replaces_seal_keys: false,
-            is_dry_run: false,
-            steps_back: false,
-            set_aside: &[1, 2],
-        };
-        run(&bundle, &options, &FakeMachine::default()).unwrap();
+        let region = format!("nodes.{id} = '127.0.0.1'\nsettings.audit.dir = {trail:?}");
+        let options = Options { set_aside: &[1, 2], ..options(&root) };
+        run(&generate_bundle(dir.path(), &region), &options, &FakeMachine::default()).unwrap();
         fs::write(pi_audit::files::segment_path(&trail, 1), id.to_string()).unwrap();
     };
 

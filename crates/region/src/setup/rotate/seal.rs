@@ -2,7 +2,7 @@
 //! `seal.next` has a copy of the new key: the order in `seal.keys` does not show which is newer.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
@@ -61,19 +61,15 @@ struct SealFile<'a> {
     unwanted: BTreeSet<String>,
 }
 
-fn read_keys(path: &Path) -> Result<Vec<Arc<Key>>> {
-    Ok(key_file::parse(path, disk::read_key(path)?.as_bytes())?)
-}
-
 impl<'a> SealFile<'a> {
     fn read(rotation: &Rotation<'_>, region: &'a RegionName) -> Result<Self> {
         let path = rotation.directory.keys.seal(region);
         let next_path = rotation.directory.keys.next_seal(region);
-        let next = if next_path.exists() { read_keys(&next_path)?.pop() } else { None };
+        let next = if next_path.exists() { disk::read_seal_keys(&next_path)?.pop() } else { None };
         let steps_back = rotation.directory.keys.seal_steps_back(region);
         Ok(Self {
             region,
-            keys: read_keys(&path)?,
+            keys: disk::read_seal_keys(&path)?,
             path,
             next_path,
             next,
@@ -185,7 +181,7 @@ impl<'a> SealFile<'a> {
             key_file::create_key_file(&self.next_path)?;
         }
 
-        let next = read_keys(&self.next_path)?.remove(0);
+        let next = disk::read_seal_keys(&self.next_path)?.remove(0);
         let line = format!("Region {} gets the new seal key {}.\n", self.region, next.id);
         self.keys.push(next);
         self.write()?;
