@@ -56,6 +56,7 @@ on 'systemctl disable --now pi-region' 1 2 3
 with_host_file "$(step 'Restore with new' 2)" 1 2 3 10
 with_input "$(step 'Restore with new' 3)" 1 <~/us-central1.pibackup
 on 'systemctl enable --now pi-region' 1 2 3
+await_health
 follow machines.md 'Restore with new' 4
 shows 'nodes 4, 5, 6$'
 no_write_is_lost
