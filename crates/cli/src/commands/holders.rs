@@ -122,8 +122,8 @@ async fn all_of_region(region: Region<'_>) -> Result<Vec<Holder>> {
     // A list of all namespaces silently leaves out those that the credential cannot use.
     match region.read(Client::get_caller, GetCallerRequest { region: region.to_string() }).await {
         Ok(caller) if !caller.namespaces.is_empty() => region.cx().warn_once(&format!(
-            "your credential is limited to the namespaces {}, so others may still have the old password. \
-             Ask the tenant's admin to search them",
+            "your credential is limited to the namespaces {}, so secrets in other namespaces may still \
+             have the old password. Ask the tenant's admin to search them",
             caller.namespaces.join(", ")
         )),
         Err(failure) if failure.retryable() => return Err(failure),

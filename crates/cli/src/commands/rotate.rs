@@ -170,8 +170,8 @@ fn print_left(
 
     if !rows.is_empty() {
         cx.warn(
-            "these logins are left unchanged. If one needs the new password, rotate it with its own name, \
-             namespace and registry:",
+            "these logins are left unchanged. If one needs the new password, repeat this command with the \
+             secret, namespace and registry of its row:",
         );
         cx.text(&search::table(&rows));
     }

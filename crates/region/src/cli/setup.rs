@@ -114,11 +114,12 @@ pub(crate) struct Install {
     #[arg(long)]
     replace_seal_keys: bool,
     /// If the data directory belongs to one of these removed nodes, stop that node, and move its
-    /// data into the subdirectory `.set-aside`. Only if a majority runs without it, or for a
-    /// restore.
+    /// data into the subdirectory `.set-aside`. Use this only if a majority of the region runs
+    /// without that node, or for a restore.
     #[arg(long, value_name = "ID,…", value_delimiter = ',')]
     set_aside: Vec<u64>,
-    /// Take the step back of `pi-region rotate KEY abandon`. An outdated file is still refused.
+    /// Accept a file that undoes a rotation's step after `pi-region rotate KEY abandon`. An
+    /// outdated file is still refused.
     #[arg(long)]
     step_back: bool,
     /// Show what would change on this machine, and change nothing. No key is shown.

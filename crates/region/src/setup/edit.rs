@@ -163,13 +163,14 @@ impl<'a> Edit<'a> {
         let unconfirmed = if formed.is_confirmed {
             ""
         } else {
-            " The region did not answer, so a finished move counts too."
+            " The region did not answer, so this list may include nodes that have already moved."
         };
         bail!(
-            "the nodes {moved:?} get other addresses, and the rest is no majority.{unconfirmed} For new \
-             machines, use new ids, and add the old ones to `removed`. To move nodes with their data, change \
-             one address in the file, and finish that move before the next. For a region's only node, or if \
-             they have moved already, set `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md)"
+            "the nodes {moved:?} get other addresses, and the other voters are not a majority.{unconfirmed} \
+             For new machines, use new ids, and add the old ones to `removed`. To move nodes with their \
+             data, change one address in the file, and finish that move before the next. For a region's \
+             only node, or if they have moved already, set `raft.moved` \
+             (/usr/share/doc/pi-secrets/reference/members.md)"
         )
     }
 
@@ -199,8 +200,9 @@ impl<'a> Edit<'a> {
             !is_by_this_edit
                 || 2 * displaced.len() < record.voters.len()
                 || self.runs_without(region, &displaced),
-            "new nodes take the machines of the nodes {displaced:?}, and the rest is no majority. Use other \
-             machines, or replace one node at a time, and run {deploy} after each. {otherwise}"
+            "new nodes take the machines of the nodes {displaced:?}, and the other voters are not a \
+             majority. Use other machines, or replace one node at a time, and run {deploy} after each. \
+             {otherwise}"
         );
         Ok(())
     }

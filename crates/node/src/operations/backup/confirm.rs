@@ -1,7 +1,7 @@
 //! Checks that this node has every change that its region has acknowledged, before a backup.
 //!
 //! An acknowledged change is in the log of a majority of the voters. So any majority includes a
-//! node whose log reaches it. The check needs no leader, and writes nothing to the log.
+//! node that has the change in its log. The check needs no leader, and writes nothing to the log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -52,7 +52,7 @@ impl Directory {
     /// they would delay the next one.
     ///
     /// The file of `known` is not opened again, and counts as long as it exists. An operator's job
-    /// may encrypt each backup or change its owner, and that must not cause a backup at every check.
+    /// may encrypt each backup or change its owner, which must not cause a backup at every check.
     pub(super) fn last(&self, now_ms: i64, known: Option<&OwnBackup>) -> anyhow::Result<Option<OwnBackup>> {
         let read = |path: PathBuf| match known {
             Some(known) if known.path == path => Some(known.clone()),

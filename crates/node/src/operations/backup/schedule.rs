@@ -102,7 +102,8 @@ async fn take_if_due(
     threads: Threads,
 ) -> anyhow::Result<()> {
     let Backups { core, config, shutdown, .. } = &*node.backups;
-    // In this order, because a node stores its group before it learns the members.
+    // Read this before the group. A node stores its group before it learns the members, so a node
+    // that is not pristine already has its group.
     let is_pristine = core.is_pristine();
     let directory =
         Directory { path: dir.to_owned(), identity: core.identity().clone(), group: core.group() };

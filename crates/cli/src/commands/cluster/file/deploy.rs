@@ -135,8 +135,8 @@ async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> 
     apply::run(&file.only(|region| running.contains_key(&region.name)), cx).await
 }
 
-/// Refuses a file that conflicts with a region. A region that does not answer stops nothing,
-/// because the installation may repair it.
+/// Refuses a file that conflicts with a region. If a region does not answer, the command continues,
+/// because the installation may repair that region.
 async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> {
     let check = async |region: &Region| {
         let observe = async |target: &FileRegion<'_>| {

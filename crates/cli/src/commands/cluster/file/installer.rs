@@ -153,7 +153,7 @@ impl<'a> Installer<'a> {
         let previews = previews.await;
 
         _ = fs::remove_dir_all(&dir);
-        // This succeeds only if `hosts` is empty, because the preview has created it.
+        // Remove `hosts` if only the preview has used it. `remove_dir` fails unless it is empty.
         _ = fs::remove_dir(self.file.beside("hosts"));
         previews
     }

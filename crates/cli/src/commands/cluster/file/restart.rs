@@ -1,5 +1,5 @@
-//! `pi cluster restart`: restarts the nodes of one region after the other, and then the gateways.
-//! [`order`] chooses the next node, as it does for the Helm chart.
+//! `pi cluster restart`: restarts each region's nodes one at a time, region by region, and then
+//! the gateways. [`order`] chooses the next node, as it does for the Helm chart.
 //!
 //! The command keeps no state, so a second run restarts every server again.
 //!
