@@ -162,8 +162,9 @@ impl Plan<'_> {
                 format!(
                     "the file is for node {}, which cannot use the data in {}. Check that it is this \
                      machine's file. If it is outdated, generate it again. Only if the old node is being \
-                     replaced, and a majority runs without it, add `--set-aside ID` with the old node's id. \
-                     For a restore, use `pi cluster restore -f FILE -r REGION BACKUP`",
+                     replaced, and a majority runs without it, list its id in `removed` for `pi cluster \
+                     deploy`, or pass it to `pi-region install --set-aside ID`. For a restore, use \
+                     `pi cluster restore -f FILE -r REGION BACKUP`",
                     config.identity.node_id,
                     dir.display()
                 )

@@ -78,7 +78,12 @@ async fn two_restores_keep_all_earlier_data_and_stop_the_old_nodes_of_other_mach
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["the old node 3", "cannot stop it"]);
     drop(unreachable);
 
-    run(&machines, CONFIRMED, 0).await;
+    // In the emergency, the operator has edited a node's configuration.
+    let config = cluster.root(1).join("etc/pi-region.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "# by hand\n").unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["with `--take-over`"]);
+
+    run(&machines, &format!("{CONFIRMED} --take-over"), 0).await;
     assert_eq!(node_pids(&machines)[1..], [None, None]);
     assert_eq!(secrets(&alice).await, ["first"]);
 

@@ -47,6 +47,9 @@ pub(crate) struct RestoreArgs {
     /// The CA's key, if it is not keys/ca/ca.key
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
+    /// Replace configurations that were written or changed by hand. The machines keep a copy
+    #[arg(long)]
+    take_over: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -84,7 +87,8 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     let old = OldNodes::find(file, region, &restore.backup, &file.operator_context(cx)).await?;
     let answers = ssh::on_each(restore.node_machines(), cx, installer::installed_node).await;
 
-    // An operator whose machines are lost needs the lines to write, although no machine answers.
+    // Check the ids before reporting unreachable machines: an operator whose machines are lost
+    // still needs the new lines for the cluster file.
     let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
     let stage = restore::stage(region, &restore.backup, &old.ids(), &nodes);
     if let Stage::NeedsEdit(edit) = stage {
@@ -159,7 +163,8 @@ impl<'a> Restore<'a> {
     fn install_options(&self) -> Install<'a> {
         let removed = Vec::from_iter(self.region.removed.iter().copied());
         let set_aside = self.region.nodes.values().map(|node| (&node.host, removed.clone())).collect();
-        Install { set_aside, expected_warnings: &EXPECTED_WARNINGS, ..Install::default() }
+        let flags = Vec::from_iter(self.args.take_over.then_some("--take-over"));
+        Install { flags, set_aside, expected_warnings: &EXPECTED_WARNINGS }
     }
 
     /// Runs all checks, and prints the consequences. Returns the other machines with old nodes.
@@ -207,8 +212,8 @@ impl<'a> Restore<'a> {
         ssh::on_each(old.map(|host| self.file.machine(host)), cx, &stop).await?;
         cx.line("the old nodes are stopped".to_owned());
 
-        // `pi-region restore` takes any node that answers at an address of the backup for an old
-        // one.
+        // Stop the new nodes after installing them. `pi-region restore` would take a running node
+        // at one of the backup's addresses for an old node.
         self.installer.install(&self.install_options(), cx).await?;
         ssh::on_each(self.node_machines(), cx, &stop).await?;
 
