@@ -34,14 +34,15 @@ async fn ask(region: &Region, image: &ImageName) -> Result<ImageLogin, Fault> {
 }
 
 /// Why a pull would not get the login `found` from `region`. Only prints a warning, and returns
-/// `None`, if the region is unreachable, or has another login because `docker login` stored the
-/// user's own only in the first region.
+/// `None`, if the region is unreachable, or if the difference is expected: `docker login` stores
+/// only in the first region, and each region may have renewed its token at another time.
 fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&ImageLogin>) -> Option<String> {
     let Region { name, namespace, .. } = region;
     let compare = |found: &ImageLogin| {
         let ImageLogin { secret, region, .. } = found;
         format!("To compare the regions: `pi secret compare {secret} -n {namespace} -r {region},{name}`")
     };
+    let is_own = |found: &ImageLogin| region.login_secret.iter().any(|own| own.as_str() == found.secret);
 
     match (answer, found) {
         (Err(Fault::Other(why)), _) => Some(format!("region {name} refuses the lookup: {why}")),
@@ -52,16 +53,27 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
             warn(format_args!("region {name} is unreachable, so its login was not checked"));
             None
         }
+        (Err(Fault::NoCredential(_)), Some(found)) if is_own(found) => {
+            warn(format_args!(
+                "region {name} has no login for {}, because `docker login` stores only in the first region",
+                found.entry
+            ));
+            None
+        }
         (Err(Fault::NoCredential(_)), Some(found)) => {
             Some(format!("region {name} has no login for {}. {}", found.entry, compare(found)))
         }
         (Ok(login), Some(found)) if is_same(&login, found) => None,
-        (Ok(login), Some(found)) if region.login_secret.iter().any(|own| own.as_str() == found.secret) => {
+        (Ok(login), Some(found)) if is_own(found) => {
             warn(format_args!(
                 "region {name} has another login, from secret {}, because `docker login` stores only in the \
                  first region",
                 login.secret
             ));
+            None
+        }
+        (Ok(login), Some(found)) if are_tokens_of_one_user(&login, found) => {
+            warn(format_args!("region {name} has another token of the same user, which has not expired"));
             None
         }
         (Ok(login), Some(found)) => {
@@ -72,4 +84,10 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
 
 fn is_same(one: &ImageLogin, other: &ImageLogin) -> bool {
     one.username == other.username && one.password.expose() == other.password.expose()
+}
+
+/// Whether both logins are unexpired tokens with the same username.
+fn are_tokens_of_one_user(one: &ImageLogin, other: &ImageLogin) -> bool {
+    let is_valid_token = |login: &ImageLogin| login.expire_time_ms.is_some() && !login.is_expired();
+    one.username == other.username && is_valid_token(one) && is_valid_token(other)
 }

@@ -238,6 +238,26 @@ async fn the_check_tries_every_region_that_the_plugin_would_fail_over_to() {
     update(&eu, "regcred", login("right")).await;
     check(0, "from secret regcred in us-central1").await;
 
+    // A renewal that has missed a region leaves two valid tokens.
+    let token = |expiry: u64| {
+        let claims = URL_SAFE_NO_PAD.encode(json!({ "exp": expiry }).to_string());
+        payload(&[("r.test", &format!("{}.{claims}.x", canary::PASSWORD))])
+    };
+    update(&cluster.client("acme", US).await.unwrap(), "regcred", token(9_000_000_000)).await;
+    update(&eu, "regcred", token(8_000_000_000)).await;
+    check(0, "Warning: region eu-west1 has another token of the same user").await;
+    update(&eu, "regcred", token(1_600_000_000)).await;
+    check(1, "region eu-west1 has another login").await;
+
+    // The user's own login, for a registry that no other secret serves.
+    let mut alice = Machine::in_regions(&cluster, "alice", "read,write,access", &regions).await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    alice.write(DOCKER, &NAMED.replace("HOST", "own.test"));
+    let own = json!({"ServerURL": "own.test", "Username": "alice", "Secret": "own"});
+    alice.ok(&["docker-credential-pi", "store"], &own.to_string()).await;
+    let checked = alice.ok(&["pi", "integrate", "--check", "docker"], "").await;
+    assert!(checked.contains("Warning: region eu-west1 has no login for own.test"), "{checked}");
+
     cluster.kill(Role::Region, EU, 1).await.unwrap();
     check(0, "Warning: region eu-west1 is unreachable").await;
 }
