@@ -89,14 +89,20 @@ pub(crate) async fn store(
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
     let mut deferred_to = None;
+    let mut has_replaced_shared = false;
     let changed = change(region, secret, |current, content| {
         deferred_to = original.as_ref().filter(|_| content.can_defer(current, registry, &login.server));
         if deferred_to.is_some() {
             return content.remove(&login.server).then_some(Earlier::Keep);
         }
 
+        let is_marked = content.personal.iter().any(|registry| same_registry(registry, &login.server));
+        let has_other_user =
+            content.logins.find(&login.server).is_some_and(|it| it.username != login.username);
+        has_replaced_shared = is_personal && !is_marked && has_other_user;
+
         content.logins.merge(&new);
-        if is_personal && !content.personal.iter().any(|registry| same_registry(registry, &login.server)) {
+        if is_personal && !is_marked {
             content.personal.push(login.server.clone());
         }
         Some(Earlier::Keep)
@@ -111,12 +117,25 @@ pub(crate) async fn store(
             warn_of_removal(region, secret, &login.server, changed).await;
         }
     }
+    if has_replaced_shared {
+        warn_of_replacement(region, secret, &login.server);
+    }
 
     // A personal login overlaps with another secret on purpose, so skip the region's warnings.
     let warnings = changed.filter(|_| !is_personal).map(|it| it.warnings).unwrap_or_default();
     typos(&write(login)).iter().filter(|typo| !warnings.contains(typo)).for_each(warn);
     warnings.iter().for_each(warn);
     Ok(())
+}
+
+/// Reports that a personal login has replaced a shared one, which pods in Kubernetes may have used.
+fn warn_of_replacement(Region { name, namespace, .. }: &Region, secret: &SecretName, server: &str) {
+    warn(format_args!(
+        "replaced another user's login for {server} in secret {secret}. Another secret also serves this \
+         registry, so the new login is personal, and pods in Kubernetes that name {secret} lose the login. \
+         To share all logins of {secret} with them: \
+         `pi secret update {secret} --clear-annotations -n {namespace} -r {name}`"
+    ));
 }
 
 /// Reports that a login has removed the user's earlier one, and how to undo that.

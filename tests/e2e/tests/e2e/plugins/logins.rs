@@ -60,6 +60,29 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_that_turns_a_shared_login_into_a_personal_one_shows_how_to_share_it() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("replaced");
+    let client = cluster.client(&tenant, US).await.unwrap();
+    for name in ["team", "deploy"] {
+        store(&client, name, payload(&[("r.example.com", name)])).await;
+    }
+    let mut alice = Machine::with(&cluster, &tenant, "read,write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "deploy".to_owned()));
+    let export = ["pi", "secret", "get", "deploy", "--reveal", "-o", "kubernetes"];
+    let is_personal = async || alice.run(&export, "").await.err.contains("personal login");
+
+    let warning = alice.login("r.example.com", "ci-2", "first").await;
+    assert!(warning.contains("pods in Kubernetes that name deploy lose the login"), "{warning}");
+    assert_eq!(alice.login("r.example.com", "ci-3", "second").await, "");
+    assert!(is_personal().await);
+
+    let command = warning.split('`').nth(1).unwrap();
+    alice.ok(&Vec::from_iter(command.split(' ')), "").await;
+    assert!(!is_personal().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_rollback_brings_a_login_back_after_its_logout() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("logout");
