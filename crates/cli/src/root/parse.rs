@@ -46,7 +46,12 @@ fn try_parse(definition: fn() -> Command, args: &[OsString]) -> Result<Cli, clap
 
     let dry_run = dry_run(&matches);
     let unused = unused::options(&matches);
-    let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))?;
+    let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition()))?;
+
+    // The user is warned that `--region` has no effect, so no command may obey it.
+    if cli.global.all_regions && unused.contains("region") {
+        cli.global.region.clear();
+    }
     Ok(Cli { dry_run, unused, ..cli })
 }
 
