@@ -58,9 +58,12 @@ impl Terminal {
     }
 
     /// Turns off echo and line buffering. A read then ends after `wait` tenths of a second.
+    ///
+    /// Ctrl-C becomes input, because its signal would end the process with these modes still set.
+    /// A shell such as dash would then read the end of its input, and exit.
     fn set_modes(&self, wait: u8) -> io::Result<()> {
         let mut modes = self.earlier.clone();
-        modes.local_modes -= LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ICANON;
+        modes.local_modes -= LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ICANON | LocalModes::ISIG;
         modes.special_codes[SpecialCodeIndex::VMIN] = 0;
         modes.special_codes[SpecialCodeIndex::VTIME] = wait;
         Ok(tcsetattr(&self.file, OptionalActions::Now, &modes)?)
@@ -68,13 +71,17 @@ impl Terminal {
 
     /// Reads and discards input. Returns true as soon as it reads a character that is neither a
     /// space nor a control character. Returns false if the input first pauses for `wait` tenths of
-    /// a second.
+    /// a second. Fails at Ctrl-C.
     fn discard_input(&self, wait: u8) -> io::Result<bool> {
         self.set_modes(wait)?;
 
         let mut buffer = Zeroizing::new([0; 1024]);
         loop {
             let count = (&self.file).read(&mut *buffer)?;
+            if buffer[..count].contains(&self.earlier.special_codes[SpecialCodeIndex::VINTR]) {
+                return Err(io::Error::other("interrupted by Ctrl-C"));
+            }
+
             let has_text = buffer[..count].iter().any(|byte| *byte != b' ' && !byte.is_ascii_control());
             if has_text || count == 0 {
                 return Ok(has_text);

@@ -85,6 +85,12 @@ fn a_paste_of_several_lines_is_refused_and_does_not_reach_the_shell() {
         assert_eq!((screen.contains("canary"), rest.as_str()), (false, "next\n"), "{screen}");
     }
 
+    // Ctrl-C during the wait for further lines stores nothing, and restores the terminal.
+    let (screen, rest) = paste(&home, create, "canary\r\x03");
+    let is_restored = ["isig", "icanon"].iter().all(|mode| screen.split_whitespace().any(|it| it == *mode));
+    assert!(screen.contains("interrupted by Ctrl-C") && is_restored, "{screen}");
+    assert_eq!(rest, "next\n");
+
     // Blank lines after a password are no second line.
     let (screen, rest) = paste(&home, create, "canary\r\n \r\n");
     assert_eq!((screen.contains("exit code 0"), rest.as_str()), (true, "next\n"), "{screen}");
