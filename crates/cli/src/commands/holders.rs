@@ -5,6 +5,8 @@
 pub(super) mod login;
 pub(super) mod search;
 
+use std::cell::Cell;
+
 use pi_client::admin::GetCallerRequest;
 use pi_client::secrets::Secret;
 use pi_client::{Client, reason};
@@ -68,10 +70,21 @@ impl Holder {
     }
 }
 
+/// One secret in the regions that have it.
+pub(super) struct Copies {
+    pub copies: Vec<Holder>,
+    pub tally: Tally,
+    /// Whether a region has failed because it does not know the caller's credential.
+    pub is_credential_refused: bool,
+}
+
 /// Reads one secret in each region that has it. Removes the regions that fail from the session, so
 /// that the command neither waits for them nor reports them a second time.
-pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<(Vec<Holder>, Tally)> {
-    let (answers, tally) = session.read_each(async |region| Holder::read(region, id).await).await;
+pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<Copies> {
+    let is_refused = Cell::new(false);
+    let note = |failure: &Failure| is_refused.set(is_refused.get() || failure.is_unknown_credential());
+    let (answers, tally) =
+        session.read_each(async |region| Holder::read(region, id).await.inspect_err(note)).await;
     session.targets.regions.retain(|name| answers.iter().any(|(answered, _)| answered == name));
     if answers.is_empty() {
         return Err(Failure::Counted(tally));
@@ -87,7 +100,7 @@ pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<(Vec<Holder
             session.targets.join(",")
         )));
     }
-    Ok((copies, tally))
+    Ok(Copies { copies, tally, is_credential_refused: is_refused.get() })
 }
 
 /// The error if no copy of a secret has a login for `--docker-server`.

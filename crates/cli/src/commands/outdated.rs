@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::holders::login::Login;
 use super::holders::search::{self, Finding, Search};
-use super::holders::{self, Holder};
+use super::holders::{self, Copies, Holder};
 use super::input;
 use crate::context::Context;
 use crate::failure::{EXIT_DIFFERS, Failure, Result};
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     let mut session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
     session.warn_of_empty_options();
     let id = session.id(Kind::Secret, &name);
-    let (copies, mut tally) = holders::copies(&mut session, &id).await?;
+    let Copies { copies, mut tally, .. } = holders::copies(&mut session, &id).await?;
     let (search, regions_agree) = search_for(&id, &copies, args, cx)?;
 
     let findings = if let Some(exported) = &exported {

@@ -17,7 +17,7 @@ use self::old::Sources;
 use self::replace::{NewLogin, Replacement};
 use super::holders::login::Login;
 use super::holders::search::{self, Search};
-use super::holders::{self, Holder};
+use super::holders::{self, Copies, Holder};
 use super::input;
 use super::precheck::{Precheck, VerifyArgs};
 use crate::args::ServerDryRun;
@@ -57,7 +57,14 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
     let mut session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
     session.warn_of_empty_options();
     let id = session.id(Kind::Secret, &name);
-    let (copies, found) = holders::copies(&mut session, &id).await?;
+    let Copies { copies, tally: found, is_credential_refused } = holders::copies(&mut session, &id).await?;
+    if is_credential_refused {
+        return Err(Failure::local(format!(
+            "nothing was changed, because the rotation could not finish in every region. To rotate only in \
+             the regions that accept your credential, repeat the command with -r {}",
+            session.targets.join(",")
+        )));
+    }
     let sources = Sources::find(&id, &copies, server)?;
 
     let new = read_new_login(&args.credential, &sources, &precheck, cx).await?;

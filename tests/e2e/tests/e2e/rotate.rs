@@ -80,6 +80,10 @@ async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
         let refused = user(name, &format!("--role={roles}")).await.line(ROTATE, 1).await;
         assert!(refused.contains("permission denied") && !refused.contains("rollback"), "{refused}");
     }
+    let regional = user("e", "--role=read,access,write -r us-central1").await;
+    let refused = regional.line(ROTATE, 1).await;
+    assert!(refused.contains("repeat the command with -r us-central1"), "{refused}");
+    regional.line(&format!("{ROTATE} -r us-central1 --dry-run"), 0).await;
     assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
 
     let limited = user("d", "--role=read,access,write --namespaces=default").await;
