@@ -3,6 +3,9 @@
 //! Such a region accepts only the *configured* operator, that of `keys/operator.toml`, and cannot
 //! know that other regions have disabled it. So `generate` asks those regions, and replaces a
 //! disabled operator with the one whose credential is in the file `config` beside the cluster file.
+//!
+//! **Invariant:** a credential becomes the configured operator only after a region has confirmed
+//! that it is an enabled operator's. `config` may also hold a tenant's key, or a disabled one.
 
 use std::path::Path;
 
@@ -10,8 +13,9 @@ use anyhow::{Result, bail};
 use pi_auth::SecretKey;
 use pi_client::admin::credential::Grant;
 use pi_client::admin::{GetCallerRequest, ListCredentialsRequest};
-use pi_client::{Client, KeyFile, reason};
+use pi_client::{Client, reason};
 use pi_cluster_file::Cluster;
+use pi_runtime::errln;
 use pi_types::RegionName;
 use pi_types::terminal::shell_path;
 use toml::Value;
@@ -33,7 +37,7 @@ enum Standing {
     Revoked,
 }
 
-/// Replaces the configured operator if it may be disabled. `empty` has the regions that start
+/// Replaces the configured operator if a region has disabled it. `empty` has the regions that start
 /// without data. Returns a line about the change.
 pub(super) fn review(
     file: &Path,
@@ -52,36 +56,45 @@ pub(super) fn review(
     let asked = formed.map(|region| &region.name).filter(|name| !is_own || !empty.contains(name));
     let standing = asked.map(|name| standing(file, cluster, name, configured, empty.contains(&name))).max();
 
-    // If no region answers, the operator of `config` replaces the configured one, unless it is the
-    // cluster's first operator. `config` starts with that credential, so it may be the outdated
-    // one.
-    let first = KeyFile::read(&keys.credential()).ok().map(|it| it.access_key.to_string());
     let path = keys.operator();
-    let (id, secret) = match (standing.unwrap_or(Standing::Unknown), own) {
-        (Standing::Revoked, Some(own)) => own,
-        (Standing::Unknown, Some(own)) if !is_own && Some(&own.0) != first.as_ref() => own,
-        (Standing::Revoked, None) => bail!(
-            "region {} would trust the disabled operator {configured} of {}. Replace it ({GUIDE})",
-            empty[0],
-            path.display()
-        ),
-        (Standing::CallerRefused(cause), _) if is_own => bail!(
-            "region {} would trust the operator {configured}, which another region refuses: {cause}\n\
+    let problem = match (standing.unwrap_or(Standing::Unknown), own) {
+        (Standing::Revoked, Some((id, secret))) => {
+            keys.set_operator(&id, &secret.public_key())?;
+            return Ok(Some(format!(
+                "Replaced the operator {configured} in {} with {id} of `config`, because a region has \
+                 disabled or deleted {configured}. Save a new copy of {}",
+                path.display(),
+                keys.dir.display()
+            )));
+        }
+        (Standing::Revoked, None) => {
+            format!("the disabled operator {configured} of {}. Replace it ({GUIDE})", path.display())
+        }
+        (Standing::CallerRefused(cause), _) if is_own => format!(
+            "the operator {configured}, which another region refuses: {cause}\n\
              Put an enabled operator's credential into {config}, and repeat the command: `pi --config {config} \
              config set-credentials root --from-file FILE`. If no operator is left: {GUIDE}",
-            empty[0],
             config = shell_path(&file.with_file_name("config"))
         ),
+        (Standing::Unknown, Some(_)) if !is_own => {
+            errln!(
+                "warning: a region without data accepts only the operator {configured} of {}, but `config` \
+                 has another credential, and no region has answered. If {configured} was disabled, replace \
+                 the configured operator before you form a region ({GUIDE})",
+                path.display()
+            );
+            return Ok(None);
+        }
         _ => return Ok(None),
     };
 
-    keys.set_operator(&id, &secret.public_key())?;
-    Ok(Some(format!(
-        "Replaced the operator {configured} in {} with {id} of `config`, because no region confirms that it \
-         is still enabled everywhere. Save a new copy of {}",
-        path.display(),
-        keys.dir.display()
-    )))
+    // A region that was formed before may get its data from its old nodes or from a backup. That
+    // data records which operators are disabled, so a move or a restore must not be stopped.
+    if let Some(new) = empty.iter().find(|name| !cluster.regions[**name].formed_record(file).exists()) {
+        bail!("region {new} would trust {problem}");
+    }
+    errln!("warning: if region {} is formed again without its data, it trusts {problem}", empty[0]);
+    Ok(None)
 }
 
 /// The access key and the secret key with which `config` acts as an operator.

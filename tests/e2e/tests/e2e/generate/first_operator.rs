@@ -63,12 +63,34 @@ async fn an_enabled_first_operator_stays_configured_and_form_names_it() {
 }
 
 #[tokio::test]
-async fn a_region_that_is_formed_again_does_not_trust_a_disabled_first_operator() {
+async fn if_no_region_answers_the_operator_stays_until_it_is_replaced_as_the_warning_advises() {
     let (mut cluster, first) = taken_over_by_bob().await;
     cluster.operator().ok(&["credential", "disable", "operator"]).await;
     cluster.wipe(1).unwrap();
 
+    // No region can confirm that the credential of `config` is an enabled operator's.
+    let configured = || fs::read_to_string(cluster.path("keys/operator.toml")).unwrap();
+    let before = configured();
+    assert_ends(&cluster.generate(&["--format", "1"]).await.unwrap(), 0, "replace the configured operator");
+    assert_eq!(configured(), before);
+
+    // The steps of the guide.
+    fs::copy(cluster.path("bob.yaml"), cluster.path("keys/root.yaml")).unwrap();
+    fs::remove_file(cluster.path("keys/operator.toml")).unwrap();
     cluster.roll_out(&["--format", "1"]).await.unwrap();
     assert_ends(&form(&cluster.operator(), &cluster, &["--again", "-r", US]).await, 0, "formed");
     assert_unknown(&first, US).await;
+}
+
+#[tokio::test]
+async fn a_disabled_operator_in_config_does_not_stop_a_move_to_new_machines() {
+    let (mut cluster, first) = taken_over_by_bob().await;
+    cluster.write_file(TWO_REGIONS).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+    assert_ends(&form(&first, &cluster, &["-r", "eu-west1"]).await, 0, "formed");
+    cluster.operator().ok(&["credential", "disable", "operator", "-r", US]).await;
+
+    fs::copy(cluster.path("first"), cluster.path("config")).unwrap();
+    cluster.write_file("nodes.1 = '@1'\n[regions.eu-west1]\nnodes.2 = '@3'\nremoved = [1]").unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "if region eu-west1 is formed again");
 }
