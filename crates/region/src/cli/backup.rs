@@ -53,7 +53,7 @@ impl Command {
             return Ok(format!("{good}{age}"));
         };
         key::check(&seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
-        Ok(format!("{good}{path}: the key opens the backup\n{age}"))
+        Ok(format!("{good}{age}{path}: the key opens the backup\n"))
     }
 }
 

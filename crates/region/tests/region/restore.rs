@@ -70,7 +70,10 @@ async fn verify_and_restore_show_the_age_of_the_data() {
 
         for (line, age) in [
             ("backup verify backup", format!("backup: has every change up to {time}\n")),
-            ("backup verify backup --key-file seal-keys", format!("backup: has every change up to {time}\n")),
+            (
+                "backup verify backup --key-file seal-keys",
+                format!("backup: has every change up to {time}\nbackup: the key opens the backup\n"),
+            ),
             (&*format!("{RESTORE} --dry-run"), format!("A restore undoes every change after {time},")),
         ] {
             let ran = machine.command(line).output().unwrap();
