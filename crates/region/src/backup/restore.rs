@@ -134,8 +134,9 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
         Ok(()) => {}
         Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
             "{error}. Nothing was changed. Set [seal] to the key that the region had at the time of the \
-             backup. With a cluster file, add the retired key (/usr/share/doc/pi-secrets/operating/backups.md). \
-             To restore without being able to read these payloads, add --accept-wrong-key"
+             backup. With a cluster file, add the retired key \
+             (/usr/share/doc/pi-secrets/reference/machines.md). To restore without being able to read \
+             these payloads, add --accept-wrong-key"
         ),
         Err(error) => errln!(
             "Warning: {error}. Without the right key, the region cannot return payloads. To check it later: \

@@ -163,7 +163,7 @@ impl Plan<'_> {
                     "the file is for node {}, which cannot use the data in {}. Check that it is this \
                      machine's file. If it is outdated, generate it again. Only if the old node is being \
                      replaced, and a majority runs without it, list its id in `removed` for `pi cluster \
-                     deploy`, or pass it to `pi-region install --set-aside ID`. For a restore, use \
+                     deploy`, or add `--set-aside ID` to `pi-region install`. For a restore, use \
                      `pi cluster restore -f FILE -r REGION BACKUP`",
                     config.identity.node_id,
                     dir.display()
@@ -235,7 +235,7 @@ impl Plan<'_> {
             Direction::Back(refusal) => bail!(refusal),
             Direction::Outdated(refusal) => {
                 bail!(
-                    "{refusal}. A restore with a retired key: /usr/share/doc/pi-secrets/operating/backups.md"
+                    "{refusal}. A restore with a retired key: /usr/share/doc/pi-secrets/reference/machines.md"
                 )
             }
         }

@@ -62,6 +62,7 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
     create(&alice, "later").await;
     let printed = assert_changes_nothing(&machines, CONFIRMED, 0).await;
     assert_has(&printed, &["an earlier run has restored this backup", "removed = [1, 2, 3, 4, 5, 6]"]);
+    assert_has(&printed, &["restored from us.pibackup by an earlier run"]);
     assert_eq!(secrets(&alice).await, ["first", "later"]);
 }
 

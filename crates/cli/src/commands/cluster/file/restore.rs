@@ -111,7 +111,7 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         cx.line(format!("region/{} {outcome} (dry run)", region.name));
         return Ok(());
     }
-    restore.finish(&file.operator_context(cx)).await
+    restore.finish(&stage, &file.operator_context(cx)).await
 }
 
 async fn read_backup(args: &RestoreArgs, region: &Region) -> Result<Backup> {
@@ -236,7 +236,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Starts the nodes, lets them join the restored one, and removes the old addresses and keys.
-    async fn finish(&self, cx: &Context) -> Result {
+    async fn finish(&self, stage: &Stage, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
         let start = async |machine: Machine<'_>| machine.systemctl(&["enable", "--now"], NODE).await;
         ssh::on_each(self.node_machines(), cx, start).await?;
@@ -245,12 +245,14 @@ impl<'a> Restore<'a> {
 
         // During a rotation, its own last step retires the key.
         if self.backup.needs_retired_key && !self.backup.is_rotating {
-            let options = [format!("--region={name}").into()];
+            let options =
+                [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
             self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await?;
         }
         self.installer.generate_again(cx).await?;
         self.installer.install_and_check(&Install::default(), cx).await?;
-        cx.line(format!("region/{name} restored from {}", self.args.backup.display()));
+        let when = if *stage == Stage::Restored { " by an earlier run" } else { "" };
+        cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
 
         let mut tasks = vec![
             format!(
