@@ -53,7 +53,8 @@ ok "a restore with unchanged ids brings a deleted secret back onto new disks"
 follow backups.md 'Restore a region' 1
 follow machines.md 'Restore with new' 1
 on 'systemctl disable --now pi-region' 1 2 3
-with_host_file "$(step 'Restore with new' 2)" 1 2 3 10
+with_host_file "$(step 'Restore with new' 2)" 1 2 3
+with_host_file "$(step Deploy 2)" 10
 with_input "$(step 'Restore with new' 3)" 1 <~/us-central1.pibackup
 on 'systemctl enable --now pi-region' 1 2 3
 await_health
