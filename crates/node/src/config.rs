@@ -274,7 +274,8 @@ pub struct Checked {
     pub open_kms: OpenKms,
     /// Starts the audit trail. The simulation substitutes one on a simulated disk.
     pub start_audit: StartAudit,
-    /// Whether a leader may transfer leadership to a healthier node. The simulation tries both.
+    /// Whether a leader may transfer leadership to the healthier node that it has just chosen. The
+    /// simulation tries both answers.
     pub hands_over: fn() -> bool,
     /// How much longer the node with this id waits for a processor. Only the simulation needs it,
     /// because it cannot delay a node's timers.

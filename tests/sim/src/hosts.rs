@@ -40,15 +40,29 @@ pub fn simulate(seed: u64) {
 }
 
 static HANDS_OVER: AtomicBool = AtomicBool::new(true);
+static HAS_BEGUN_HAND_OVER: AtomicBool = AtomicBool::new(false);
 
 /// Sets whether leaders may hand over to fitter nodes.
 pub fn set_hands_over(is_allowed: bool) {
     HANDS_OVER.store(is_allowed, Ordering::Relaxed);
+    HAS_BEGUN_HAND_OVER.store(false, Ordering::Relaxed);
 }
 
 #[must_use]
 pub fn hands_over() -> bool {
     HANDS_OVER.load(Ordering::Relaxed)
+}
+
+/// Whether a leader has begun a hand-over since [`set_hands_over`].
+#[must_use]
+pub fn has_begun_hand_over() -> bool {
+    HAS_BEGUN_HAND_OVER.load(Ordering::Relaxed)
+}
+
+/// A leader calls this just before a hand-over, and begins it if this returns true.
+fn allow_hand_over() -> bool {
+    HAS_BEGUN_HAND_OVER.fetch_or(hands_over(), Ordering::Relaxed);
+    hands_over()
 }
 
 /// The disks of a machine that a fault affects.
@@ -185,7 +199,7 @@ impl Machine {
             threads: Threads::Inline,
             open_kms,
             start_audit: audit::start,
-            hands_over,
+            hands_over: allow_hand_over,
             cpu_wait: streams::cpu_wait,
             ..checked
         })

@@ -138,11 +138,14 @@ pub async fn check(
         found.push((Rule::Liveness, format!("a majority is healthy and connected, but {failure}")));
     }
 
+    // Beyond the tolerated faults, a region may serve only at times. So a failure is blamed on
+    // hand-overs only if one has begun.
     let lost_pulls = pulled_before && pulls.late_failure.is_some();
     let gained_pulls = !pulled_before && pulls.late_failure.is_none();
     let lost_writes = wrote_before && writes.late_failure.is_some() && !gained_pulls;
     if let Some(failure) = any_failure
         && (lost_pulls || lost_writes)
+        && hosts::has_begun_hand_over()
     {
         found.push((Rule::Harm, format!("the region served without hand-overs, but with them {failure}")));
     }

@@ -58,8 +58,8 @@ impl Duty for Inspector {
         self.disks.update(&seen, &node.local.disk);
 
         let health = seen.health();
-        if (self.hands_over)()
-            && let Some(to) = self.hand_overs.decide(&health, Instant::now())
+        if let Some(to) = self.hand_overs.decide(&health, Instant::now())
+            && (self.hands_over)()
         {
             let why = health.describe_defects(health.me);
             tracing::warn!(to, why, "transferring leadership to a healthier node");
