@@ -19,6 +19,7 @@ use pi_types::SecretName;
 use pi_types::docker_config::{
     Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, typos, write,
 };
+use pi_types::terminal::shell_word;
 use zeroize::Zeroizing;
 
 use crate::region::Region;
@@ -89,7 +90,8 @@ pub(crate) async fn store(
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
     let mut deferred_to = None;
-    let mut has_replaced_shared = false;
+    // If the new login replaces a shared one: the registries of the secret's other personal logins.
+    let mut other_personal = None;
     let changed = change(region, secret, |current, content| {
         deferred_to = original.as_ref().filter(|_| content.can_defer(current, registry, &login.server));
         if deferred_to.is_some() {
@@ -99,7 +101,7 @@ pub(crate) async fn store(
         let is_marked = content.personal.iter().any(|registry| same_registry(registry, &login.server));
         let has_other_user =
             content.logins.find(&login.server).is_some_and(|it| it.username != login.username);
-        has_replaced_shared = is_personal && !is_marked && has_other_user;
+        other_personal = (is_personal && !is_marked && has_other_user).then(|| content.personal.join(","));
 
         content.logins.merge(&new);
         if is_personal && !is_marked {
@@ -117,8 +119,8 @@ pub(crate) async fn store(
             warn_of_removal(region, secret, &login.server, changed).await;
         }
     }
-    if has_replaced_shared {
-        warn_of_replacement(region, secret, &login.server);
+    if let Some(other_personal) = other_personal {
+        warn_of_replacement(region, secret, &login.server, &other_personal);
     }
 
     // A personal login overlaps with another secret on purpose, so skip the region's warnings.
@@ -129,12 +131,14 @@ pub(crate) async fn store(
 }
 
 /// Reports that a personal login has replaced a shared one, which pods in Kubernetes may have used.
-fn warn_of_replacement(Region { name, namespace, .. }: &Region, secret: &SecretName, server: &str) {
+fn warn_of_replacement(region: &Region, secret: &SecretName, server: &str, other_personal: &str) {
+    let Region { name, namespace, .. } = region;
+    let marks = shell_word(&format!("{PERSONAL_LOGINS}={other_personal}")).to_string();
     warn(format_args!(
         "replaced another user's login for {server} in secret {secret}. Another secret also serves this \
          registry, so the new login is personal, and pods in Kubernetes that name {secret} lose the login. \
-         To share all logins of {secret} with them: \
-         `pi secret update {secret} --clear-annotations -n {namespace} -r {name}`"
+         To share it with them: \
+         `pi secret update {secret} --merge --annotation {marks} -n {namespace} -r {name}`"
     ));
 }
 
@@ -316,7 +320,7 @@ async fn read(region: &Region, secret: &SecretName) -> Result<(Option<Secret>, C
 
     let metadata = answer.secret.unwrap_or_default();
     let personal = metadata.annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(','));
-    let personal = personal.map(str::to_owned).collect();
+    let personal = personal.filter(|registry| !registry.is_empty()).map(str::to_owned).collect();
     Ok((Some(metadata), Content { logins, personal }))
 }
 

@@ -52,7 +52,7 @@ const ONLY_PARSED: &[&str] = &[
     "pi secret get --reveal -o",
     "pi sync",
     // This needs a `docker login`. `plugins/logins.rs` runs it.
-    "pi secret update --clear-annotations",
+    "pi secret update --annotation --merge",
     // This needs a restored region, or a key that could not be saved.
     "pi credential delete",
     // These need a login command.

@@ -64,22 +64,25 @@ async fn a_login_that_turns_a_shared_login_into_a_personal_one_shows_how_to_shar
     let cluster = shared().await.unwrap();
     let tenant = tenant("replaced");
     let client = cluster.client(&tenant, US).await.unwrap();
-    for name in ["team", "deploy"] {
-        store(&client, name, payload(&[("r.example.com", name)])).await;
-    }
+    store(&client, "team", payload(&[("r.example.com", "team"), ("own.example.com", "team")])).await;
+    store(&client, "deploy", payload(&[("r.example.com", "deploy")])).await;
     let mut alice = Machine::with(&cluster, &tenant, "read,write,access").await;
     alice.env.push(("PI_LOGIN_SECRET", "deploy".to_owned()));
     let export = ["pi", "secret", "get", "deploy", "--reveal", "-o", "kubernetes"];
-    let is_personal = async || alice.run(&export, "").await.err.contains("personal login");
+    let personal = async || {
+        let warning = alice.run(&export, "").await.err;
+        ["r.example.com", "own.example.com"].map(|registry| warning.contains(registry))
+    };
+    assert_eq!(alice.login("own.example.com", "alice", "own").await, "");
 
     let warning = alice.login("r.example.com", "ci-2", "first").await;
     assert!(warning.contains("pods in Kubernetes that name deploy lose the login"), "{warning}");
     assert_eq!(alice.login("r.example.com", "ci-3", "second").await, "");
-    assert!(is_personal().await);
+    assert_eq!(personal().await, [true, true]);
 
     let command = warning.split('`').nth(1).unwrap();
     alice.ok(&Vec::from_iter(command.split(' ')), "").await;
-    assert!(!is_personal().await);
+    assert_eq!(personal().await, [false, true]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
