@@ -18,8 +18,9 @@ const PASTE_END_WAIT: u8 = 20;
 
 /// Reads one line, and refuses a paste of several. `remedy` is the advice for that error.
 pub(crate) fn hidden_line(question: &str, remedy: &str) -> Result<Zeroizing<String>> {
-    let line = read(question).map_err(|cause| {
-        Failure::local(format!("cannot prompt on the terminal: {}", pi_client::plain(&cause)))
+    let line = read(question).map_err(|cause| match cause.kind() {
+        io::ErrorKind::Interrupted => Failure::local("interrupted by Ctrl-C. Nothing was changed"),
+        _ => Failure::local(format!("cannot prompt on the terminal: {}", pi_client::plain(&cause))),
     })?;
     line.ok_or_else(|| {
         Failure::local(format!(
@@ -79,7 +80,7 @@ impl Terminal {
         loop {
             let count = (&self.file).read(&mut *buffer)?;
             if buffer[..count].contains(&self.earlier.special_codes[SpecialCodeIndex::VINTR]) {
-                return Err(io::Error::other("interrupted by Ctrl-C"));
+                return Err(io::ErrorKind::Interrupted.into());
             }
 
             let has_text = buffer[..count].iter().any(|byte| *byte != b' ' && !byte.is_ascii_control());

@@ -74,7 +74,7 @@ impl Holder {
 pub(super) struct Copies {
     pub copies: Vec<Holder>,
     pub tally: Tally,
-    /// Whether a region has failed because it does not know the caller's credential.
+    /// Whether a region has failed because it refuses the caller's credential.
     pub is_credential_refused: bool,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Copies {
 /// that the command neither waits for them nor reports them a second time.
 pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<Copies> {
     let is_refused = Cell::new(false);
-    let note = |failure: &Failure| is_refused.set(is_refused.get() || failure.is_unknown_credential());
+    let note = |failure: &Failure| is_refused.set(is_refused.get() || failure.is(reason::UNAUTHENTICATED));
     let (answers, tally) =
         session.read_each(async |region| Holder::read(region, id).await.inspect_err(note)).await;
     session.targets.regions.retain(|name| answers.iter().any(|(answered, _)| answered == name));

@@ -180,7 +180,7 @@ fn a_change_with_all_regions_and_a_region_is_refused_in_any_position() {
 
     let listed = home.run("-r eu-west1 secret list -o name --all-regions");
     listed.prints("us-central1: secret/db\n").reports("--region has no effect");
-    for line in ["secret outdated db", "secret compare"] {
+    for line in ["secret outdated db", "secret compare db"] {
         let ran = home.run(&format!("-r eu-west1 {line} --all-regions"));
         let in_all = home.run(line);
         assert_eq!((ran.code, ran.out), (in_all.code, in_all.out), "{line}");
