@@ -18,6 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use pi_cluster_file::restore::{self, Backup, Edit, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
+use pi_types::terminal::shell_path;
 
 use self::old_nodes::OldNodes;
 use super::ClusterFile;
@@ -247,7 +248,15 @@ impl<'a> Restore<'a> {
         if self.backup.needs_retired_key && !self.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
-            self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await?;
+            let retired = self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await;
+            retired.map_err(|failure| {
+                Failure::local(format!(
+                    "{failure}\nThe data is restored, but the nodes still have the backup's seal key. This step \
+                     acts as the operator of {config}. If that operator is disabled, run `pi --config {config} \
+                     config set-credentials root --from-file FILE`. Then repeat the restore, without --force",
+                    config = shell_path(&file.beside("config"))
+                ))
+            })?;
         }
         self.installer.generate_again(cx).await?;
         self.installer.install_and_check(&Install::default(), cx).await?;
