@@ -112,16 +112,28 @@ impl StepsBack {
         stages
     }
 
+    /// Whether the list `offered` has the server's latest step of this kind for this key. A step
+    /// that is new to the server counts too: `abandon` was repeated in another copy of `keys`.
+    fn is_known_to(&self, offered: &Self, step: &Entry) -> bool {
+        // A key is abandoned only once, but the servers can return to the old CA several times.
+        if step.action == Action::Abandoned {
+            return offered.has(step.action, &step.new);
+        }
+        let is_alike = |it: &&Entry| it.action == step.action && it.new == step.new;
+        let latest = self.steps.iter().rfind(is_alike);
+        offered.steps.iter().filter(is_alike).any(|it| Some(it) == latest || !self.steps.contains(it))
+    }
+
     /// Detects a file that was generated before one of the server's steps back, and would reverse
     /// that step. Returns the id of the affected key.
     ///
     /// The file has the list `offered`, and changes the server's stages from `old` to `new`.
     pub(super) fn undone_by(&self, offered: &Self, old: &Stages, new: &Stages) -> Option<&str> {
-        let mut unknown = self.steps.iter().filter(|step| !offered.has(step.action, &step.new));
+        let mut unknown = self.steps.iter().filter(|step| !self.is_known_to(offered, step));
         let undone = unknown.find(|step| {
             matches!(
                 (step.action, old.get(&step.new), new.get(&step.new)),
-                (Action::Abandoned, None, Some(Stage::New))
+                (Action::Abandoned, None, Some(Stage::New | Stage::Active | Stage::Replaced | Stage::Spare))
                     | (Action::Returned, Some(Stage::New), Some(Stage::Active))
             )
         });

@@ -129,7 +129,9 @@ async fn each_return_to_the_old_ca_is_accepted_once_and_the_rotation_can_continu
         let trusted = installed(&cluster, "ca.crt");
         assert!(trusted.starts_with(&old_ca) && trusted != old_ca);
         assert!(fs::read(cluster.path("keys/ca/ca.key")).unwrap() == old_key);
-        assert_refused(&cluster, &outdated[1], STEP_BACK, "outdated").await;
+        for activated in outdated.iter().skip(1).step_by(2) {
+            assert_refused(&cluster, activated, STEP_BACK, "outdated").await;
+        }
         outdated.push(save_file(&cluster, &format!("returned-{round}")));
     }
 
@@ -137,6 +139,9 @@ async fn each_return_to_the_old_ca_is_accepted_once_and_the_rotation_can_continu
     abandon(&cluster, "ca", "Abandoned the CA").await;
     assert_ends(&install(&cluster, 1, STEP_BACK).await, 0, "installed");
     assert_eq!(installed(&cluster, "ca.crt"), old_ca);
+    for file in &outdated {
+        assert_refused(&cluster, file, REPLACE, "would bring back the abandoned CA").await;
+    }
 }
 
 #[tokio::test]
