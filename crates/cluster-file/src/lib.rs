@@ -14,8 +14,10 @@
 #![warn(unreachable_pub)]
 
 pub mod formed;
+pub mod gateways;
 mod host;
 mod kubernetes;
+pub mod phrases;
 pub mod plan;
 mod ports;
 pub mod restore;
@@ -31,6 +33,7 @@ pub use host::Host;
 pub use kubernetes::Kubernetes;
 pub use pi_runtime::config::Error;
 use pi_types::{ClusterName, RegionName};
+pub use ports::NODE_MONITOR_PORT;
 use toml::Table;
 
 /// A valid cluster file.

@@ -3,5 +3,6 @@
 pub(crate) const GATEWAY_PORT: u16 = 7100;
 pub(crate) const CLIENT_PORT: u16 = 7101;
 pub(crate) const RAFT_PORT: u16 = 7102;
-pub(crate) const NODE_MONITOR_PORT: u16 = 7103;
+/// The default port of a node's health checks and metrics.
+pub const NODE_MONITOR_PORT: u16 = 7103;
 pub(crate) const GATEWAY_MONITOR_PORT: u16 = 7104;

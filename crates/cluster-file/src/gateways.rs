@@ -1,0 +1,129 @@
+//! Chooses the gateway that `pi cluster deploy` or `restart` changes next, as a pure function of
+//! the gateways' answers.
+//!
+//! **Invariants:**
+//! - A gateway that serves is changed only after all that do not, and only while no changed gateway
+//!   has a [`Fault`]. So a repeated run stops at the same gateway.
+//! - If no gateway serves, all are changed, because the change may be the repair.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a client learns from a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Each region that the gateway knows, and whether it reaches that region's leader.
+    Regions(BTreeMap<String, bool>),
+    /// The gateway does not listen, or does not respond. Has the cause.
+    Down(String),
+    /// A client refuses the gateway's certificate. Has the cause.
+    Untrusted(String),
+    /// The gateway cannot be asked, so it may work. Has the cause.
+    Unknown(String),
+}
+
+/// One gateway during a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct State {
+    /// Its latest answer.
+    pub answer: Answer,
+    /// The regions that it has served at any time before its change. An election interrupts a
+    /// region briefly, and must not make the gateway look dispensable.
+    pub served: BTreeSet<String>,
+    /// Whether this run has changed it.
+    pub is_changed: bool,
+}
+
+/// What is wrong with a changed gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It has served this region before its change.
+    Lost(String),
+    /// Its configuration lacks this region, which another gateway serves.
+    Lacks(String),
+    /// It serves no region.
+    ServesNothing,
+}
+
+/// The next step. Gateways are named by their positions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Change this gateway.
+    Change(usize),
+    /// Change nothing until this gateway's fault has ended.
+    Wait(usize, Fault),
+    /// All gateways are changed, and none has a fault.
+    Done,
+}
+
+impl Answer {
+    /// The regions whose leaders the gateway reaches.
+    pub fn serves(&self) -> BTreeSet<String> {
+        let Self::Regions(regions) = self else { return BTreeSet::new() };
+        regions.iter().filter(|(_, is_reached)| **is_reached).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Why the gateway has not listed its regions. `None` if it has.
+    pub fn cause(&self) -> Option<&str> {
+        match self {
+            Self::Regions(_) => None,
+            Self::Down(cause) | Self::Untrusted(cause) | Self::Unknown(cause) => Some(cause),
+        }
+    }
+}
+
+impl State {
+    /// An unchanged gateway with its first answer.
+    pub fn new(answer: Answer) -> Self {
+        Self { served: answer.serves(), answer, is_changed: false }
+    }
+
+    /// Takes a later answer.
+    pub fn record(&mut self, answer: Answer) {
+        if !self.is_changed {
+            self.served.extend(answer.serves());
+        }
+        self.answer = answer;
+    }
+
+    /// Whether the gateway waits for its change, and is known to serve no client.
+    pub fn is_idle(&self) -> bool {
+        !self.is_changed && self.served.is_empty() && !matches!(self.answer, Answer::Unknown(_))
+    }
+
+    /// `expected` has the regions that any gateway serves.
+    fn fault(&self, expected: &BTreeSet<String>) -> Option<Fault> {
+        let serves = self.answer.serves();
+        if let Some(lost) = self.served.difference(&serves).next() {
+            return Some(Fault::Lost(lost.clone()));
+        }
+
+        match &self.answer {
+            Answer::Unknown(_) => None,
+            Answer::Regions(known) if !serves.is_empty() => {
+                expected.iter().find(|name| !known.contains_key(*name)).cloned().map(Fault::Lacks)
+            }
+            _ => (!expected.is_empty()).then_some(Fault::ServesNothing),
+        }
+    }
+}
+
+/// Chooses the next step.
+pub fn next(gateways: &[State]) -> Next {
+    if let Some(idle) = gateways.iter().position(State::is_idle) {
+        return Next::Change(idle);
+    }
+
+    let expected = gateways.iter().flat_map(|it| &it.served | &it.answer.serves()).collect();
+    for (index, gateway) in gateways.iter().enumerate().filter(|(_, it)| it.is_changed) {
+        if let Some(fault) = gateway.fault(&expected) {
+            return Next::Wait(index, fault);
+        }
+    }
+
+    // The gateway that serves the most regions is the last.
+    let waiting = gateways.iter().enumerate().filter(|(_, it)| !it.is_changed);
+    waiting.min_by_key(|(_, it)| it.served.len()).map_or(Next::Done, |(index, _)| Next::Change(index))
+}

@@ -1,0 +1,114 @@
+//! Checks the rules for every state of up to three gateways with two regions.
+
+use super::*;
+
+fn regions(known: &[(&str, bool)]) -> Answer {
+    Answer::Regions(known.iter().map(|(name, is_reached)| ((*name).to_owned(), *is_reached)).collect())
+}
+
+fn healthy() -> Answer {
+    regions(&[("eu", true), ("us", true)])
+}
+
+/// The answers of a gateway that is known to serve nothing.
+fn broken() -> Vec<Answer> {
+    vec![
+        Answer::Down(String::new()),
+        Answer::Untrusted(String::new()),
+        regions(&[("eu", false), ("us", false)]),
+    ]
+}
+
+fn answers() -> Vec<Answer> {
+    let partial = [&[("eu", true), ("us", false)][..], &[("eu", false), ("us", true)], &[("us", true)]];
+    [broken(), partial.map(regions).to_vec(), vec![healthy(), Answer::Unknown(String::new())]].concat()
+}
+
+/// Every list of one to three of these items.
+fn lists<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
+    let longer = |lists: &Vec<Vec<T>>| {
+        let extend =
+            |list: &Vec<T>| Vec::from_iter(items.iter().map(|it| [list.clone(), vec![it.clone()]].concat()));
+        Some(lists.iter().filter(|list| list.len() < 3).flat_map(extend).collect())
+    };
+    std::iter::successors(Some(vec![Vec::new()]), longer).skip(1).take(3).flatten().collect()
+}
+
+fn states() -> Vec<State> {
+    let mut states = Vec::new();
+    for (first, is_changed) in answers().iter().flat_map(|first| [(first, false), (first, true)]) {
+        for latest in answers() {
+            let mut state = State { is_changed, ..State::new(first.clone()) };
+            state.record(latest);
+            if !states.contains(&state) {
+                states.push(state);
+            }
+        }
+    }
+    states
+}
+
+/// Runs a command whose change gives each gateway the answer `result`. Returns the last step.
+fn run(answers: &mut [Answer], result: &Answer) -> Next {
+    let mut gateways = Vec::from_iter(answers.iter().cloned().map(State::new));
+    loop {
+        let step = next(&gateways);
+        let Next::Change(index) = step else { return step };
+        gateways[index].is_changed = true;
+        gateways[index].record(result.clone());
+        answers[index] = result.clone();
+    }
+}
+
+#[test]
+fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_broken() {
+    let (states, broken) = (states(), broken());
+    let has_lost = |it: &State| it.is_changed && !it.served.is_subset(&it.answer.serves());
+    let has_never_served = |it: &State| it.served.is_empty() && broken.contains(&it.answer);
+
+    for list in lists(&Vec::from_iter(&states)) {
+        let all = Vec::from_iter(list.into_iter().cloned());
+        let is_any_serving = all.iter().any(|it| !it.served.is_empty() || !it.answer.serves().is_empty());
+        let is_harmed = all.iter().any(|it| has_lost(it) || has_never_served(it) && is_any_serving);
+
+        let is_right = match next(&all) {
+            Next::Change(index) => !all[index].is_changed && (has_never_served(&all[index]) || !is_harmed),
+            Next::Wait(index, _) => all[index].is_changed && all[index].answer != healthy() && is_any_serving,
+            Next::Done => all.iter().all(|it| it.is_changed) && !is_harmed,
+        };
+        assert!(is_right, "{:?} for {all:?}", next(&all));
+    }
+}
+
+#[test]
+fn repeating_a_harmful_change_breaks_at_most_one_gateway_and_never_succeeds() {
+    let serving = |all: &[Answer]| all.iter().filter(|it| !it.serves().is_empty()).count();
+    for before in lists(&answers()).into_iter().filter(|all| all.len() > 1 && serving(all) > 0) {
+        for result in broken() {
+            let mut all = before.clone();
+            for _ in 0..3 {
+                assert!(matches!(run(&mut all, &result), Next::Wait(..)), "{before:?}");
+                assert!(serving(&all) >= (serving(&before) - 1).max(1), "{before:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_repair_finishes_from_every_state() {
+    for mut all in lists(&answers()) {
+        assert_eq!(run(&mut all, &healthy()), Next::Done);
+        assert!(all.iter().all(|it| *it == healthy()));
+    }
+}
+
+#[test]
+fn a_region_that_was_unreachable_before_is_no_fault_but_a_missing_one_is() {
+    let unreachable = regions(&[("eu", false), ("us", true)]);
+    let changed = State { is_changed: true, ..State::new(unreachable) };
+    assert_eq!(next(&[changed, State::new(healthy())]), Next::Change(1));
+
+    let (mut all, missing) = ([healthy(), healthy()], regions(&[("us", true)]));
+    assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lost("eu".to_owned())));
+    assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lacks("eu".to_owned())));
+}

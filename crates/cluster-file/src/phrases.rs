@@ -1,0 +1,17 @@
+//! The phrases that `pi-region` prints and `pi cluster` looks for. A cluster's machines may have
+//! other releases than the operator's, so none of them may change.
+
+/// Starts the line in which `generate` and `rotate` suggest the next command.
+pub const NEXT: &str = "Next:";
+/// Starts the output of a `generate` that has written nothing.
+pub const NOTHING_CHANGED: &str = "Nothing changed";
+/// From `install`: a setting takes effect only at the server's next start.
+pub const NEEDS_RESTART: &str = "needs a restart";
+/// From `install`: a gateway still serves a region that has left its file.
+pub const UNTIL_RESTART: &str = "until its next restart";
+/// From `install`: the node gets a key back that a backup needs.
+pub const ADDS_RETIRED_KEY: &str = "the file adds the retired seal key";
+/// From `install`: the server stays stopped.
+pub const NOT_STARTED: &str = "is disabled, so it was not started";
+/// From `restore`: the key file or the KMS is unavailable.
+pub const KEY_NOT_CHECKED: &str = "cannot check whether the key opens the backup";
