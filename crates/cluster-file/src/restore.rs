@@ -1,5 +1,6 @@
 //! Decides what `pi cluster restore` does next, as a pure function of the cluster file, the backup
-//! and the machines. `pi-region describe` prints a [`Backup`] and an [`InstalledNode`].
+//! and the machines. `pi-region describe` prints a [`Backup`] and an [`InstalledNode`], and
+//! `pi-region install --rehearse` prints a [`Rehearsal`].
 //!
 //! **Invariants:**
 //! - A restore starts only with node ids that no Raft group has had.
@@ -28,6 +29,8 @@ pub struct Backup {
     pub members: BTreeMap<u64, String>,
     /// One line for the operator: the region, the revision and the time.
     pub summary: String,
+    /// The time up to which it has every change, in milliseconds since the Unix epoch.
+    pub data_ms: i64,
     /// A text for the operator: the credentials and secrets that a restore makes usable.
     pub what_comes_back: String,
     /// Whether the region has no key file, so that only a node can check the key.
@@ -53,6 +56,28 @@ pub struct InstalledNode {
     pub restored_from: Option<String>,
     /// The ids of the CAs that it trusts, which distinguish clusters of the same name.
     pub cas: BTreeSet<String>,
+}
+
+/// The result of restoring a backup into a scratch directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rehearsal {
+    /// The data was written, and each payload was tried with the key.
+    Restored(Opened),
+    /// The data was written, but the KMS did not answer. Has the cause.
+    KeyUnavailable(String),
+    /// The key file or the KMS works, but lacks the backup's key. Has the cause.
+    WrongKey(String),
+}
+
+/// How many payloads a rehearsal has decrypted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Opened {
+    /// The current payloads that opened.
+    pub secrets: u64,
+    /// The payloads in the secrets' histories that opened.
+    pub earlier: u64,
+    /// The payloads of both kinds that did not open.
+    pub unreadable: u64,
 }
 
 /// How far a restore has come.

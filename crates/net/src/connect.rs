@@ -7,10 +7,11 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use pi_auth::tls::{self, Material, ServerAuth, peer_server_name};
+use pi_auth::tls::{self, Material, PeerIdentity, ServerAuth, peer_server_name};
 use pi_runtime::host::{without_brackets, without_port};
 use pi_runtime::proxy::Proxy;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, TlsStream};
 use tower::Service;
 
@@ -117,6 +118,24 @@ impl Connector {
         let name = if self.by_name { server_name(address)? } else { peer_server_name() };
         let stream = tls.connect(name, io).await.map_err(explain)?;
         Ok(Stream::tls(TlsStream::Client(stream), remote.ok()))
+    }
+
+    /// Whether the server at the other end of `io` shows a certificate of an unknown CA, or of a
+    /// node outside `region`. `name` is a DNS name of every node. Any other failure proves nothing.
+    pub async fn is_foreign(
+        &self,
+        io: impl AsyncRead + AsyncWrite + Unpin,
+        name: &str,
+        region: &str,
+    ) -> bool {
+        let (Some((tls, _)), Ok(name)) = (&self.tls, server_name(name)) else { return false };
+        match tls.connect(name, io).await {
+            Ok(stream) => matches!(
+                PeerIdentity::from_connection(stream.get_ref().1),
+                Some(PeerIdentity::Node { region: found, .. }) if found.as_str() != region
+            ),
+            Err(error) => cause(&error) == Some(&rustls::CertificateError::UnknownIssuer.into()),
+        }
     }
 
     /// Formats a connect error for users: lowercase, and without the redundant `(os error N)`.

@@ -1,9 +1,11 @@
 //! Restarts a region from a backup (`restore`) or from a surviving node (`recover`), and checks a
-//! backup's `contents` and `key`. `pi-node` takes the backups, and defines their format.
+//! backup's `contents` and `key`. A `rehearsal` restores into a scratch directory. `pi-node` takes
+//! the backups, and defines their format.
 
 pub(crate) mod contents;
 pub(crate) mod key;
 pub(crate) mod recover;
+pub(crate) mod rehearsal;
 pub(crate) mod restore;
 
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -11,8 +13,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use pi_auth::pki::MONITOR_NAME;
+use pi_net::ServerAuth;
 use pi_node::config::Checked;
-use pi_raft::types::Membership;
+use pi_raft::{Member, NodeId};
 use pi_runtime::process::User;
 use pi_types::terminal::shell_word;
 
@@ -21,9 +25,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Refuses to start a new Raft group while another member is running, or as a user whose files the
 /// node could not open.
-fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()> {
+fn check_new_group<'a>(
+    config: &Checked,
+    members: impl Iterator<Item = (&'a NodeId, &'a Member)>,
+) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
-    for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
+    for (id, member) in members.filter(|(id, _)| **id != config.identity.node_id) {
         let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();
         let runs = addresses
             .into_iter()
@@ -39,6 +46,17 @@ fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()>
         );
     }
     Ok(())
+}
+
+/// Whether a server of another cluster or region has taken a former member's address.
+fn is_foreign(config: &Checked, member: &Member) -> bool {
+    let ask = async {
+        let connector = config.mode.load().ok()?.connector(ServerAuth::Name).ok()?;
+        let stream = tokio::net::TcpStream::connect(&member.raft_address).await.ok()?;
+        Some(connector.is_foreign(stream, MONITOR_NAME, config.identity.region.as_str()).await)
+    };
+    let ask_briefly = async { tokio::time::timeout(2 * CONNECT_TIMEOUT, ask).await };
+    pi_runtime::build(Some(1)).is_ok_and(|runtime| runtime.block_on(ask_briefly) == Ok(Some(true)))
 }
 
 /// Refuses to open `data_dir` as a user whose files the node could not open.

@@ -16,7 +16,7 @@ pub struct Identity {
 
 impl Identity {
     /// The associated data of a payload's encryption: it decrypts only with these same values.
-    pub(crate) fn seal_context<'a>(
+    pub fn seal_context<'a>(
         &'a self,
         tenant: &'a TenantId,
         namespace: &'a Namespace,

@@ -4,7 +4,8 @@
 //! all valid credentials, each tenant's payload counts, and the commands to review them.
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind};
+use std::io::{self, BufReader, ErrorKind, Seek as _};
+use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
@@ -18,15 +19,15 @@ use pi_types::terminal::{escaped, shell_word};
 /// The maximum length of each list. A region can have 100,000 credentials.
 const LISTED_MAX: usize = 100;
 
-/// A backup that was read to its end and is intact.
-pub(crate) struct Contents {
-    pub about: Metadata,
-    pub inventory: Inventory,
+/// An open backup file.
+pub(crate) struct Input {
+    pub file: File,
+    /// Its name in messages.
+    pub name: String,
 }
 
-impl Contents {
-    /// Verifies the backup at `path`.
-    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+impl Input {
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display().to_string();
         let file = match File::open(path) {
             // `pi cluster backup` writes the file with mode 0600, usually as another user.
@@ -40,14 +41,48 @@ impl Contents {
             }
             file => file.context(shown.clone())?,
         };
+        Ok(Self { file, name: shown })
+    }
 
+    /// Standard input, which can be read only once.
+    pub(crate) fn stdin() -> io::Result<Self> {
+        Ok(Self { file: io::stdin().as_fd().try_clone_to_owned()?.into(), name: "standard input".to_owned() })
+    }
+
+    /// A copy that can be read twice. It has no name, so it stays on no disk after a crash. It lies
+    /// in `data_dir` if that is possible, because the temporary directory may be small or root's.
+    pub(crate) fn copy_to(mut self, data_dir: &Path) -> anyhow::Result<Self> {
+        let failed = || format!("cannot copy the backup to {}", data_dir.display());
+        let copy = tempfile::tempfile_in(data_dir).or_else(|cause| tempfile::tempfile().map_err(|_| cause));
+        let mut file = copy.with_context(failed)?;
+
+        io::copy(&mut self.file, &mut file).with_context(failed)?;
+        file.rewind()?;
+        Ok(Self { file, ..self })
+    }
+}
+
+/// A backup that was read to its end and is intact.
+pub(crate) struct Contents {
+    pub about: Metadata,
+    pub inventory: Inventory,
+}
+
+impl Contents {
+    /// Verifies the backup at `path`.
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+        Self::of(&Input::open(path)?)
+    }
+
+    /// Verifies an open backup.
+    pub(crate) fn of(Input { file, name }: &Input) -> anyhow::Result<Self> {
         let mut inventory = InventoryBuilder::default();
         let mut add = |key: &[u8], value: &[u8]| {
             inventory.add(key, value);
             Ok(())
         };
         let about = Backup::open(BufReader::new(file)).and_then(|backup| backup.pairs(&mut add));
-        Ok(Self { about: about.context(shown.clone())?, inventory: inventory.finish().context(shown)? })
+        Ok(Self { about: about.context(name.clone())?, inventory: inventory.finish().context(name.clone())? })
     }
 
     /// Identifies the backup's data: backups with equal ids restore the same region.

@@ -1,9 +1,10 @@
 //! Checks whether a key file or a KMS decrypts a backup's *seeds*, from which payload keys derive.
 
+use pi_cluster_file::phrases::KEY_NOT_CHECKED;
 use pi_node::parsers::wrapped;
-use pi_seal::SystemRandom;
 use pi_seal::config::OpenError;
 use pi_seal::kms::{self, Kms, key_file};
+use pi_seal::{Keyring, SystemRandom};
 use pi_state::query::{Seed, Seeds};
 
 /// Why a key was not shown to open a backup.
@@ -13,7 +14,7 @@ pub(crate) enum Error {
     #[error("the key cannot open {unreadable} of the backup's {payloads} payload(s): {cause}")]
     Wrong { unreadable: u64, payloads: u64, cause: String },
     /// The key file cannot be read, or the KMS is down. The key may still be right.
-    #[error("cannot check whether the key opens the backup: {0}")]
+    #[error("{KEY_NOT_CHECKED}: {0}")]
     Unavailable(String),
 }
 
@@ -22,8 +23,8 @@ pub(crate) fn needed(seeds: &Seeds) -> impl Iterator<Item = &Seed> {
     seeds.seeds.iter().filter(|seed| seed.payloads > 0 || Some(seed.id) == seeds.active)
 }
 
-/// Decrypts (unwraps) the [`needed`] seeds. Blocks.
-pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
+/// Decrypts (unwraps) the [`needed`] seeds, and returns them. Blocks.
+pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<Keyring, Error> {
     let runtime = pi_runtime::build(Some(1)).map_err(|error| Error::Unavailable(error.to_string()))?;
     runtime.block_on(async {
         let payloads = seeds.seeds.iter().map(|seed| seed.payloads).sum();
@@ -34,12 +35,13 @@ pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> 
             _ => Error::Unavailable(error.to_string()),
         })?;
 
+        let mut keyring = Keyring::system();
         let mut unreadable = 0;
         let mut wrong = None;
         for seed in needed(seeds) {
-            match refusal(&*kms, seed).await {
-                Ok(None) => {}
-                Ok(Some(cause)) => {
+            match decrypt(&*kms, seed).await {
+                Ok(Ok(seed)) => _ = keyring.insert(seed),
+                Ok(Err(cause)) => {
                     unreadable += seed.payloads;
                     wrong.get_or_insert(cause);
                 }
@@ -48,25 +50,26 @@ pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> 
                 Err(error) => return Err(Error::Unavailable(error.to_string())),
             }
         }
-        wrong.map_or(Ok(()), |cause| Err(Error::Wrong { unreadable, payloads, cause }))
+        wrong.map_or(Ok(keyring), |cause| Err(Error::Wrong { unreadable, payloads, cause }))
     })
 }
 
-/// Why the provider cannot unwrap `seed`, or `None` if it can. Fails if the provider is down.
-async fn refusal(kms: &dyn Kms, seed: &Seed) -> Result<Option<String>, kms::Error> {
+/// The decrypted `seed`, or why the provider refuses it. Fails if the provider is down.
+async fn decrypt(kms: &dyn Kms, seed: &Seed) -> Result<Result<pi_seal::Seed, String>, kms::Error> {
     let Some(wrapped) = wrapped::decode(seed) else {
-        return Ok(Some(format!("this version of pi-region cannot read encryption seed {}", seed.id)));
+        return Ok(Err(format!("this version of pi-region cannot read encryption seed {}", seed.id)));
     };
 
     match kms::unwrap_seed(kms, &wrapped).await {
-        Ok(_) => Ok(None),
+        Ok(seed) => Ok(Ok(seed)),
         // A KMS plugin reports a wrong key like an outage. If it can wrap and unwrap a new seed,
         // and then still fails for this one, the key is the cause.
         Err(kms::Error::Unavailable { .. }) => {
             kms::new_seed(kms, &SystemRandom, 0).await?;
-            let refused = kms::unwrap_seed(kms, &wrapped).await.err();
-            Ok(refused.map(|error| format!("the KMS works, but not with key {} ({error})", wrapped.key_id)))
+            let retried = kms::unwrap_seed(kms, &wrapped).await;
+            Ok(retried
+                .map_err(|error| format!("the KMS works, but not with key {} ({error})", wrapped.key_id)))
         }
-        Err(error) => Ok(Some(error.to_string())),
+        Err(error) => Ok(Err(error.to_string())),
     }
 }

@@ -196,7 +196,7 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
 }
 
 fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
-    super::check_new_group(config, members)?;
+    super::check_new_group(config, members.nodes())?;
 
     // This marks the directory, so that no node starts on it until the new Raft group is complete.
     let store = RocksStore::begin_rebootstrap(

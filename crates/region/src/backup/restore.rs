@@ -8,8 +8,8 @@
 //! command cannot undo a running region.
 
 use std::collections::BTreeMap;
-use std::io::BufReader;
-use std::path::Path;
+use std::fs::File;
+use std::io::{BufReader, Seek as _};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
@@ -24,7 +24,7 @@ use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
 use uuid::Uuid;
 
-use super::contents::Contents;
+use super::contents::{Contents, Input};
 use super::key;
 use crate::setup::install::MARKER_FILE;
 
@@ -51,9 +51,9 @@ pub(crate) struct Options {
 }
 
 /// Runs the command and returns its output.
-pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Result<String> {
+pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyhow::Result<String> {
     // Verify the whole backup before writing anything.
-    let contents = Contents::read(path)?;
+    let contents = Contents::of(input)?;
     let about = &contents.about;
 
     // Payloads are encrypted with the cluster's and the region's name, and need both to decrypt.
@@ -64,13 +64,13 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
         "cannot restore {}: the cluster and region names must match. The backup is from cluster \"{}\", \
          region \"{}\". This node is in cluster \"{cluster}\", region \"{region}\". Use a backup of \
          this node's region, or run the command on a node of the backup's region",
-        path.display(),
+        input.name,
         manifest.cluster,
         manifest.region
     );
 
     let before = manifest.meta.last_membership.membership();
-    let mut members = match options.members {
+    let members = match options.members {
         Members::Alone => BTreeMap::new(),
         Members::AsBefore => former_voters(before, config.identity.node_id)?,
     };
@@ -83,25 +83,16 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
 
     // Check this first: the later errors advise stopping nodes, which would harm a live region.
     check_not_joined(config)?;
-    super::check_new_group(config, before)?;
+    let (foreign, own): (Vec<_>, Vec<_>) = before.nodes().partition(|(_, it)| super::is_foreign(config, it));
+    for (id, Member { raft_address, .. }) in foreign {
+        errln!(
+            "Warning: the server at {raft_address} has another CA or region, so it does not count as node {id}"
+        );
+    }
+    super::check_new_group(config, own.into_iter())?;
     check_key(config, &contents, options)?;
 
-    let (dir, expected) = (&config.plain.data_dir, config.expected_marker());
-    if !dir.join(MARKER_FILE).exists() {
-        config.format_data_dir(&config.new_marker())?;
-    }
-    // This marks the directory, so that no node starts on it until the new Raft group is complete.
-    let store = RocksStore::begin_restore(dir, &expected, new_group())?;
-    fill(&store, path)?;
-    files::replace(&dir.join(RESTORED_FROM_FILE), contents.id().as_bytes(), &|_| Ok(()))
-        .with_context(|| format!("cannot write to {}", dir.display()))?;
-
-    // This node's entry has the id of its new store, and its configured addresses.
-    members.insert(config.identity.node_id, Member { store: store.id(), ..config.member.clone() });
-    let store = Arc::new(store);
-    rebootstrap::run(store.clone(), config.identity.node_id, members.clone())
-        .context("cannot create the region's new Raft group")?;
-    store.finish_rebootstrap()?;
+    write(config, input, &contents, members.clone())?;
 
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();
     let next = match &others[..] {
@@ -118,6 +109,31 @@ pub(crate) fn restore(config: &Checked, path: &Path, options: Options) -> anyhow
     Ok(format!("restored {about}\n{comes_back}next: {next}\n"))
 }
 
+/// Creates the data directory from the backup, with a new Raft group of this node and `members`.
+pub(super) fn write(
+    config: &Checked,
+    input: &Input,
+    contents: &Contents,
+    mut members: BTreeMap<NodeId, Member>,
+) -> anyhow::Result<()> {
+    let (dir, expected) = (&config.plain.data_dir, config.expected_marker());
+    if !dir.join(MARKER_FILE).exists() {
+        config.format_data_dir(&config.new_marker())?;
+    }
+    // This marks the directory, so that no node starts on it until the new Raft group is complete.
+    let store = RocksStore::begin_restore(dir, &expected, new_group())?;
+    fill(&store, &input.file)?;
+    files::replace(&dir.join(RESTORED_FROM_FILE), contents.id().as_bytes(), &|_| Ok(()))
+        .with_context(|| format!("cannot write to {}", dir.display()))?;
+
+    // This node's entry has the id of its new store, and its configured addresses.
+    members.insert(config.identity.node_id, Member { store: store.id(), ..config.member.clone() });
+    let store = Arc::new(store);
+    rebootstrap::run(store.clone(), config.identity.node_id, members)
+        .context("cannot create the region's new Raft group")?;
+    Ok(store.finish_rebootstrap()?)
+}
+
 /// Refuses the data directory of a region's member.
 pub(crate) fn check_not_joined(config: &Checked) -> anyhow::Result<()> {
     let dir = &config.plain.data_dir;
@@ -131,7 +147,7 @@ pub(crate) fn check_not_joined(config: &Checked) -> anyhow::Result<()> {
 /// KMS may return later than the disks.
 fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow::Result<()> {
     match key::check(&config.seal, &contents.inventory.seeds) {
-        Ok(()) => {}
+        Ok(_) => {}
         Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
             "{error}. Nothing was changed. Set [seal] to the key that the region had at the time of the \
              backup. With a cluster file, add the retired key \
@@ -165,8 +181,9 @@ fn former_voters(before: &Membership, me: NodeId) -> anyhow::Result<BTreeMap<Nod
 }
 
 /// Installs the backup in an empty store as a snapshot, and marks the log as purged up to it.
-fn fill(store: &RocksStore, path: &Path) -> anyhow::Result<()> {
-    let backup = Backup::open(BufReader::new(std::fs::File::open(path)?))?;
+fn fill(store: &RocksStore, mut file: &File) -> anyhow::Result<()> {
+    file.rewind()?;
+    let backup = Backup::open(BufReader::new(file))?;
     let mut receiver = store.receive()?;
     let about = backup.pairs(&mut |key, value| receiver.put(key, value))?;
     let meta = about.manifest.meta;

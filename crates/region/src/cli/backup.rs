@@ -7,12 +7,11 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use pi_node::config::Checked;
 use pi_runtime::errln;
-use tempfile::NamedTempFile;
 
-use crate::backup::contents::Contents;
+use crate::backup::contents::{Contents, Input};
 use crate::backup::recover::{Mode, Survivor};
 use crate::backup::restore::{Members, Options};
-use crate::backup::{check_owner, key, recover, restore};
+use crate::backup::{check_owner, key, recover, rehearsal, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
@@ -77,6 +76,10 @@ pub(super) struct Restore {
     /// Only check the backup and the key, and list what would come back. The nodes may be running.
     #[arg(long)]
     dry_run: bool,
+    /// The data directory is a scratch directory of `pi-region install --rehearse`. Open every
+    /// payload, and print the result as JSON.
+    #[arg(long, hide = true, conflicts_with = "dry_run")]
+    rehearsal: bool,
     /// The backup file, or `-` for standard input.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
@@ -85,13 +88,15 @@ pub(super) struct Restore {
 impl Restore {
     /// Returns the command's output. After a failure, the command can be repeated.
     pub(super) fn run(&self) -> anyhow::Result<String> {
+        let config = Checked::load(&self.config)?;
+        let input = self.input(&config)?;
+        if self.rehearsal {
+            return Ok(serde_json::to_string(&rehearsal::run(&config, &input)?)? + "\n");
+        }
+
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
-        if self.reads_stdin() {
-            self.restore_stdin(options)
-        } else {
-            restore::restore(&Checked::load(&self.config)?, &self.backup, options)
-        }
+        restore::restore(&config, &input, options)
     }
 
     /// Whether the backup comes from standard input.
@@ -99,25 +104,21 @@ impl Restore {
         self.backup == Path::new("-")
     }
 
-    fn restore_stdin(&self, options: Options) -> anyhow::Result<String> {
-        let config = Checked::load(&self.config)?;
-
-        // Check before copying: in a member's pod the copy fails, which would hide this error.
-        if !self.dry_run {
-            restore::check_not_joined(&config)?;
-            check_owner(&config.plain.data_dir)?;
+    fn input(&self, config: &Checked) -> anyhow::Result<Input> {
+        if !self.reads_stdin() {
+            return Input::open(&self.backup);
+        }
+        if self.dry_run {
+            return Ok(Input::stdin()?);
         }
 
-        // The backup is read twice, because it is verified before anything is written.
-        let copy = copy_of_stdin().context("cannot copy standard input to a temporary file")?;
-        restore::restore(&config, copy.path(), options)
-    }
-}
+        // Check before copying, so that the copy takes no space from a member.
+        restore::check_not_joined(config)?;
+        check_owner(&config.plain.data_dir)?;
 
-fn copy_of_stdin() -> io::Result<NamedTempFile> {
-    let mut copy = NamedTempFile::with_prefix("standard-input-")?;
-    io::copy(&mut io::stdin(), &mut copy)?;
-    Ok(copy)
+        // The backup is read twice, because it is verified before anything is written.
+        Input::stdin()?.copy_to(&config.plain.data_dir)
+    }
 }
 
 /// Reads the rest of the backup, because `kubectl exec -i` hangs if much of its input stays unread.

@@ -16,6 +16,13 @@ pub(super) enum Describe {
         /// The backup file.
         backup: PathBuf,
     },
+    /// The input of `install --rehearse` with the seal keys: a line for each node of the region.
+    Rehearsal {
+        /// The cluster file.
+        file: PathBuf,
+        /// The backup file.
+        backup: PathBuf,
+    },
     /// The node that is installed on this machine, or `null`.
     Node {
         /// The node's configuration file.
@@ -29,6 +36,7 @@ impl Describe {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let json = match self {
             Self::Backup { file, backup } => serde_json::to_string(&restore::describe_backup(file, backup)?),
+            Self::Rehearsal { file, backup } => return restore::describe_rehearsal(file, backup),
             Self::Node { config } => serde_json::to_string(&restore::describe_node(config)?),
         };
         Ok(json? + "\n")

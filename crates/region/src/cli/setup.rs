@@ -10,7 +10,9 @@ use pi_types::RegionName;
 
 use crate::setup::bundle::Bundle;
 use crate::setup::generate::{self, NodeChoice};
-use crate::setup::{install, machine, rotate};
+use crate::setup::install::{self, rehearse};
+use crate::setup::machine::{self, Machine};
+use crate::setup::rotate;
 
 #[derive(Debug, Args)]
 pub(crate) struct Generate {
@@ -125,13 +127,22 @@ pub(crate) struct Install {
     /// Show what would change on this machine, and change nothing. No key is shown.
     #[arg(long)]
     dry_run: bool,
+    /// Rehearse a restore for `pi cluster restore`. Standard input has a line of `pi-region
+    /// describe rehearsal`, and then the backup.
+    #[arg(long, hide = true, requires = "dry_run")]
+    rehearse: bool,
 }
 
 impl Install {
     /// Prints each step when it is done, because a later one can fail.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
-        let bundle = self.read().with_context(|| format!("cannot install {}", self.file.display()))?;
         let root = std::path::absolute(self.root.as_deref().unwrap_or(Path::new("/")))?;
+        if self.rehearse {
+            let request = rehearse::Request::read()?;
+            return rehearse::run(&request, &root, &*self.machine(&request.bundle)?);
+        }
+
+        let bundle = self.read().with_context(|| format!("cannot install {}", self.file.display()))?;
         let options = install::Options {
             root: &root,
             takes_over: self.take_over,
@@ -140,11 +151,15 @@ impl Install {
             is_dry_run: self.dry_run,
             set_aside: &self.set_aside,
         };
-        match self.root {
-            Some(_) => install::run(&bundle, &options, &machine::Directory)?,
-            None => install::run(&bundle, &options, &machine::Systemd::find(&bundle)?)?,
-        }
+        install::run(&bundle, &options, &*self.machine(&bundle)?)?;
         Ok(String::new())
+    }
+
+    fn machine(&self, bundle: &Bundle) -> anyhow::Result<Box<dyn Machine>> {
+        Ok(match self.root {
+            Some(_) => Box::new(machine::Directory),
+            None => Box::new(machine::Systemd::find(bundle)?),
+        })
     }
 
     fn read(&self) -> anyhow::Result<Bundle> {

@@ -107,7 +107,8 @@ impl Certificates {
                 "{holder} needs a new certificate, but the CA's key {} does not exist. Repeat the command with \
                  `--ca-key FILE`. If the key is lost, replace the CA: `pi-region rotate ca add FILE`. Until its \
                  last step, take servers without a certificate out of the cluster file \
-                 (/usr/share/doc/pi-secrets/operating/emergencies.md)",
+                 (/usr/share/doc/pi-secrets/operating/emergencies.md). A restore with unchanged ids needs no \
+                 certificate (/usr/share/doc/pi-secrets/reference/machines.md)",
                 self.ca_files.key.display()
             );
         }

@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
+use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
 use pi_runtime::{errln, files, git};
@@ -95,7 +96,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     };
     text += &directory.generate(options)?;
     if text.is_empty() {
-        return Ok("Nothing changed.\n".to_owned());
+        return Ok(format!("{NOTHING_CHANGED}.\n"));
     }
 
     let keys = &directory.keys;
@@ -230,7 +231,7 @@ impl<'a> Directory<'a> {
         if let Some(release) = Release::of(&self.cluster) {
             return release.next_steps(self.dir());
         }
-        format!("Next: `pi cluster deploy -f {}{options}`\n", shell_path(self.file))
+        format!("{NEXT} `pi cluster deploy -f {}{options}`\n", shell_path(self.file))
     }
 }
 

@@ -2,11 +2,14 @@
 //!
 //! All [`checks`], also those of [`certificates`], run before the first change. The configuration
 //! is written last, so that an interrupted run can be repeated. [`report`] names what changes.
-//! [`set_aside`] moves the data of a removed node out of a new node's way.
+//! [`set_aside`] moves the data of a removed node out of a new node's way. [`rehearse`] tries a
+//! restore in a [`scratch`] directory.
 
 mod certificates;
 mod checks;
+pub(crate) mod rehearse;
 mod report;
+mod scratch;
 mod set_aside;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +17,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use pi_cluster_file::phrases::{NEEDS_RESTART, NOT_STARTED};
 use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
-use self::set_aside::EarlierNode;
+use self::set_aside::{EarlierNode, STAYING};
 use super::bundle::{Bundle, Program, SERIAL_FILE, Server};
 use super::disk::{self, Content, HandOver, Stamp};
 use super::machine::{Activated, Machine, Process};
@@ -141,6 +145,9 @@ impl<'a> Plan<'a> {
             plan.earlier = EarlierNode::find(&config, plan.old_config.as_ref(), options.set_aside);
             let data = plan.inspect_data(&config)?;
             plan.check_empty_node(&config, data, machine)?;
+            if data == Data::ToFormat {
+                machine.check_state_directory()?;
+            }
 
             let is_in_unit = |dir: &Path| UNIT_DIRS.iter().any(|it| dir.starts_with(options.root.join(it)));
             plan.extra_dirs = directories(&config).filter(|dir| !is_in_unit(dir)).cloned().collect();
@@ -246,7 +253,7 @@ impl<'a> Plan<'a> {
 
         if activated == Activated::Disabled {
             errln!(
-                "warning: {host}: {server} is disabled, so it was not started. Unless it was removed or has \
+                "warning: {host}: {server} {NOT_STARTED}. Unless it was removed or has \
                  data from before a restore, start it: `systemctl enable --now {}`",
                 program.name()
             );
@@ -262,7 +269,7 @@ impl<'a> Plan<'a> {
         }
         if !pending.is_empty() {
             outln!(
-                "{host}: {server} needs a restart for {}. Restart one server at a time: \
+                "{host}: {server} {NEEDS_RESTART} for {}. Restart one server at a time: \
                  /usr/share/doc/pi-secrets/operating/restarting.md",
                 pending.join(", ")
             );
@@ -273,11 +280,8 @@ impl<'a> Plan<'a> {
     /// Creates the node's directories, and formats the data directory of a new node.
     fn prepare_data(&self, config: &Checked, data: Data, hand_over: &HandOver<'_>) -> Result<Process> {
         let plain = &config.plain;
-        for dir in directories(config) {
-            // Create nothing inside the data directory, which must be empty to be formatted.
-            if dir == &plain.data_dir || !dir.starts_with(&plain.data_dir) {
-                create_owned_dir(dir, hand_over)?;
-            }
+        for dir in separate_directories(config) {
+            create_owned_dir(dir, hand_over)?;
         }
         if data == Data::ToFormat {
             config.format_data_dir(&config.new_marker())?;
@@ -330,6 +334,12 @@ fn directories(config: &Checked) -> impl Iterator<Item = &PathBuf> {
     [Some(&plain.data_dir), plain.backup.dir.as_ref(), plain.audit.dir.as_ref()].into_iter().flatten()
 }
 
+/// The [`directories`] except those inside the data directory, which must be empty to be formatted.
+fn separate_directories(config: &Checked) -> impl Iterator<Item = &PathBuf> {
+    let data_dir = &config.plain.data_dir;
+    directories(config).filter(move |dir| *dir == data_dir || !dir.starts_with(data_dir))
+}
+
 /// Adds settings to a [`RESTART_FILE`]. Returns all that changed since the server started.
 fn record_pending(path: &Path, run_id: &str, changed: &[String]) -> Result<Vec<String>> {
     let record = disk::read_if_exists(path)?.unwrap_or_default();
@@ -345,7 +355,8 @@ fn record_pending(path: &Path, run_id: &str, changed: &[String]) -> Result<Vec<S
 /// Creates a directory. Changes its owner only if it is empty: a setting may name a shared one.
 fn create_owned_dir(dir: &Path, hand_over: &HandOver<'_>) -> Result<()> {
     disk::create_dir(dir)?;
-    let is_empty = dir.read_dir()?.flatten().all(|entry| entry.file_name() == "lost+found");
+    let entries = dir.read_dir().with_context(|| format!("cannot read {}", dir.display()))?;
+    let is_empty = entries.flatten().all(|entry| STAYING.iter().any(|name| entry.file_name() == *name));
     if is_empty {
         hand_over(&dir.join(".")).with_context(|| format!("cannot change the owner of {}", dir.display()))?;
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use pi_runtime::process::User;
 use pi_runtime::{errln, files};
 
@@ -22,6 +22,11 @@ pub(crate) trait Machine {
     /// Gives a file or directory to the user that runs `program`. Follows no link.
     fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
 
+    /// The command that runs the program at `path` as the node's user.
+    fn as_node(&self, path: &Path) -> Command {
+        Command::new(path)
+    }
+
     /// Whether a server can listen on this address. True if that is unknown.
     fn has_address(&self, _: IpAddr) -> bool {
         true
@@ -34,6 +39,11 @@ pub(crate) trait Machine {
             errln!("note: under systemd, the node's unit needs `ReadWritePaths={}`", dir.display());
         }
         Ok(false)
+    }
+
+    /// Refuses a machine on which the node's unit cannot set up its directory.
+    fn check_state_directory(&self) -> Result<()> {
+        Ok(())
     }
 
     /// Lets the server start, at [`Self::activate`] and at every boot.
@@ -130,6 +140,12 @@ impl Machine for Systemd {
         users.try_for_each(|(_, uid, gid)| lchown(path, Some(*uid), Some(*gid)))
     }
 
+    fn as_node(&self, path: &Path) -> Command {
+        let mut command = Command::new("runuser");
+        command.args(["-u", Program::Node.name(), "--"]).arg(path);
+        command
+    }
+
     fn has_address(&self, ip: IpAddr) -> bool {
         !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
     }
@@ -147,6 +163,16 @@ impl Machine for Systemd {
         let reloaded = Command::new("systemctl").arg("daemon-reload").stdin(Stdio::null()).status();
         ensure!(reloaded.context("cannot run systemctl")?.success(), "`systemctl daemon-reload` failed");
         Ok(is_changed)
+    }
+
+    fn check_state_directory(&self) -> Result<()> {
+        const DIR: &str = "/var/lib/pi-region";
+        let Ok(target) = fs::read_link(DIR) else { return Ok(()) };
+        bail!(
+            "{DIR} is a symbolic link, with which systemd does not start the node. Delete the link, and set the \
+             node's `data_dir` to {} in the cluster file",
+            target.display()
+        )
     }
 
     fn enable(&self, program: Program) -> Result<()> {

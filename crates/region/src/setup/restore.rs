@@ -1,5 +1,6 @@
 //! The parts of `pi cluster restore` that read backups, keys and data directories: describes a
-//! backup and an installed node, and brings back the retired seal keys that a backup needs.
+//! backup, its rehearsal and an installed node, and brings back the retired seal keys that a backup
+//! needs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,10 +17,11 @@ use pi_storage::marker::{Expect, Marker};
 use pi_types::RegionName;
 use toml::{Table, Value};
 
-use super::bundle::CA_FILE;
-use super::disk;
+use super::bundle::{Bundle, CA_FILE, SEAL_FILE};
+use super::install::rehearse::Request;
 use super::keys::Keys;
 use super::stages::ca_id;
+use super::{disk, servers};
 use crate::backup::contents::Contents;
 use crate::backup::key;
 use crate::backup::restore::RESTORED_FROM_FILE;
@@ -106,12 +108,39 @@ pub(crate) fn describe_backup(file: &Path, backup: &Path) -> Result<Backup> {
         region: region.to_string(),
         members: members.map(|(id, member)| (*id, member.raft_address.clone())).collect(),
         summary: contents.about.to_string(),
+        data_ms: contents.about.data_ms,
         what_comes_back: contents.what_comes_back(now_ms()),
         uses_kms: !keys.seal(region).exists(),
         needs_retired_key: !source.retired_keys(&keys)?.is_empty(),
         is_rotating: keys.next_seal(region).exists(),
         cas: ca_ids(&disk::read(&keys.ca().certificate)?),
     })
+}
+
+/// One line with a [`Request`] for each node of the backup's region, in the order of their ids. It
+/// has no certificate, so this needs no CA key and writes no file.
+pub(crate) fn describe_rehearsal(file: &Path, backup: &Path) -> Result<String> {
+    let cluster = Cluster::load(file)?;
+    let keys = Keys { dir: file.with_file_name("keys") };
+    let source = Source::read(&cluster, backup)?;
+    let region = &cluster.regions[source.region];
+
+    let path = keys.seal(source.region);
+    let mut seal_keys = if path.exists() { disk::read_seal_keys(&path)? } else { Vec::new() };
+    let mut retired = source.retired_keys(&keys)?;
+    retired.retain(|key| seal_keys.iter().all(|held| held.id != key.id));
+    seal_keys.extend(retired);
+
+    let mut lines = String::new();
+    for (id, node) in &region.nodes {
+        let mut server = servers::node(file, &cluster, region, *id, node)?;
+        server.files = [(SEAL_FILE.to_owned(), key_file::to_text(&seal_keys).to_string())].into();
+
+        let bundle = Bundle { host: node.host.to_string(), servers: vec![server] };
+        lines += &serde_json::to_string(&Request { bundle, backup_bytes: backup.metadata()?.len() })?;
+        lines += "\n";
+    }
+    Ok(lines)
 }
 
 /// Describes the node with the configuration at `path`. `None` if no node is installed.

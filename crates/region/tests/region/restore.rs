@@ -171,3 +171,32 @@ async fn a_restore_refuses_a_kms_without_the_key_and_only_warns_if_the_kms_is_do
     machine.assert_run("backup verify --config node.toml backup", 1, "cannot check");
     machine.assert_run(RESTORE, 0, "Warning: cannot check whether the key opens the backup");
 }
+
+#[tokio::test]
+async fn a_rehearsal_counts_the_payloads_that_do_not_open() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
+    let rehearsal = format!("{RESTORE} --rehearsal");
+    machine.assert_run(&rehearsal, 0, r#"{"secrets":1,"earlier":0,"unreadable":0}"#);
+
+    // Under another cluster's name, the seed opens, but no payload does.
+    let config = std::fs::read_to_string(machine.path("node.toml")).unwrap();
+    std::fs::write(machine.path("node.toml"), config.replace("'pi'", "'other'")).unwrap();
+    std::fs::remove_dir_all(machine.path("data")).unwrap();
+    machine.assert_run(&rehearsal, 0, r#"{"secrets":0,"earlier":0,"unreadable":1}"#);
+}
+
+#[tokio::test]
+async fn a_restore_from_standard_input_needs_no_temporary_directory() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    std::fs::copy(source.path("seal-keys"), machine.path("seal-keys")).unwrap();
+    machine.init();
+
+    for line in ["restore --config node.toml --dry-run -", "restore --config node.toml -"] {
+        let backup = File::open(machine.path("backup")).unwrap();
+        let ran = machine.command(line).env("TMPDIR", "/absent").stdin(backup).output().unwrap();
+        assert!(ran.status.success(), "{ran:?}");
+    }
+}

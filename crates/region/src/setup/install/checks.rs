@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
+use pi_cluster_file::phrases::ADDS_RETIRED_KEY;
 use pi_cluster_file::stages::{Stage, Stages};
 use pi_node::config::Checked;
 use pi_seal::kms::key_file;
@@ -243,9 +244,7 @@ impl Plan<'_> {
         for key in keys.iter().filter(|key| !held.iter().any(|it| it.id == key.id)) {
             if new.get(&key.id) == Some(Stage::Restored) {
                 let id = &key.id;
-                self.warnings.push(format!(
-                    "the file adds the retired seal key {id}. Unless a restore needs it, {LATEST}"
-                ));
+                self.warnings.push(format!("{ADDS_RETIRED_KEY} {id}. Unless a restore needs it, {LATEST}"));
             }
         }
 

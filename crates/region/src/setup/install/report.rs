@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use pi_auth::pki::Description;
+use pi_cluster_file::phrases::UNTIL_RESTART;
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
 
@@ -42,9 +43,9 @@ impl Plan<'_> {
         }
         for (name, before) in entries(old, "regions") {
             match entries(&self.config, "regions").find(|(it, _)| *it == name) {
-                None => warn(format!(
-                    "no longer has region {name}. The gateway serves it only until its next restart"
-                )),
+                None => {
+                    warn(format!("no longer has region {name}. The gateway serves it only {UNTIL_RESTART}"))
+                }
                 Some((_, after)) if seeds(before).is_disjoint(&seeds(after)) => warn(format!(
                     "replaces all addresses of region {name}, so the gateway will look for it only at {}",
                     Vec::from_iter(seeds(after)).join(", ")

@@ -18,9 +18,9 @@ use super::MARKER_FILE;
 use crate::setup::disk;
 
 /// The subdirectory of the data and audit directories, with one directory for each earlier node.
-const SET_ASIDE_DIR: &str = ".set-aside";
+pub(super) const SET_ASIDE_DIR: &str = ".set-aside";
 /// The entries of a data directory that belong to no current node.
-const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
+pub(super) const STAYING: [&str; 3] = [SET_ASIDE_DIR, ".before-restore", "lost+found"];
 /// The file with the hashes that `pi-region audit verify --heads` checks the audit trail against.
 const HEADS_FILE: &str = "heads.jsonl";
 
@@ -40,10 +40,11 @@ impl EarlierNode {
         let audit_dir = config.plain.audit.dir.clone().filter(|dir| !dir.starts_with(&data_dir));
         let installed_id = installed.and_then(|config| config.get("node_id")?.as_integer());
 
-        // A damaged or new disk has no marker. The files are then those of the installed node.
+        // A damaged or new disk has no readable marker. Its files are the installed node's.
         let has_files = data_dir.exists() && RocksStore::check_empty(&data_dir).is_err()
             || audit_dir.as_deref().is_some_and(|dir| !trail_files(dir).is_empty());
-        let has_only_remains = has_files && !data_dir.join(MARKER_FILE).exists();
+        let marker = fs::read(data_dir.join(MARKER_FILE)).unwrap_or_default();
+        let has_only_remains = has_files && serde_json::from_slice::<serde_json::Value>(&marker).is_err();
         let owns_data = |owner: &Expect| {
             Marker::check(&data_dir, owner).is_ok()
                 || has_only_remains && installed_id == Some(owner.node_id.cast_signed())
