@@ -13,6 +13,15 @@ use crate::failure::{EXIT_ERROR, EXIT_PARTIAL, EXIT_UNKNOWN, EXIT_USAGE, Failure
 /// Exit code of a program that was ended by Ctrl-C.
 const EXIT_INTERRUPTED: i32 = 130;
 
+/// The claims that a server or `pi-region` makes about one step, each with a wording that is also
+/// true in the middle of a command.
+const CLAIMS: [(&str, &str); 4] = [
+    ("Nothing was changed", "This step had no effect"),
+    ("Nothing changed", "This step had no effect"),
+    ("nothing was changed", "this step had no effect"),
+    ("nothing changed", "this step had no effect"),
+];
+
 /// The changes of all sessions of one command.
 #[derive(Default)]
 pub(crate) struct Changes {
@@ -24,6 +33,8 @@ pub(crate) struct Changes {
 #[derive(Default)]
 struct State {
     has_changed: bool,
+    /// Whether a machine or a cluster's directory has changed.
+    has_changed_setup: bool,
     /// Whether the outcome of a change is unknown.
     may_have_changed: bool,
     /// The number of running calls of [`Changes::protect`].
@@ -36,6 +47,21 @@ impl Changes {
     /// Records a change of a region or of a file.
     pub(crate) fn record(&self) {
         self.state.lock().has_changed = true;
+    }
+
+    /// Records a change of a machine, or of a cluster's directory.
+    pub(crate) fn record_setup(&self) {
+        self.record();
+        self.state.lock().has_changed_setup = true;
+    }
+
+    /// Corrects a message's claim that nothing has changed, after [`Self::record_setup`]. Servers
+    /// of every release make that claim, and cannot know the command's earlier steps.
+    pub(crate) fn corrected(&self, message: &str) -> String {
+        if !self.state.lock().has_changed_setup {
+            return message.to_owned();
+        }
+        CLAIMS.iter().fold(message.to_owned(), |text, (claim, of_step)| text.replace(claim, of_step))
     }
 
     /// Records a change whose outcome is unknown.

@@ -250,7 +250,7 @@ impl Context {
 
     /// Like [`Context::note`], but changes no command in the text.
     pub(crate) fn show(&self, text: &str) {
-        let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(text));
+        let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(&self.changes.corrected(text)));
     }
 
     pub(crate) fn warn(&self, text: &str) {

@@ -53,6 +53,9 @@ pub(crate) enum Failure {
     /// A client-side error whose remedy is a command for an operator.
     #[error("{0}")]
     NeedsOperator(String),
+    /// The configuration of `pi` is for another cluster than the cluster file.
+    #[error("{0}")]
+    OtherCluster(String),
     /// The service returned an error or did not respond.
     #[error("{}", service_text(source, retry_hint.as_ref()))]
     Service {

@@ -9,11 +9,26 @@ if [ "${0##*/}" != systemctl ]; then
     if [ -e "$root/hangs" ]; then exec sleep 600; fi
     if [ -e "$root/fails-at" ] && [[ "$SSH_ORIGINAL_COMMAND " == *"$(<"$root/fails-at") "* ]]; then exit 255; fi
 
+    mkdir -p "$root"
+    echo "$SSH_CONNECTION" >>"$root/calls"
+    if [ -e "$root/profile" ]; then source "$root/profile"; fi
+
+    # The chosen call fails, and so does each later call of the same command.
+    breaks=never
+    if [ -e "$root/fails-call" ]; then
+        read -r number when <"$root/fails-call"
+        if [ "$(wc -l <"$root/calls")" = "$number" ]; then echo "$SSH_ORIGINAL_COMMAND" >>"$root/fails-call"; fi
+        if grep -qxF "$SSH_ORIGINAL_COMMAND" "$root/fails-call"; then breaks=$when; fi
+    fi
+    if [ "$breaks" = Before ]; then exit 255; fi
+
     mkdir -p "$root"/{etc/pam.d,run/systemd/system,var}
     printf '%s:x:0:0::/:/bin/sh\n' root pi-region pi-gateway >"$root/etc/passwd"
     printf '%s required pam_permit.so\n' auth session >"$root/etc/pam.d/runuser"
-    exec unshare --mount sh -ec 'for dir in etc run var; do mount --bind "$0/$dir" /$dir; done
+    unshare --mount sh -ec 'for dir in etc run var; do mount --bind "$0/$dir" /$dir; done
         exec sh -c "$SSH_ORIGINAL_COMMAND"' "$root"
+    if [ "$breaks" = After ]; then exit 255; fi
+    exit
 fi
 
 [ "$1" != --quiet ] || shift

@@ -57,9 +57,18 @@ impl Machines {
     /// Runs `pi cluster` with these words and `-f cluster.toml` in the operator's directory,
     /// without naming a configuration.
     pub async fn run(&self, words: &str) -> CommandOutput {
+        self.run_with(words, &[]).await
+    }
+
+    /// Like [`Self::run`], with further environment variables.
+    pub async fn run_with(&self, words: &str, variables: &[(&str, &Path)]) -> CommandOutput {
         let mut command = self.cluster.operator().command(&["cluster"]).unwrap();
         command.args(words.split(' ')).args(["-f", "cluster.toml"]).current_dir(self.cluster.path(""));
         command.env("PATH", self.dir.join("operator-bin")).env_remove("PI_CONFIG");
+        command
+            .env("XDG_STATE_HOME", &self.dir)
+            .env("XDG_RUNTIME_DIR", &self.dir)
+            .envs(variables.iter().copied());
         output_of(command).await.unwrap()
     }
 
@@ -75,12 +84,23 @@ impl Machines {
         fs::read_to_string(self.cluster.root(machine).join(format!("run/{unit}.pid"))).ok()
     }
 
+    /// For each call of a machine so far, the addresses and ports of its connection.
+    #[must_use]
+    pub fn calls(&self, machine: u8) -> Vec<String> {
+        let calls = fs::read_to_string(self.cluster.root(machine).join("calls")).unwrap_or_default();
+        calls.lines().map(str::to_owned).collect()
+    }
+
     /// Gives a machine a fault until the result is dropped.
     #[must_use]
     pub fn inject(&self, machine: u8, fault: Fault<'_>) -> Injected {
         let (name, text) = match fault {
             Fault::Hangs => ("hangs", ""),
             Fault::DisconnectsAt(words) => ("fails-at", words),
+            Fault::DisconnectsInCall(index, when) => {
+                ("fails-call", &*format!("{} {when:?}\n", self.calls(machine).len() + index + 1))
+            }
+            Fault::Profile(script) => ("profile", script),
             Fault::ServersCrash => ("etc/crashes", ""),
         };
         let root = self.cluster.root(machine);
@@ -97,8 +117,22 @@ pub enum Fault<'a> {
     Hangs,
     /// The connection breaks before each command that contains these words.
     DisconnectsAt(&'a str),
+    /// The connection breaks in the call with this index among the following ones, and in each
+    /// later call of the same command.
+    DisconnectsInCall(usize, When),
+    /// Each login first runs this script.
+    Profile(&'a str),
     /// No server starts.
     ServersCrash,
+}
+
+/// When a connection breaks.
+#[derive(Clone, Copy, Debug)]
+pub enum When {
+    /// The command does not run.
+    Before,
+    /// The command has done its work.
+    After,
 }
 
 /// A fault, which ends when this is dropped.

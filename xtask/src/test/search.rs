@@ -19,12 +19,16 @@ use crate::summary::Summary;
 const USAGE: &str = "cargo xtask search --minutes N, or cargo xtask search --busy [--all] [FILTER…]";
 
 /// The tests that have a seed, other than properties. Each runs alone.
-const SEEDED: [(&str, &str); 6] = [
+const SEEDED: [(&str, &str); 7] = [
     ("the model", "model::answers_and_state_are_those_of_the_model"),
     ("malformed input", "malformed::random_fields_after_a_valid_region_break_no_server"),
     (
         "edits of the cluster file",
         "generate::edits::random_edits_restarts_and_interruptions_keep_one_reachable_region",
+    ),
+    (
+        "failed calls of ssh",
+        "machines::failed_calls::a_failed_call_is_reported_and_repeating_the_command_finishes_it",
     ),
     ("the simulation", "guarantees_hold_in_random_worlds"),
     ("chaos", "run::guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed"),

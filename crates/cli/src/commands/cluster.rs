@@ -49,8 +49,9 @@ pub(crate) enum ClusterCommand {
     ///
     /// Run this command after each edit of the file, and after each step of `pi-region rotate`. It
     /// generates the machines' files, installs them over ssh as root or with sudo, and then adds,
-    /// replaces and removes nodes. It never forms a region, and deletes no data. The exit code is 0
-    /// only if every machine is done. If it is interrupted, run it again.
+    /// replaces and removes nodes. It never forms a region, and deletes no data. Gateways change one
+    /// at a time. The exit code is 0 only if every machine is done, and no server has refused its
+    /// file. If it is interrupted, run it again.
     ///
     /// It uses the configuration `config` beside the file, unless you choose another one.
     Deploy(DeployArgs),
@@ -64,10 +65,12 @@ pub(crate) enum ClusterCommand {
     Restart(RestartArgs),
     /// Replace a region by a backup, on the same machines or on new ones
     ///
-    /// Every change after the backup is lost. The command checks the backup and the machines, and
-    /// asks before it stops a node. It keeps the old nodes' data on their disks. The restored
-    /// region needs new node ids, and the command prints the lines to write into the file. If it is
-    /// interrupted, run it again.
+    /// Every change after the backup is lost. The command rehearses the restore on the machines,
+    /// and asks before it stops a node. It saves a backup of a region that still answers, and keeps
+    /// the old nodes' data on their disks. The restored region needs new node ids, and the command
+    /// prints the lines to write into the file. If it is interrupted, run it again.
+    ///
+    /// To practise, use --drill with the unchanged file.
     ///
     /// It reaches the machines and the region as `pi cluster deploy` does.
     Restore(RestoreArgs),

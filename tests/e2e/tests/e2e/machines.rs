@@ -1,8 +1,14 @@
 //! `pi cluster deploy`, `restart` and `restore`, with a real `sshd` and real servers.
 
+mod failed_calls;
+mod gateways;
+mod other_cluster;
+mod rehearsal;
 mod restore;
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pi_e2e::files::files_below;
@@ -12,6 +18,8 @@ use pi_e2e::{Pi, assert_has};
 
 /// No step may fail only because the tests' machine is busy.
 const PATIENTLY: &str = "--wait 5m";
+const RESTORE: &str = "restore -r us-central1 us.pibackup";
+const CONFIRMED: &str = "restore -r us-central1 us.pibackup --yes";
 
 /// Runs a command, checks its exit code, and returns all that it has printed.
 async fn run(machines: &Machines, words: &str, code: i32) -> String {
@@ -45,6 +53,22 @@ async fn secrets(pi: &Pi) -> Vec<String> {
     let list = pi.json(&["secret", "get", "--reveal", "--request-timeout", "60s"]).await;
     let items = list["items"].as_array().unwrap().iter();
     items.map(|secret| secret["metadata"]["name"].as_str().unwrap().to_owned()).collect()
+}
+
+async fn back_up(machines: &Machines, name: &str) {
+    let path = machines.cluster.path(name).display().to_string();
+    machines.cluster.operator().ok(&["cluster", "backup", "--output", &path]).await;
+}
+
+/// Writes a cluster file with gateways on these machines.
+fn write_with_gateways(machines: &Machines, gateways: &[u8], region: &str) {
+    let cluster = &machines.cluster;
+    cluster.write_file(region).unwrap();
+
+    let hosts = Vec::from_iter(gateways.iter().map(|machine| cluster.host(*machine)));
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    fs::write(cluster.file(), text.replace(&format!("{:?}", [cluster.host(GATEWAY)]), &format!("{hosts:?}")))
+        .unwrap();
 }
 
 fn node_pids(machines: &Machines) -> [Option<String>; 3] {
@@ -139,10 +163,11 @@ async fn deploy_names_every_machine_that_is_not_done_and_never_forms_a_region() 
 async fn restart_fails_no_write_and_stops_at_the_first_node_that_does_not_return() {
     let Some((machines, _)) = formed("").await else { return };
     let cluster = &machines.cluster;
-    let text = fs::read_to_string(cluster.file()).unwrap();
-    let gateways = format!("gateways = [\"{}\", ", cluster.host(GATEWAY + 1));
-    fs::write(cluster.file(), text.replace("gateways = [", &gateways) + "settings.backup.keep = 5\n")
-        .unwrap();
+    write_with_gateways(
+        &machines,
+        &[GATEWAY + 1, GATEWAY],
+        &format!("{THREE_NODES}\nsettings.backup.keep = 5"),
+    );
     assert_has(&run(&machines, "deploy", 0).await, &["`pi --config config cluster restart -f cluster.toml`"]);
 
     let bob = cluster.tenant("bob").await;
@@ -183,4 +208,47 @@ async fn restart_fails_no_write_and_stops_at_the_first_node_that_does_not_return
 
     let _dead = machines.inject(GATEWAY, Fault::DisconnectsAt("systemctl"));
     assert_has(&assert_changes_nothing(&machines, "restart", 1).await, &["No server was restarted"]);
+}
+
+#[tokio::test]
+async fn deploy_fails_while_a_server_refuses_its_file() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    let issuer = "[[regions.us-central1.issuers]]\nname = 'new'\nkind = 'other'\nurl = 'https://new.invalid'";
+    cluster.write_file(&format!("{THREE_NODES}\n{issuer}\nkeys_file = '/etc/absent.json'")).unwrap();
+    for _ in 0..2 {
+        let refusal = format!("error: {}: node 2 of us-central1 has refused its new files", cluster.host(2));
+        assert_has(&run(&machines, "deploy", 3).await, &[&refusal, "/etc/absent.json", "3 server(s)"]);
+    }
+    cluster.write_file(THREE_NODES).unwrap();
+    run(&machines, "deploy", 0).await;
+
+    // `install` leaves an unchanged key alone, also one that the gateway refuses for its mode.
+    let key = cluster.root(GATEWAY).join(format!("etc/pi-gateway/gateway-{}.key", cluster.host(GATEWAY)));
+    fs::set_permissions(key, fs::Permissions::from_mode(0o666)).unwrap();
+    assert_has(&run(&machines, "deploy", 3).await, &["the gateway has refused its new files"]);
+    assert_has(&assert_changes_nothing(&machines, "restart", 1).await, &["would not start again"]);
+}
+
+#[tokio::test]
+async fn calls_share_a_connection_and_a_refused_login_is_quoted() {
+    let Some(machines) = Machines::start().await else { return };
+    let cluster = &machines.cluster;
+    cluster.write_file("nodes = { 1 = '@1' }").unwrap();
+    run(&machines, "deploy --new", 0).await;
+    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (2, 1));
+
+    for code in [0, 2, 142] {
+        let _fault = machines.inject(1, Fault::Profile(&format!("echo Please log in as admin; exit {code}")));
+        let printed = run(&machines, "deploy", 3).await;
+        let error = printed.lines().find(|line| line.starts_with(&format!("error: {}: ", cluster.host(1))));
+        assert_has(error.expect(&printed), &["Please log in as admin"]);
+    }
+
+    // The user's own configuration decides.
+    let config = cluster.root(0).join("ssh_config");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "ControlPath /absent/%C\n").unwrap();
+    let earlier = machines.calls(1).len();
+    run(&machines, "deploy", 0).await;
+    assert_eq!(BTreeSet::from_iter(&machines.calls(1)[earlier..]).len(), 2);
 }

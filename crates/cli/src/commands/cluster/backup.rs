@@ -19,11 +19,43 @@ const BACKUP_MAGIC: &[u8] = b"pibackup";
 /// A backup's header lies within this many bytes from its start.
 const BACKUP_START_BYTES: usize = 64 * 1024;
 
+/// A complete backup in a temporary file.
+pub(super) struct Download {
+    pub partial: Partial,
+    pub header: Option<BackupHeader>,
+    revision: u64,
+    size: u64,
+}
+
+impl Download {
+    /// Downloads a region's backup for the destination `path`.
+    pub(super) async fn to(region: Region<'_>, path: &Path) -> Result<Self> {
+        // The mode is 0600, because only the payloads in a backup are encrypted, not the names.
+        let mut partial = Partial::create(path).map_err(|cause| failed(&path.to_string_lossy(), cause))?;
+        let mut stream = region.read(Client::backup, BackupRequest { region: region.to_string() }).await?;
+
+        let mut revision = 0;
+        let mut size = 0;
+        let mut start = Vec::new();
+        while let Some(piece) = stream.next().await? {
+            revision = piece.revision.max(revision);
+            size += piece.data.len() as u64;
+            start.extend(piece.data.iter().take(BACKUP_START_BYTES - start.len()));
+            partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
+        }
+        Ok(Self { partial, header: header_of(&start), revision, size })
+    }
+}
+
+/// The error for a file that cannot be written.
+pub(super) fn failed(what: &str, cause: io::Error) -> Failure {
+    Failure::local(format!("cannot write {what}: {}", plain(&cause)))
+}
+
 /// Downloads a region's backup. The file appears at `path` only once it is complete.
 pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
     let cx = region.cx();
     let shown = &path.display().to_string();
-    let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
 
     if !is_replaceable(path).map_err(|cause| failed(shown.as_str(), cause))? {
         return Err(Failure::local(format!(
@@ -31,22 +63,10 @@ pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
         )));
     }
 
-    // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
-    let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
-    let mut stream = region.read(Client::backup, BackupRequest { region: region.to_string() }).await?;
-    let mut revision = 0;
-    let mut size = 0;
-    let mut start = Vec::new();
-    while let Some(piece) = stream.next().await? {
-        revision = piece.revision.max(revision);
-        size += piece.data.len() as u64;
-        start.extend(piece.data.iter().take(BACKUP_START_BYTES - start.len()));
-        partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
-    }
+    let Download { partial, revision, size, header: new } = Download::to(region, path).await?;
 
     // The file is read only now, because another backup may have finished during the download.
     let old = start_of(path).ok().and_then(|start| header_of(&start));
-    let new = header_of(&start);
     if let Some(aside) = old.zip(new.as_ref()).and_then(|(old, new)| Aside::of(&old, new)) {
         // Keep the old backup under a new name. An error would stop scheduled scripts.
         let kept = path.with_added_extension(aside.extension);

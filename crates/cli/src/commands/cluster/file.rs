@@ -1,10 +1,14 @@
 //! What the commands with a cluster file share: its regions and machines, and a session for each
 //! region.
 
+mod accepted;
 pub(super) mod apply;
+mod certificates;
 pub(super) mod credentials;
 pub(super) mod deploy;
+mod dial;
 pub(super) mod form;
+mod gateways;
 mod installer;
 mod order;
 mod record;
@@ -170,7 +174,7 @@ impl<'a> ClusterFile<'a> {
         // The configured name is empty only without TLS.
         let (name, configured) = (self.cluster.name.as_str(), &session.cluster_name);
         if !configured.is_empty() && configured != name {
-            return Err(Failure::local(format!(
+            return Err(Failure::OtherCluster(format!(
                 "{} describes the cluster {name:?}, but `pi` is configured for the cluster {configured:?}. \
                  Set PI_CONFIG to the file `config` that `pi-region generate` wrote",
                 self.path.display()

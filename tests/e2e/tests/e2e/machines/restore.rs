@@ -1,22 +1,17 @@
 //! `pi cluster restore`: its refusals, its interruptions, and two restores in a row.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use pi_e2e::assert_has;
 use pi_e2e::generated::GATEWAY;
 use pi_e2e::ssh::{Fault, Machines};
 
-use super::{assert_changes_nothing, create, formed, node_pids, run, secrets};
+use super::{CONFIRMED, RESTORE, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets};
 
-const RESTORE: &str = "restore -r us-central1 us.pibackup";
-const CONFIRMED: &str = "restore -r us-central1 us.pibackup --yes";
 /// Lets the nodes notice a changed key file quickly.
 const POLLS: &str = "settings.seal = { poll_ms = 200, poll_failing_ms = 200 }";
-
-async fn back_up(machines: &Machines, name: &str) {
-    let path = machines.cluster.path(name).display().to_string();
-    machines.cluster.operator().ok(&["cluster", "backup", "--output", &path]).await;
-}
 
 /// Writes the lines that a refusal has printed into the cluster file.
 fn follow_advice(machines: &Machines, printed: &str) {
@@ -44,7 +39,7 @@ async fn an_interrupted_restore_from_before_a_rotation_finishes_and_can_be_repea
 
     // Each run gets one step further.
     for (machine, step) in
-        [(3, "disable --now"), (2, "--set-aside 1,2,3 -"), (1, "pi-region restore"), (3, "enable --now")]
+        [(3, "disable --now"), (1, "pi-region restore"), (2, "--set-aside 1,2,3 -"), (3, "enable --now")]
     {
         let _fault = machines.inject(machine, Fault::DisconnectsAt(step));
         let printed = run(&machines, CONFIRMED, 3).await;
@@ -117,4 +112,28 @@ async fn a_restore_refuses_the_backup_and_the_machine_of_another_cluster_with_th
 
     fs::write(&seal_keys, own_seal_keys).unwrap();
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["trusts another CA"]);
+}
+
+#[tokio::test]
+async fn the_printed_steps_undo_a_wrong_restore() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create(&alice, "later").await;
+
+    // A damaged marker is no obstacle.
+    fs::write(cluster.root(2).join("var/lib/pi-region/marker.json"), "").unwrap();
+    follow_advice(&machines, &run(&machines, CONFIRMED, 1).await);
+    let printed = run(&machines, CONFIRMED, 0).await;
+    assert_has(&printed, &["still serves", "delete its saved backup", "delete `.set-aside`"]);
+    assert_eq!(secrets(&alice).await, ["first"]);
+
+    let saved = printed.lines().find_map(|line| line.strip_prefix("region/us-central1 saved: ")).unwrap();
+    assert_eq!(fs::metadata(saved).unwrap().mode() & 0o777, 0o600);
+    assert!(!Path::new(saved).starts_with(cluster.path("")));
+
+    let (_, advice) = printed.split_once(&format!("-r us-central1 {saved}`:\n")).expect(&printed);
+    cluster.write_file(&Vec::from_iter(advice.lines().take(2)).join("\n")).unwrap();
+    run(&machines, &format!("restore -r us-central1 {saved} --yes"), 0).await;
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
 }

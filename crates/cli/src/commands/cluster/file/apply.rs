@@ -64,25 +64,39 @@ pub(super) struct FileRegion<'a> {
 }
 
 impl FileRegion<'_> {
-    /// Asks a region that may be down. `None` if it gives no answer. Only a wrong configuration of
-    /// `pi` is an error.
+    /// Asks a region that may be down. The inner result has its answer, or why there is none. The
+    /// outer error is a wrong configuration of `pi`.
     pub(super) async fn ask_briefly<T>(
         file: &ClusterFile<'_>,
         region: &Region,
         cx: &Context,
         question: impl AsyncFnOnce(&FileRegion<'_>) -> Result<T>,
-    ) -> Result<Option<T>> {
+    ) -> Result<Result<T>> {
         let ask = async {
             match file.open(region, cx).await {
-                Ok(session) => Ok(question(&FileRegion { file, region, session }).await.ok()),
-                Err(failure) if failure.service().is_some() => Ok(None),
+                Ok(session) => match question(&FileRegion { file, region, session }).await {
+                    Err(failure @ Failure::OtherCluster(_)) => Err(failure),
+                    answer => Ok(answer),
+                },
+                Err(failure) if failure.service().is_some() => Ok(Err(failure)),
                 Err(failure) => Err(failure),
             }
         };
 
         // Stop before `open` reaches its own limit, which is an error.
         let limit = if file.is_formed(region) { BRIEF_WAIT } else { BRIEF_WAIT_IF_NEW };
-        tokio::time::timeout(limit.min(file.wait / 2), ask).await.unwrap_or(Ok(None))
+        let limit = limit.min(file.wait / 2);
+        let no_answer = || Failure::local(format!("the region does not answer within {} s", limit.as_secs()));
+        tokio::time::timeout(limit, ask).await.unwrap_or_else(|_| Ok(Err(no_answer())))
+    }
+
+    /// The status of a region that may be down, as in [`Self::ask_briefly`].
+    pub(super) async fn brief_status(
+        file: &ClusterFile<'_>,
+        region: &Region,
+        cx: &Context,
+    ) -> Result<Result<InspectRegionResponse>> {
+        Self::ask_briefly(file, region, cx, async |target: &FileRegion<'_>| target.status().await).await
     }
 
     pub(super) fn target(&self) -> session::Region<'_> {
@@ -251,9 +265,16 @@ impl FileRegion<'_> {
         Ok(Some(Observed { members, leader: status.leader_id, next_id, used: BTreeSet::new() }))
     }
 
+    /// The region's status. Fails if it is the namesake in another cluster.
+    pub(super) async fn status(&self) -> Result<InspectRegionResponse> {
+        let status = self.target().inspect().await?;
+        self.file.check_same_cluster(&status, &self.session.cx)?;
+        Ok(status)
+    }
+
     /// The region's status; `None` if a node other than the leader answered.
     pub(super) async fn leader_status(&self) -> Result<Option<InspectRegionResponse>> {
-        let status = self.target().inspect().await?;
+        let status = self.status().await?;
         Ok((status.answered_by == status.leader_id).then_some(status))
     }
 

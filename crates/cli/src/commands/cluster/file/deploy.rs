@@ -1,5 +1,6 @@
 //! `pi cluster deploy`: makes the machines and the regions' members match a cluster file. It
-//! generates, installs on every machine, and then changes the members as [`apply`] does.
+//! generates, installs on every machine, and then changes the members as [`apply`] does. Last, it
+//! checks that the servers have [`accepted`] their files.
 //!
 //! The command keeps no state, so a second run finishes an interrupted one.
 //!
@@ -14,14 +15,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use pi_cluster_file::plan::{self, Observed};
-use pi_cluster_file::{Host, Region};
+use pi_cluster_file::restore::InstalledNode;
+use pi_cluster_file::{Host, Node, Region};
 use pi_types::RegionName;
 
-use super::ClusterFile;
 use super::apply::{self, FileRegion};
-use super::installer::{self, Install, Installer};
+use super::gateways::Gateways;
+use super::installer::{self, DESCRIBE_NODE, Install, Installer};
+use super::{ClusterFile, accepted, dial};
 use crate::args;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
@@ -91,7 +94,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
     }
     let cx = &file.operator_context(cx);
     let running = check_regions(file, cx).await?;
-    let install = args.install(displaced_nodes(file, &running).await?);
+    let install = args.install(displaced_nodes(file, &running, cx).await?);
     if !generates_first {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
     }
@@ -113,25 +116,26 @@ async fn change(
     formed: &ClusterFile<'_>,
     cx: &Context,
 ) -> Result {
-    installer.install_and_check(install, cx).await?;
+    installer.install_in_turns(install, cx).await?;
     apply::run(formed, cx).await?;
 
     // The gateways no longer need the addresses of the nodes that have left.
     if installer.generate_again(cx).await? {
-        installer.install_and_check(&Install::default(), cx).await?;
+        installer.install_in_turns(&Install::default(), cx).await?;
     }
-    Ok(())
+    accepted::check(formed, cx).await
 }
 
 async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> Result {
     let file = installer.file;
     let running =
         if ClusterFile::is_configured(cx) { check_regions(file, cx).await? } else { Running::new() };
-    let install = args.install(displaced_nodes(file, &running).await?);
+    let install = args.install(displaced_nodes(file, &running, cx).await?);
 
     for (host, printed) in installer.preview(&args.generate_options(), &install, cx).await? {
         installer::show(host, &printed, cx);
     }
+    Gateways::survey(file, cx).await.check_certificates(cx)?;
     apply::run(&file.only(|region| running.contains_key(&region.name)), cx).await
 }
 
@@ -146,16 +150,13 @@ async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> 
         };
 
         match FileRegion::ask_briefly(file, region, cx, observe).await? {
-            Some((Err(conflict), _)) => Err(Failure::local(conflict + "\nNo machine was changed")),
-            Some((Ok(()), seen)) => Ok(Some((region.name.clone(), seen))),
-            None if file.is_formed(region) => {
-                cx.warn(&format!(
-                    "region {} does not answer, so the file was not compared with it",
-                    region.name
-                ));
+            Ok((Err(conflict), _)) => Err(Failure::local(conflict + "\nNo machine was changed")),
+            Ok((Ok(()), seen)) => Ok(Some((region.name.clone(), seen))),
+            Err(cause) if file.is_formed(region) => {
+                cx.warn(&format!("the file was not compared with region {}: {cause}", region.name));
                 Ok(None)
             }
-            None => Ok(None),
+            Err(_) => Ok(None),
         }
     };
     let checked = join_all(file.cluster.regions.values().map(&check)).await;
@@ -167,20 +168,22 @@ async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> 
 async fn displaced_nodes<'a>(
     file: &'a ClusterFile<'_>,
     running: &Running,
+    cx: &Context,
 ) -> Result<BTreeMap<&'a Host, Vec<u64>>> {
     let mut displaced = BTreeMap::new();
-    for region in file.cluster.regions.values().filter(|region| !region.removed.is_empty()) {
+    for region in file.cluster.regions.values() {
         let Some(seen) = running.get(&region.name) else { continue };
         let new = region.nodes.iter().filter(|(id, _)| !seen.members.contains_key(id));
 
-        // A machine that cannot answer sets nothing aside, and its installation reports the cause.
-        let ask =
-            async |host: &'a Host| Some((host, installer::installed_node(file.machine(host)).await.ok()??));
-        let found = join_all(new.map(|(_, node)| ask(&node.host))).await.into_iter().flatten();
-        let found: Vec<_> = found.filter(|(_, old)| region.removed.contains(&old.id)).collect();
+        let found = try_join_all(new.map(|(_, node)| present_node(file, node, cx))).await?;
+        let (found, others): (Vec<_>, Vec<_>) =
+            found.into_iter().flatten().partition(|(_, old)| region.removed.contains(&old.id));
+        for (host, other) in others {
+            check_not_in_other_group(region, seen, host, &other)?;
+        }
 
         let ids: Vec<_> = found.iter().map(|(_, old)| old.id).collect();
-        if !seen.has_majority_without(&ids) {
+        if !region.removed.is_empty() && !seen.has_majority_without(&ids) {
             return Err(Failure::local(format!(
                 "new nodes take the machines of the nodes {ids:?}, but region {name} needs those for its \
                  majority. No machine was changed. Use other machines, or replace one node at a time while \
@@ -191,4 +194,49 @@ async fn displaced_nodes<'a>(
         displaced.extend(found.into_iter().map(|(host, old)| (host, vec![old.id])));
     }
     Ok(displaced)
+}
+
+/// The node that is installed on the machine of a new one.
+async fn present_node<'a>(
+    file: &ClusterFile<'_>,
+    new: &'a Node,
+    cx: &Context,
+) -> Result<Option<(&'a Host, InstalledNode)>> {
+    let (host, address) = (&new.host, new.client_address());
+    let gateway = file.machine(&file.cluster.gateways[0].host);
+
+    match file.machine(host).run_if_known(&DESCRIBE_NODE, "", None).await {
+        Ok(Some(printed)) => {
+            let described = installer::description::<Option<_>>(&printed);
+            Ok(described
+                .map_err(|failure| Failure::local(format!("{host}: {failure}")))?
+                .map(|node| (host, node)))
+        }
+        Ok(None) => {
+            cx.warn(&format!("cannot check for an earlier node on {host}, because its pi-region is too old"));
+            Ok(None)
+        }
+        // The gateways would get this address, and could follow an unknown node there.
+        Err(failure) if dial::connect(&address, gateway).await.is_ok() => Err(Failure::local(format!(
+            "{host}: {failure}\nA server answers at {address}, and may have another region's data. No machine was \
+             changed. Remove the cause, and repeat the command"
+        ))),
+        // The machine's installation reports the cause.
+        Err(_) => Ok(None),
+    }
+}
+
+/// Refuses a node of a second region with the same name. Gateways follow the later Raft group.
+fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node: &InstalledNode) -> Result {
+    if !node.has_joined || node.region != region.name.as_str() || seen.members.contains_key(&node.id) {
+        return Ok(());
+    }
+    Err(Failure::local(format!(
+        "{host}: its node {id} has joined a Raft group, but is no member of the running region {}. It may be left \
+         from a practised restore, and the gateways could serve its data. No machine was changed. Use another \
+         machine, or run `ssh {host} sudo systemctl disable --now pi-region`, and move /etc/pi-region and the \
+         content of its data directory away. If node {id} was once a member, add its id to `removed` instead",
+        region.name,
+        id = node.id
+    )))
 }

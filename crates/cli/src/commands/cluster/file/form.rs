@@ -61,6 +61,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
                 cx.line(format!("region/{} formed", region.name));
             }
             Outcome::AlreadyFormed => {
+                if let Ok(status) = session.region(&region.name).inspect().await {
+                    file.check_same_cluster(&status, cx)?;
+                }
                 record::exists(file, region, cx);
                 cx.line(format!("region/{} is already formed", region.name));
             }

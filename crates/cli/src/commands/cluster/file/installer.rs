@@ -7,15 +7,17 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use pi_cluster_file::Host;
+use pi_cluster_file::phrases::{NEEDS_RESTART, NEXT, NOTHING_CHANGED, UNTIL_RESTART};
 use pi_cluster_file::restore::InstalledNode;
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use super::ClusterFile;
-use super::ssh::{self, Machine, NODE, Printed, Unit};
+use super::gateways::Gateways;
+use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Printed, Unit};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -23,8 +25,6 @@ use crate::failure::{Failure, Result};
 pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
 /// Where a dry run generates, beside the cluster file. Git ignores `hosts`, which has keys too.
 const PREVIEW_DIR: &str = "hosts/.dry-run";
-/// The words with which `pi-region install` of every release asks for a restart.
-const ASKS_FOR_RESTART: [&str; 2] = ["needs a restart", "until its next restart"];
 
 /// Generates and installs the files of one cluster file.
 pub(super) struct Installer<'a> {
@@ -33,6 +33,8 @@ pub(super) struct Installer<'a> {
     keys_before: Versions,
     formed_before: Versions,
     needs_restart: Cell<bool>,
+    /// Whether a gateway serves a region that has left the file.
+    drops_region: Cell<bool>,
 }
 
 /// The options of `pi-region install`.
@@ -55,7 +57,14 @@ impl<'a> Installer<'a> {
         _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
 
         let (keys_before, formed_before) = (versions(&file.beside("keys")), versions(&file.beside("formed")));
-        Self { file, ca_key, keys_before, formed_before, needs_restart: Cell::new(false) }
+        Self {
+            file,
+            ca_key,
+            keys_before,
+            formed_before,
+            needs_restart: Cell::new(false),
+            drops_region: Cell::new(false),
+        }
     }
 
     /// Runs a subcommand of `pi-region` that generates, and prints its output.
@@ -63,16 +72,15 @@ impl<'a> Installer<'a> {
         let before = versions(&self.file.beside("keys"));
         let printed = self.run_generate(command, options).await;
         if versions(&self.file.beside("keys")) != before {
-            cx.changes.record();
+            cx.changes.record_setup();
         }
 
         // The next step that `pi-region` suggests is the command that is running.
         let printed = printed?;
-        let is_shown =
-            |line: &&str| !["Next:", "Nothing changed"].iter().any(|start| line.starts_with(start));
+        let is_shown = |line: &&str| ![NEXT, NOTHING_CHANGED].iter().any(|start| line.starts_with(start));
         printed.err.lines().for_each(|line| cx.show(line));
         for line in printed.out.lines().filter(is_shown) {
-            cx.changes.record();
+            cx.changes.record_setup();
             cx.line(line.to_owned());
         }
         Ok(())
@@ -93,42 +101,57 @@ impl<'a> Installer<'a> {
         Ok(versions(&self.file.beside("hosts")) != before)
     }
 
-    /// Installs the generated files on all machines, and prints the result of each.
-    pub(super) async fn install(&self, install: &Install<'_>, cx: &Context) -> Result {
-        let work = async |machine| self.install_on(machine, install, cx).await;
-        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
+    /// Installs the machines without a gateway together, and then each other machine in its turn.
+    pub(super) async fn install_in_turns(&self, install: &Install<'_>, cx: &Context) -> Result {
+        let file = self.file;
+        let work = async |machine| self.install_and_check(machine, install, cx).await;
+        let only_nodes = file.machines().into_iter().filter(|it| !file.units(it.host).contains(&GATEWAY));
+        let mut outcomes = Outcomes::of(only_nodes, cx, &work).await;
+
+        let mut gateways = Gateways::survey(file, cx).await;
+        let mut limit = file.wait;
+        while let Some(host) = gateways.next(limit, cx).await? {
+            let outcome = work(file.machine(host)).await;
+
+            // Do not wait for a gateway that could not be installed.
+            limit = if outcome.is_ok() { file.wait } else { Duration::ZERO };
+            outcomes.record(host, outcome, cx);
+        }
+        outcomes.finish().map(drop)
     }
 
-    /// Like [`Self::install`], and fails for each machine on which a server does not run
-    /// afterwards.
-    pub(super) async fn install_and_check(&self, install: &Install<'_>, cx: &Context) -> Result {
-        let work = async |machine: Machine<'_>| {
-            self.install_on(machine, install, cx).await?;
-            for unit in self.file.units(machine.host) {
-                match machine.unit(unit).await? {
-                    Unit::Running => {}
-                    Unit::Disabled => return Err(machine.disabled(unit)),
-                    Unit::Stopped => {
-                        return Err(Failure::local(format!(
-                            "{unit} has stopped. For the cause: `ssh {} sudo journalctl -u {unit}`",
-                            machine.host
-                        )));
-                    }
+    /// Like [`Self::install`], and fails if a server of the machine does not run afterwards.
+    pub(super) async fn install_and_check(
+        &self,
+        machine: Machine<'_>,
+        install: &Install<'_>,
+        cx: &Context,
+    ) -> Result {
+        self.install(machine, install, cx).await?;
+        for unit in self.file.units(machine.host) {
+            match machine.unit(unit).await? {
+                Unit::Running => {}
+                Unit::Disabled => return Err(machine.disabled(unit)),
+                Unit::Stopped => {
+                    return Err(Failure::local(format!(
+                        "{unit} has stopped. For the cause: `ssh {} sudo journalctl -u {unit}`",
+                        machine.host
+                    )));
                 }
             }
-            Ok(())
-        };
-        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
+        }
+        Ok(())
     }
 
-    async fn install_on(&self, machine: Machine<'_>, install: &Install<'_>, cx: &Context) -> Result {
-        cx.changes.record();
+    /// Installs a machine's generated file, and prints the result.
+    pub(super) async fn install(&self, machine: Machine<'_>, install: &Install<'_>, cx: &Context) -> Result {
+        cx.changes.record_setup();
         let mut printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
         let is_expected = |line: &str| install.expected_warnings.iter().any(|words| line.contains(words));
         printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
-        let asks = |words: &&str| printed.out.contains(words) || printed.err.contains(words);
-        self.needs_restart.set(self.needs_restart.get() || ASKS_FOR_RESTART.iter().any(asks));
+        self.needs_restart.update(|needs| needs || printed.all().contains(NEEDS_RESTART));
+        self.drops_region.update(|drops| drops || printed.all().contains(UNTIL_RESTART));
         show(machine.host, &printed, cx);
         Ok(())
     }
@@ -144,8 +167,13 @@ impl<'a> Installer<'a> {
         let dir = self.file.beside(PREVIEW_DIR);
         let previews = async {
             let options = [options, &["--preview".into(), dir.clone().into()]].concat();
-            let generated = self.run_generate(&["generate"], &options).await?;
-            generated.err.lines().for_each(|line| cx.show(line));
+            let generated = self.run_generate(&["generate"], &options).await;
+
+            // The operator must repair the original files, not their copies.
+            let of_originals = |text: &str| text.replace(&format!("{PREVIEW_DIR}/"), "");
+            let generated =
+                generated.map_err(|failure| Failure::local(of_originals(&failure.to_string())))?;
+            of_originals(&generated.err).lines().for_each(|line| cx.show(line));
 
             let work = async |machine| install.run(machine, &dir.join("hosts"), &["--dry-run"]).await;
             ssh::on_each(self.file.machines(), cx, work).await
@@ -162,8 +190,14 @@ impl<'a> Installer<'a> {
     pub(super) fn tasks(&self) -> Vec<String> {
         let (keys, formed) = (self.file.beside("keys"), self.file.beside("formed"));
         let mut tasks = Vec::new();
-        if self.needs_restart.get() {
-            tasks.push(format!("Restart the servers: `pi cluster restart -f {}`", self.file.word()));
+        let restart = format!("`pi cluster restart -f {}`", self.file.word());
+        if self.drops_region.get() {
+            tasks.push(format!(
+                "If the file lacks a region by mistake, deploy the latest file, and restart no gateway before \
+                 that. Otherwise restart the servers: {restart}"
+            ));
+        } else if self.needs_restart.get() {
+            tasks.push(format!("Restart the servers: {restart}"));
         }
         if versions(&keys) != self.keys_before {
             tasks.push(format!(
@@ -208,14 +242,18 @@ pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
     }
 }
 
+/// The command that prints a machine's [`InstalledNode`].
+pub(super) const DESCRIBE_NODE: [&str; 5] = [NODE, "describe", "node", "--config", NODE_CONFIG];
+
 /// Asks a machine which node it has.
 pub(super) async fn installed_node(machine: Machine<'_>) -> Result<Option<InstalledNode>> {
-    description(&machine.run(&[NODE, "describe", "node", "--config", NODE_CONFIG], None).await?)
+    description(&machine.run(&DESCRIBE_NODE, None).await?)
 }
 
-/// Parses the output of `pi-region describe`. A login script may have printed lines before it.
+/// Parses the JSON that `pi-region` has printed. A login script may have printed other lines.
 pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
-    serde_json::from_str(printed.out.lines().last().unwrap_or_default()).map_err(|cause| {
+    let json = printed.out.lines().rfind(|line| line.starts_with('{') || *line == "null");
+    serde_json::from_str(json.ok_or_else(|| printed.instead_of(NODE))?).map_err(|cause| {
         Failure::local(format!(
             "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
         ))

@@ -43,7 +43,8 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
 
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
         format!(
-            "{} may still have it. Start those nodes, and give the gateways their latest files: `pi cluster \
+            "{} may still have it. If a restore was interrupted, repeat it, and start no old \
+             node. Otherwise start those nodes, and give the gateways their latest files: `pi cluster \
              deploy -f {}`",
             nodes.join(", "),
             file.word()

@@ -3,31 +3,32 @@
 //!
 //! The command keeps no state, so a second run restarts every server again.
 //!
-//! **Invariant:** it stops at the first server that does not return.
+//! **Invariant:** it stops at the first server that does not return, or does not serve afterwards.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::join_all;
 use pi_client::Client;
 use pi_client::admin::{DrainNodeRequest, InspectRegionResponse};
-use pi_client::settings::Side;
-use pi_cluster_file::{Gateway, Host, Region, plan};
+use pi_cluster_file::{Host, Region, plan};
 
-use super::ClusterFile;
 use super::apply::FileRegion;
+use super::gateways::Gateways;
 use super::order::{self, Next, Process, Processes};
 use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
+use super::{ClusterFile, accepted};
+use crate::args;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::labelled;
-use crate::session::Session;
-use crate::{args, config};
 
-/// How long a gateway may take to list its regions.
-const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two gateways behind a load balancer. By default, nginx avoids a server for
+/// 10 s after a refused connection.
+const BALANCER_PAUSE: Duration = Duration::from_secs(12);
 
 /// `pi cluster restart`.
 #[derive(Debug, Args)]
@@ -52,25 +53,63 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     if args.gateways && has_regions {
         return Err(Failure::usage("gateways serve all regions. Use either --gateways or -r"));
     }
-    let mut file = ClusterFile::load_for_machines(&args.file, args.wait, cx)?.only(|_| !args.gateways);
+    let mut file = ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
     file.cluster.gateways.retain(|_| !has_regions);
     let (file, cx) = (&file, &file.operator_context(cx));
+    let chosen = file.only(|_| !args.gateways);
 
-    // A gateway that is down comes first: the regions may be reachable only through it.
-    let stopped = stopped_servers(file, cx).await?;
-    let (down, up): (Vec<_>, Vec<_>) =
-        file.cluster.gateways.iter().partition(|gateway| stopped.contains(&(&gateway.host, GATEWAY)));
-    for gateway in down {
-        restart_gateway(file, gateway, cx).await?;
+    let stopped = stopped_servers(&chosen, cx).await?;
+    check_statuses(file, cx).await?;
+    let mut gateways = Gateways::survey(file, cx).await;
+    if !file.cluster.gateway_names.is_empty() {
+        gateways.pause = BALANCER_PAUSE;
     }
 
-    for region in file.cluster.regions.values() {
+    // A gateway that is down comes first: the regions may be reachable only through it.
+    let mut unconfirmed = Vec::new();
+    while let Some(host) = gateways.next_idle(|host| stopped.contains(&(host, GATEWAY))) {
+        restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
+        unconfirmed.push(host);
+    }
+
+    for region in chosen.cluster.regions.values() {
         let target = FileRegion { file, region, session: file.open(region, cx).await? };
         restart_region(&target, &stopped, cx).await?;
     }
 
-    for gateway in up {
-        restart_gateway(file, gateway, cx).await?;
+    loop {
+        let next = gateways.next(file.wait, cx).await?;
+        cx.lines(unconfirmed.drain(..).map(|host| format!("gateway/{host} restarted")));
+
+        let Some(host) = next else { break };
+        restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
+        unconfirmed.push(host);
+    }
+    gateways.warn_of_versions(cx).await;
+    Ok(())
+}
+
+/// Refuses another cluster's configuration, and an only gateway that would not start again. A
+/// region that cannot be asked is no obstacle, because the restart may repair it.
+async fn check_statuses(file: &ClusterFile<'_>, cx: &Context) -> Result {
+    let asked = file.cluster.regions.values().map(|region| FileRegion::brief_status(file, region, cx));
+    for answer in join_all(asked).await {
+        let status = match answer.flatten() {
+            Ok(status) => status,
+            Err(failure @ Failure::OtherCluster(_)) => return Err(failure),
+            Err(_) => continue,
+        };
+
+        if let [only] = &file.cluster.gateways[..]
+            && let Some(cause) = accepted::gateway_refusal(file, only, &status)
+        {
+            return Err(Failure::local(format!(
+                "{}: the only gateway has refused its files, so it would not start again: {cause}\nNo server was \
+                 restarted. Remove the cause, and run `pi cluster deploy -f {}`",
+                only.host,
+                file.word()
+            )));
+        }
     }
     Ok(())
 }
@@ -199,7 +238,7 @@ async fn restart_node(target: &FileRegion<'_>, id: u64, processes: &mut Processe
 
 /// Restarts a server. systemd returns once the server listens.
 async fn restart_unit(machine: Machine<'_>, unit: &str, server: &str, cx: &Context) -> Result {
-    cx.changes.record();
+    cx.changes.record_setup();
     machine.systemctl(&["restart"], unit).await.map_err(|failure| {
         Failure::local(format!(
             "{}: {server} did not return: {failure}\nNo further server was restarted. Remove the cause, for \
@@ -222,39 +261,4 @@ fn finish(region: &Region, status: &InspectRegionResponse, cx: &Context) -> Resu
         cx.note(&format!("note: to finish the upgrade: `pi cluster upgrade finalize -r {name}`"));
     }
     Ok(())
-}
-
-/// Restarts a gateway, and waits until it serves the regions that it served before.
-async fn restart_gateway(file: &ClusterFile<'_>, gateway: &Gateway, cx: &Context) -> Result {
-    let host = &gateway.host;
-    let before = served_regions(gateway, cx).await;
-    restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
-
-    // A region may have left the gateway's file. An empty list means that the gateway cannot be
-    // reached from here, for example behind a load balancer.
-    let expected: Vec<_> = before.iter().filter(|name| file.all_regions.contains(name)).collect();
-    let retry = RetryDeadline::new(file.wait);
-    while !expected.is_empty() {
-        let served = served_regions(gateway, cx).await;
-        let Some(missing) = expected.iter().find(|name| !served.contains(name)) else { break };
-        let cause =
-            format!("{host}: the gateway does not serve region {missing}. No further server was restarted");
-        retry.pause(&cause).await?;
-    }
-
-    cx.line(format!("gateway/{host} restarted"));
-    Ok(())
-}
-
-/// The regions whose leaders this gateway reaches. Empty if it does not answer.
-async fn served_regions(gateway: &Gateway, cx: &Context) -> Vec<String> {
-    let mut cx = cx.in_regions(Vec::new());
-    cx.global.server = Some(gateway.address());
-    let ask = async {
-        let session = Session::anonymous(config::complete_settings(Side::Operator, &cx).ok()?, &cx).ok()?;
-        session.describe_cluster().await.ok()
-    };
-
-    let cluster = tokio::time::timeout(GATEWAY_TIMEOUT, ask).await.ok().flatten().unwrap_or_default();
-    cluster.regions.into_iter().filter(|region| region.available).map(|region| region.name).collect()
 }

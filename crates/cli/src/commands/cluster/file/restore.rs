@@ -2,39 +2,44 @@
 //! node, and the others join that node.
 //!
 //! [`restore::stage`] decides from the machines how far the restore has come, so the command keeps
-//! no state. `old_nodes` finds the old region's nodes on other machines.
+//! no state. `old_nodes` finds the old region's nodes on other machines, `rehearsal` tries the
+//! restore first, and `undo` saves the old region.
 //!
 //! **Invariants:**
 //! - Every check and the question come before the first change.
+//! - The first new node has started once before the other old nodes stop.
 //! - The old nodes' data is set aside, never deleted.
 
 mod old_nodes;
+mod rehearsal;
+mod undo;
 
 use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use pi_cluster_file::restore::{self, Backup, Edit, InstalledNode, Stage};
+use futures::future::join_all;
+use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, NOT_STARTED};
+use pi_cluster_file::restore::{self, Edit, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
 use pi_types::terminal::shell_path;
 
 use self::old_nodes::OldNodes;
-use super::ClusterFile;
+use self::rehearsal::{Replaced, Source};
 use super::apply::{self, FileRegion};
-use super::installer::{self, Install, Installer, NODE_CONFIG};
+use super::gateways::Gateways;
+use super::installer::{self, Install, Installer};
 use super::ssh::{self, Machine, NODE};
+use super::{ClusterFile, dial, record};
 use crate::args;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// How many times longer than `--wait` a machine may take to receive and restore the backup.
-const RESTORE_FACTOR: u32 = 10;
 /// The warnings of `pi-region install` about the restore's own steps.
-const EXPECTED_WARNINGS: [&str; 2] =
-    ["the file adds the retired seal key", "is disabled, so it was not started"];
+const EXPECTED_WARNINGS: [&str; 2] = [ADDS_RETIRED_KEY, NOT_STARTED];
 
 /// `pi cluster restore`.
 #[derive(Debug, Args)]
@@ -54,9 +59,13 @@ pub(crate) struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only run the checks, and show what is lost and what comes back
+    /// Only run the checks and the rehearsal, and show what is lost and what comes back
     #[arg(long)]
     dry_run: bool,
+    /// Practise with the unchanged file: restore into a scratch directory on the first node's
+    /// machine, and open every secret. It stops nothing, and exits with 0 only if all open
+    #[arg(long)]
+    drill: bool,
     /// How long to wait for a machine, or for the region without progress. Restoring the backup
     /// gets ten times as long
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = args::timeout)]
@@ -68,7 +77,7 @@ struct Restore<'a> {
     args: &'a RestoreArgs,
     file: &'a ClusterFile<'a>,
     region: &'a Region,
-    backup: Backup,
+    source: Source<'a>,
     installer: Installer<'a>,
 }
 
@@ -82,64 +91,69 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     }
     let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
     let region = file.cluster.regions.values().next().expect("the file has the chosen region");
-    let installer = Installer::new(file, args.ca_key.as_deref());
-    let restore = Restore { args, file, region, backup: read_backup(args, region).await?, installer };
+    let begun = Instant::now();
+    let source = Source::read(file, region, &args.backup).await?;
+    if args.drill {
+        return source.drill(begun, cx).await;
+    }
 
-    let old = OldNodes::find(file, region, &restore.backup, &file.operator_context(cx)).await?;
-    let answers = ssh::on_each(restore.node_machines(), cx, installer::installed_node).await;
+    let restore =
+        Restore { args, file, region, source, installer: Installer::new(file, args.ca_key.as_deref()) };
+    let old = OldNodes::find(file, region, &restore.source.backup, &file.operator_context(cx)).await?;
+    let answers = ssh::on_each(restore.source.machines(), cx, installer::installed_node).await;
 
     // Check the ids before reporting unreachable machines: an operator whose machines are lost
     // still needs the new lines for the cluster file.
     let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
-    let stage = restore::stage(region, &restore.backup, &old.ids(), &nodes);
+    let stage = restore::stage(region, &restore.source.backup, &old.ids(), &nodes);
     if let Stage::NeedsEdit(edit) = stage {
         return Err(restore.needs_edit(&edit));
     }
     let installed: Installed<'_> =
         answers?.into_iter().filter_map(|(host, node)| Some((host, node?))).collect();
 
-    if stage == Stage::Restored {
+    let replaced = if stage == Stage::Restored {
         restore.note_earlier_run(cx);
+        None
     } else {
-        let elsewhere = restore.check(&old, &installed, cx).await?;
-        if !cx.dry_run.is_set() {
-            restore.confirm(cx)?;
-            restore.replace_nodes(&elsewhere, &installed, cx).await?;
-        }
-    }
+        Some(restore.check(&old, &installed, &file.operator_context(cx)).await?)
+    };
     if cx.dry_run.is_set() {
         let outcome = if stage == Stage::Restored { "is already restored" } else { "would be restored" };
         cx.line(format!("region/{} {outcome} (dry run)", region.name));
         return Ok(());
     }
+
+    // In a new clone, the operator's configuration exists only after `generate`.
+    if let Some(replaced) = replaced {
+        restore.confirm(cx)?;
+        restore.generate(cx).await?;
+        restore.prepare(&replaced, cx).await?;
+        if replaced.is_serving || old.revision().is_some() {
+            undo::save(file, region, &file.operator_context(cx)).await;
+        }
+        restore.replace_data(&replaced, cx).await?;
+        restore.install_all(cx).await?;
+    } else if restore.may_lack_files(&installed) {
+        restore.generate(cx).await?;
+        restore.install_all(cx).await?;
+    }
     restore.finish(&stage, &file.operator_context(cx)).await
 }
 
-async fn read_backup(args: &RestoreArgs, region: &Region) -> Result<Backup> {
-    let command = ["describe", "backup", "--"].map(OsStr::new);
-    let words = [&command[..], &[args.file.as_os_str(), args.backup.as_os_str()]].concat();
-    let backup: Backup = installer::description(&installer::pi_region(&words).await?)?;
+async fn start(machine: Machine<'_>) -> Result {
+    machine.systemctl(&["enable", "--now"], NODE).await
+}
 
-    if backup.region != region.name.as_str() {
-        return Err(Failure::local(format!(
-            "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
-            args.backup.display(),
-            backup.region,
-            region.name
-        )));
-    }
-    Ok(backup)
+async fn stop(machine: Machine<'_>) -> Result {
+    machine.systemctl(&["disable", "--now"], NODE).await
 }
 
 impl<'a> Restore<'a> {
-    fn node_machines(&self) -> impl Iterator<Item = Machine<'a>> {
-        self.region.nodes.values().map(|node| self.file.machine(&node.host))
-    }
-
     fn needs_edit(&self, edit: &Edit) -> Failure {
         Failure::local(format!(
             "a restored region needs node ids that it has never had, and all earlier ids in `removed`. Nothing \
-             was changed. Write these lines below [regions.{}] in {}, with the addresses of the machines that \
+             was changed. To only practise, add --drill.\nWrite these lines below [regions.{}] in {}, with the addresses of the machines that \
              you have today, and repeat the command:\n{edit}",
             self.region.name,
             self.file.path.display()
@@ -161,6 +175,10 @@ impl<'a> Restore<'a> {
         ["--backup".into(), self.args.backup.clone().into()].into_iter().chain(formats).collect()
     }
 
+    async fn generate(&self, cx: &Context) -> Result {
+        self.installer.generate(&["generate"], &self.generate_options(), cx).await
+    }
+
     fn install_options(&self) -> Install<'a> {
         let removed = Vec::from_iter(self.region.removed.iter().copied());
         let set_aside = self.region.nodes.values().map(|node| (&node.host, removed.clone())).collect();
@@ -168,28 +186,41 @@ impl<'a> Restore<'a> {
         Install { flags, set_aside, expected_warnings: &EXPECTED_WARNINGS }
     }
 
-    /// Runs all checks, and prints the consequences. Returns the other machines with old nodes.
-    async fn check(&self, old: &OldNodes, installed: &Installed<'_>, cx: &Context) -> Result<Vec<Host>> {
-        self.installer.preview(&self.generate_options(), &self.install_options(), cx).await?;
-        let elsewhere = old.on_other_machines(self.file, self.region, &self.backup, cx).await?;
+    /// Runs all checks and the rehearsal, and prints the consequences.
+    async fn check(&self, old: &OldNodes<'_>, installed: &Installed<'_>, cx: &Context) -> Result<Replaced> {
+        let (backup, name) = (&self.source.backup, &self.region.name);
+        let gateways = Gateways::survey(self.file, cx).await;
+        let elsewhere = old.on_other_machines(backup, &gateways, cx).await?;
 
-        // Only a node can ask its KMS. New machines check the key when they restore.
-        if let Some((host, _)) = installed.first().filter(|_| self.backup.uses_kms) {
-            self.restore_on(host, &["--dry-run"], cx).await?;
-        }
+        let previewed = self.installer.preview(&self.generate_options(), &self.install_options(), cx).await;
+        previewed.inspect_err(|_| gateways.advise_on_dead_machines(cx))?;
+        gateways.check_certificates(cx)?;
 
-        cx.text(&format!("The backup: {}\n{}", self.backup.summary, self.backup.what_comes_back));
-        if let Some(revision) = old.revision {
+        let is_old = |node: &InstalledNode| node.has_joined || self.region.removed.contains(&node.id);
+        let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, _)| (*host).clone());
+        let replaced = Replaced {
+            is_serving: old.has_leader() || gateways.serve(name.as_str()),
+            hosts: in_file.chain(elsewhere.hosts).collect(),
+            has_foreign: elsewhere.has_foreign,
+        };
+        self.source.rehearse(&replaced, cx).await?;
+
+        cx.text(&format!("The backup: {}\n{}", backup.summary, backup.what_comes_back));
+        if let Some(revision) = old.revision() {
             cx.line(format!(
                 "The running region is at revision {revision}. Its changes after the backup are lost."
             ));
         }
-        let stopping = installed.iter().map(|(host, _)| *host).chain(&elsewhere);
-        let stopping = Vec::from_iter(BTreeSet::from_iter(stopping.map(Host::as_str)));
-        if !stopping.is_empty() {
+        if !replaced.hosts.is_empty() {
+            let stopping = Vec::from_iter(BTreeSet::from_iter(replaced.hosts.iter().map(Host::as_str)));
             cx.line(format!("The nodes on {} stop. Their data stays on their disks.", stopping.join(", ")));
         }
-        Ok(elsewhere)
+        if replaced.is_serving {
+            cx.line(format!(
+                "Region {name} still serves. The command saves a backup of it before it stops a node."
+            ));
+        }
+        Ok(replaced)
     }
 
     fn confirm(&self, cx: &Context) -> Result {
@@ -203,49 +234,109 @@ impl<'a> Restore<'a> {
         ))
     }
 
-    /// Stops the old nodes, installs the new ones, and restores the backup on the first.
-    async fn replace_nodes(&self, elsewhere: &[Host], installed: &Installed<'_>, cx: &Context) -> Result {
-        self.installer.generate(&["generate"], &self.generate_options(), cx).await?;
+    /// While the old region serves, installs the machines that it does not need, and starts their
+    /// empty nodes. That finds what a rehearsal cannot, such as a used port or a broken unit.
+    async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
+        if !old.is_serving {
+            return Ok(());
+        }
+        let unused = self.file.machines().into_iter().filter(|machine| !old.hosts.contains(machine.host));
+        let done = ssh::on_each(unused, cx, async |machine| self.try_out(machine, cx).await).await;
+        done.map(drop).map_err(|failure| Failure::local(format!("{failure}. The old region still serves")))
+    }
 
-        let stop = async |machine: Machine<'_>| machine.systemctl(&["disable", "--now"], NODE).await;
-        let old = installed.iter().map(|(host, _)| *host).chain(elsewhere);
-        cx.changes.record();
-        ssh::on_each(old.map(|host| self.file.machine(host)), cx, &stop).await?;
+    /// Installs a machine, and checks that its node starts and that a gateway's machine reaches it.
+    async fn try_out(&self, machine: Machine<'_>, cx: &Context) -> Result {
+        self.installer.install(machine, &self.install_options(), cx).await?;
+        let Some((id, node)) = self.region.nodes.iter().find(|(_, node)| node.host == *machine.host) else {
+            return Ok(());
+        };
+        start(machine).await?;
+
+        let address = node.client_address();
+        let gateways = self.file.cluster.gateways.iter().map(|gateway| self.file.machine(&gateway.host));
+        let attempts = join_all(gateways.map(|gateway| dial::connect_from(gateway, &address))).await;
+        if attempts.iter().any(Result::is_ok) {
+            return Ok(());
+        }
+        match attempts.into_iter().filter_map(Result::err).find(|it| !matches!(it, dial::Error::NoLogin(_))) {
+            Some(cause) => Err(Failure::local(format!(
+                "no gateway's machine reaches node {id} at {address}: {cause}. Open that port in the firewall"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Stops the old nodes, and restores the backup on the first new one.
+    async fn replace_data(&self, old: &Replaced, cx: &Context) -> Result {
+        let machines = self.source.machines();
+        let first = machines[0];
+        cx.changes.record_setup();
+
+        // If this fails, the other old nodes keep serving.
+        let replace_first = async |machine| {
+            stop(machine).await?;
+            if old.is_serving {
+                self.try_out(machine, cx).await
+            } else {
+                self.installer.install(machine, &self.install_options(), cx).await
+            }
+        };
+        if !old.is_serving || old.hosts.contains(first.host) {
+            ssh::on_each([first], cx, replace_first).await?;
+        }
+
+        // Stop the new nodes, too. `pi-region restore` would take a running node at one of the
+        // backup's addresses for an old node.
+        let hosts = BTreeSet::from_iter(machines.iter().map(|machine| machine.host).chain(&old.hosts));
+        ssh::on_each(hosts.into_iter().map(|host| self.file.machine(host)), cx, stop).await?;
         cx.line("the old nodes are stopped".to_owned());
 
-        // Stop the new nodes after installing them. `pi-region restore` would take a running node
-        // at one of the backup's addresses for an old node.
-        self.installer.install(&self.install_options(), cx).await?;
-        ssh::on_each(self.node_machines(), cx, &stop).await?;
-
-        let (id, node) = self.region.nodes.first_key_value().expect("a region has a node");
-        self.restore_on(&node.host, &[], cx).await?;
+        let restore = async |machine| self.source.restore_on(machine, &[]).await;
+        for (host, printed) in ssh::on_each([first], cx, restore).await? {
+            printed.err.lines().for_each(|line| cx.note(&format!("{host}: {line}")));
+        }
+        let id = self.region.nodes.keys().next().expect("a region has a node");
         cx.line(format!("node/{id} has the backup's data"));
         Ok(())
     }
 
-    async fn restore_on(&self, host: &Host, options: &[&str], cx: &Context) -> Result {
-        let machine = Machine { host, wait: self.file.wait.saturating_mul(RESTORE_FACTOR) };
-        let command = ["runuser", "-u", NODE, "--", NODE, "restore", "--config", NODE_CONFIG, "--alone"];
-        let words = [&command, options, &["-"]].concat();
+    /// Whether the run that has restored the data may have ended before [`Self::install_all`] did.
+    fn may_lack_files(&self, installed: &Installed<'_>) -> bool {
+        let is_new = |id: &u64| self.region.nodes.contains_key(id);
+        let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));
+        joined.count() == 1 && !record::read(self.file, self.region).voters.iter().any(|it| is_new(&it.id))
+    }
 
-        let restore = async |machine: Machine<'_>| machine.run(&words, Some(&self.args.backup)).await;
-        for printed in ssh::on_each([machine], cx, restore).await?.values() {
-            printed.err.lines().for_each(|line| cx.note(&format!("{host}: {line}")));
-        }
-        Ok(())
+    /// Installs every machine. The restored node starts even if another machine fails.
+    async fn install_all(&self, cx: &Context) -> Result {
+        let first = self.source.machines()[0].host;
+        let work = async |machine: Machine<'_>| match self
+            .installer
+            .install(machine, &self.install_options(), cx)
+            .await
+        {
+            Ok(()) if machine.host == first => start(machine).await,
+            // The nodes can join without this gateway, and the last step installs it again.
+            Err(failure) if !self.file.units(machine.host).contains(&NODE) => {
+                cx.warn(&format!("{}: {failure}", machine.host));
+                Ok(())
+            }
+            outcome => outcome,
+        };
+        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
     }
 
     /// Starts the nodes, lets them join the restored one, and removes the old addresses and keys.
     async fn finish(&self, stage: &Stage, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
-        let start = async |machine: Machine<'_>| machine.systemctl(&["enable", "--now"], NODE).await;
-        ssh::on_each(self.node_machines(), cx, start).await?;
+        cx.changes.record_setup();
+        ssh::on_each(self.source.machines(), cx, start).await?;
         self.wait_for_leader(cx).await?;
         apply::run(file, cx).await?;
 
         // During a rotation, its own last step retires the key.
-        if self.backup.needs_retired_key && !self.backup.is_rotating {
+        if self.source.backup.needs_retired_key && !self.source.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
             let retired = self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await;
@@ -259,7 +350,10 @@ impl<'a> Restore<'a> {
             })?;
         }
         self.installer.generate_again(cx).await?;
-        self.installer.install_and_check(&Install::default(), cx).await?;
+        let options = Install { flags: self.install_options().flags, ..Install::default() };
+        let install = async |machine| self.installer.install_and_check(machine, &options, cx).await;
+        ssh::on_each(file.machines(), cx, install).await?;
+
         let when = if *stage == Stage::Restored { " by an earlier run" } else { "" };
         cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
 
@@ -273,6 +367,11 @@ impl<'a> Restore<'a> {
             ),
         ];
         tasks.extend(self.installer.tasks());
+        tasks.extend(undo::task(self.region, cx));
+        tasks.push(
+            "When you need neither the old nodes' data nor their audit trails, delete `.set-aside` in each node's \
+             data directory. It keeps even purged payloads".to_owned(),
+        );
         installer::print_tasks(&tasks, cx);
         Ok(())
     }
@@ -288,7 +387,10 @@ impl<'a> Restore<'a> {
                 Ok(_) => "no restored node answers as the leader".to_owned(),
                 Err(failure) if failure.is_unknown_credential() => format!(
                     "{failure}\nThe restored region knows only the operators of the backup, and the one in \
-                     keys/operator.toml. If yours is newer, choose one of those with --config"
+                     keys/operator.toml. If yours is newer, use one of those: `pi --config {} \
+                     config set-credentials root --from-file {}`. Then repeat the command with that --config",
+                    shell_path(&file.beside("config")),
+                    shell_path(&file.beside("keys/root.yaml"))
                 ),
                 Err(failure) => cause_of(&failure),
             };

@@ -4,9 +4,12 @@
 //! **Invariants:**
 //! - Keys travel only on standard input.
 //! - A host's name follows `--`, and is no part of the command that the remote shell reads.
-//! - Neither `ssh` nor `sudo` asks a question, because several of them share one terminal.
+//! - Neither `ssh` nor `sudo` asks a question, because several of them share one terminal. Only
+//!   the login at a jump host can ask, because it inherits no option.
 
-use std::collections::BTreeMap;
+mod sharing;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -14,6 +17,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use pi_cluster_file::Host;
 use pi_types::terminal::shell_word;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
 use crate::context::{Context, unreadable};
@@ -26,13 +30,22 @@ const CONNECTIONS_MAX: usize = 8;
 const CONNECT_TIMEOUT: &str = "ConnectTimeout=20";
 
 /// Runs its arguments as root, in a directory that every user can enter.
-const AS_ROOT: &str = "cd /; PATH=$PATH:/usr/sbin:/sbin; command -v \"$1\" >/dev/null || exit 127; \
-     [ \"$(id -u)\" = 0 ] && exec \"$@\"; sudo -n true || exit 126; exec sudo -n -- \"$@\"";
+const AS_ROOT: &str = concat!(
+    // This part runs after sudo, which replaces PATH. The node's user cannot enter root's TMPDIR.
+    r#"run='PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; unset TMPDIR; "#,
+    r#"command -v "$1" >/dev/null || exit 127; exec "$@"'; "#,
+    // `echo` ends the last line of a login script.
+    r#"cd /; echo; [ "$(id -u)" = 0 ] && exec sh -c "$run" sh "$@"; "#,
+    // With `log_input`, sudo reads its input even if the command does not.
+    r#"sudo -n true </dev/null || exit 126; exec sudo -n -- sh -c "$run" sh "$@""#,
+);
 /// The exit codes of [`AS_ROOT`], of `ssh` itself, and of `pi-region` for an unknown argument.
 const NO_SUDO: i32 = 126;
 const NO_PROGRAM: i32 = 127;
 const NO_CONNECTION: i32 = 255;
 const UNKNOWN_ARGUMENT: i32 = 2;
+/// Starts the message of `pi-region` about an unknown argument. A login may exit with 2, too.
+const USAGE: &str = "error: un";
 
 /// The systemd units of the servers.
 pub(super) const NODE: &str = "pi-region";
@@ -63,19 +76,41 @@ pub(super) enum Unit {
 }
 
 impl Machine<'_> {
+    /// The call of `ssh` that runs `words` as the login's user, with pipes for all three streams.
+    pub(super) async fn command(self, words: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(["-T", "-o", "BatchMode=yes", "-o", CONNECT_TIMEOUT]);
+        for option in sharing::options(self.host).await {
+            ssh.args(["-o", &option]);
+        }
+
+        let remote = Vec::from_iter(words.iter().map(|word| shell_word(word)));
+        ssh.args(["--", self.host.as_str(), &remote.join(" ")]).kill_on_drop(true);
+        ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        ssh
+    }
+
     /// Runs a command as root, with the file `input` as its standard input.
     pub(super) async fn run(self, words: &[&str], input: Option<&Path>) -> Result<Printed> {
-        let stdin = match input {
-            Some(path) => std::fs::File::open(path).map_err(unreadable(path.display()))?.into(),
-            None => Stdio::null(),
+        self.run_if_known(words, "", input).await?.ok_or_else(too_old)
+    }
+
+    /// Like [`Self::run`], and sends `first` before the file. `None` if the machine's `pi-region`
+    /// is too old for the command.
+    pub(super) async fn run_if_known(
+        self,
+        words: &[&str],
+        first: &str,
+        input: Option<&Path>,
+    ) -> Result<Option<Printed>> {
+        let file: Box<dyn AsyncRead + Unpin> = match input {
+            Some(path) => Box::new(tokio::fs::File::open(path).await.map_err(unreadable(path.display()))?),
+            None => Box::new(tokio::io::empty()),
         };
-        let remote = ["sh", "-c", AS_ROOT, "sh"].iter().chain(words).map(|word| shell_word(word));
+        let ssh = self.command(&[&["sh", "-c", AS_ROOT, "sh"], words].concat()).await;
 
-        let mut ssh = Command::new("ssh");
-        ssh.args(["-T", "-o", "BatchMode=yes", "-o", CONNECT_TIMEOUT, "--", self.host.as_str()]);
-        ssh.arg(remote.collect::<Vec<_>>().join(" ")).stdin(stdin).kill_on_drop(true);
-
-        let Ok(output) = tokio::time::timeout(self.wait, ssh.output()).await else {
+        let Ok(output) = tokio::time::timeout(self.wait, output_of(ssh, first.as_bytes().chain(file))).await
+        else {
             return Err(Failure::local(format!(
                 "`{}` has not finished after {} s, and may still be running. Check the machine. To wait \
                  longer, add --wait",
@@ -89,13 +124,14 @@ impl Machine<'_> {
 
         let printed = Printed::from(&output);
         match output.status.code() {
-            Some(0) => Ok(printed),
+            Some(0) => Ok(Some(printed)),
+            Some(UNKNOWN_ARGUMENT) if words[0] == NODE && printed.err.contains(USAGE) => Ok(None),
             code => Err(Failure::local(self.explain(words[0], code, &printed))),
         }
     }
 
     fn explain(self, program: &str, code: Option<i32>, printed: &Printed) -> String {
-        let (host, cause) = (self.host, printed.err.trim());
+        let (host, cause) = (self.host, printed.all());
         match code {
             Some(NO_CONNECTION) => format!(
                 "cannot connect with ssh: {cause}\n`ssh {host} true` must work without a question. Set the \
@@ -106,16 +142,13 @@ impl Machine<'_> {
                  `User root` in ~/.ssh/config"
             ),
             Some(NO_PROGRAM) => {
-                format!(
+                let missing = format!(
                     "the program {program} is missing. Install the packages pi and pi-secrets on this machine"
-                )
+                );
+                if cause.is_empty() { missing } else { format!("{missing}. The login printed: {cause}") }
             }
-            Some(UNKNOWN_ARGUMENT) if program == NODE => format!(
-                "this machine's pi-region is too old for this command. Install the packages of {} there",
-                env!("CARGO_PKG_VERSION")
-            ),
             _ if cause.is_empty() => format!("{program} failed without a message"),
-            _ => format!("{cause}\n{}", printed.out).trim_end().to_owned(),
+            _ => cause,
         }
     }
 
@@ -136,6 +169,9 @@ impl Machine<'_> {
         let printed = self.run(&show, None).await?;
         let has = |property: &str| printed.out.lines().any(|line| line.starts_with(property));
 
+        if !printed.out.contains("State=") && !printed.all().is_empty() {
+            return Err(printed.instead_of("systemctl show"));
+        }
         if has("LoadState=not-found") {
             return Err(Failure::local(format!(
                 "the unit {unit} is missing. Install the packages pi and pi-secrets on this machine"
@@ -160,43 +196,106 @@ impl Machine<'_> {
     }
 }
 
-impl From<&Output> for Printed {
-    fn from(output: &Output) -> Self {
-        let text = |bytes| String::from_utf8_lossy(bytes).replace('\r', "");
-        Self { out: text(&output.stdout), err: text(&output.stderr) }
+/// The error for a machine whose `pi-region` lacks a subcommand or an option.
+pub(super) fn too_old() -> Failure {
+    Failure::local(format!(
+        "this machine's pi-region is too old for this command. Install the packages of {} there",
+        env!("CARGO_PKG_VERSION")
+    ))
+}
+
+/// Runs `ssh`, which may end before it has read all of `input`.
+async fn output_of(mut ssh: Command, mut input: impl AsyncRead + Unpin) -> std::io::Result<Output> {
+    let mut child = ssh.spawn()?;
+    let mut stdin = child.stdin.take().expect("it is piped");
+    let send = async move {
+        _ = tokio::io::copy(&mut input, &mut stdin).await;
+        drop(stdin);
+        std::future::pending().await
+    };
+    tokio::select! {
+        output = child.wait_with_output() => output,
+        never = send => never,
     }
 }
 
-/// Does `work` on all machines concurrently, and prints each failure as soon as it happens. The
-/// error names every machine that has failed.
+impl Printed {
+    /// Both streams. A login that refuses the command may give its reason on either.
+    pub(super) fn all(&self) -> String {
+        format!("{}\n{}", self.err.trim(), self.out).trim().to_owned()
+    }
+
+    /// The error for a login that has succeeded without the output of `command`.
+    pub(super) fn instead_of(&self, command: &str) -> Failure {
+        Failure::local(format!(
+            "the login printed {:?} instead of the result of `{command}`. Set a user in ~/.ssh/config who may run commands",
+            self.all()
+        ))
+    }
+}
+
+impl From<&Output> for Printed {
+    fn from(output: &Output) -> Self {
+        let text = |bytes| String::from_utf8_lossy(bytes).replace('\r', "");
+        Self { out: text(&output.stdout).trim_start().to_owned(), err: text(&output.stderr) }
+    }
+}
+
+/// The results of one step on several machines.
+pub(super) struct Outcomes<'a, T> {
+    done: BTreeMap<&'a Host, T>,
+    failed: BTreeSet<&'a str>,
+}
+
+impl<'a, T> Outcomes<'a, T> {
+    /// Does `work` on all machines concurrently.
+    pub(super) async fn of(
+        machines: impl IntoIterator<Item = Machine<'a>>,
+        cx: &Context,
+        work: impl AsyncFn(Machine<'a>) -> Result<T>,
+    ) -> Self {
+        let work = &work;
+        let started = machines.into_iter().map(|machine| async move { (machine.host, work(machine).await) });
+        let mut running = futures::stream::iter(started).buffer_unordered(CONNECTIONS_MAX);
+
+        let mut outcomes = Self { done: BTreeMap::new(), failed: BTreeSet::new() };
+        while let Some((host, outcome)) = running.next().await {
+            outcomes.record(host, outcome, cx);
+        }
+        outcomes
+    }
+
+    /// Adds one machine's result, and prints a failure.
+    pub(super) fn record(&mut self, host: &'a Host, outcome: Result<T>, cx: &Context) {
+        match outcome {
+            Ok(value) => _ = self.done.insert(host, value),
+            Err(failure) => {
+                cx.error(Some(host.as_str()), &failure);
+                self.failed.insert(host.as_str());
+            }
+        }
+    }
+
+    /// The result of each machine. The error names every machine that has failed.
+    pub(super) fn finish(self) -> Result<BTreeMap<&'a Host, T>> {
+        let Self { done, failed } = self;
+        if failed.is_empty() {
+            return Ok(done);
+        }
+        Err(Failure::local(format!(
+            "{} of {} machines failed: {}. Remove the causes above, and repeat the command",
+            failed.len(),
+            failed.len() + done.len(),
+            Vec::from_iter(failed).join(", ")
+        )))
+    }
+}
+
+/// Does `work` on all machines concurrently, and prints each failure as soon as it happens.
 pub(super) async fn on_each<'a, T>(
     machines: impl IntoIterator<Item = Machine<'a>>,
     cx: &Context,
     work: impl AsyncFn(Machine<'a>) -> Result<T>,
 ) -> Result<BTreeMap<&'a Host, T>> {
-    let work = &work;
-    let started = machines.into_iter().map(|machine| async move { (machine.host, work(machine).await) });
-    let mut outcomes = futures::stream::iter(started).buffer_unordered(CONNECTIONS_MAX);
-
-    let (mut done, mut failed) = (BTreeMap::new(), Vec::new());
-    while let Some((host, outcome)) = outcomes.next().await {
-        match outcome {
-            Ok(value) => _ = done.insert(host, value),
-            Err(failure) => {
-                cx.error(Some(host.as_str()), &failure);
-                failed.push(host.as_str());
-            }
-        }
-    }
-    if failed.is_empty() {
-        return Ok(done);
-    }
-
-    failed.sort_unstable();
-    Err(Failure::local(format!(
-        "{} of {} machines failed: {}. Remove the causes above, and repeat the command",
-        failed.len(),
-        failed.len() + done.len(),
-        failed.join(", ")
-    )))
+    Outcomes::of(machines, cx, work).await.finish()
 }

@@ -1,106 +1,257 @@
 //! Finds the nodes of the region that a restore replaces. An old node that keeps running could
 //! serve as a second region of the same name.
+//!
+//! **Invariant:** a working region is stopped only by a file that has one of its gateways. Any
+//! other file may be a copy in which an operator practises.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pi_auth::pki::MONITOR_NAME;
+use pi_client::admin::{InspectRegionResponse, StatusResponse};
 use pi_cluster_file::restore::Backup;
-use pi_cluster_file::{Host, Region};
-use tokio::net::TcpStream;
+use pi_cluster_file::{Gateway, Host, NODE_MONITOR_PORT, Region};
+use pi_net::{Security, ServerAuth};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
 
 use super::super::apply::FileRegion;
+use super::super::dial::{self, Connection};
+use super::super::gateways::Gateways;
+use super::super::gateways::trust::Trust;
 use super::super::{ClusterFile, installer, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// The timeout for probing whether an old node is still running.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an old node may take to respond on an open connection.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A node is not ready during an election, so it is asked again after this time.
+const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// The nodes that the backup, the directory `formed` and the running region name.
-pub(super) struct OldNodes {
+pub(super) struct OldNodes<'a> {
+    file: &'a ClusterFile<'a>,
+    region: &'a Region,
     /// The id and the Raft address of each.
     nodes: BTreeSet<(u64, String)>,
-    /// The ids of those that the region reports as running.
-    running: BTreeSet<u64>,
-    /// The region's revision, if a node has answered.
-    pub revision: Option<u64>,
+    /// Empty unless a node has answered.
+    status: InspectRegionResponse,
 }
 
-impl OldNodes {
+/// What runs at the old nodes' addresses outside the file.
+#[derive(Default)]
+pub(super) struct Elsewhere {
+    /// The machines with an old node.
+    pub hosts: BTreeSet<Host>,
+    /// Whether a server of another cluster or region has taken an address from the backup.
+    pub has_foreign: bool,
+}
+
+/// What is at one of those addresses.
+enum Found {
+    Nothing,
+    Foreign,
+    /// The old node, which `ssh` can stop.
+    Own {
+        is_running: bool,
+    },
+    /// A server that may be the old node. Has the reason why `ssh` cannot stop it.
+    Unstoppable(String),
+}
+
+impl<'a> OldNodes<'a> {
     pub(super) async fn find(
-        file: &ClusterFile<'_>,
-        region: &Region,
+        file: &'a ClusterFile<'a>,
+        region: &'a Region,
         backup: &Backup,
         cx: &Context,
     ) -> Result<Self> {
-        let inspect = async |target: &FileRegion<'_>| target.target().inspect().await;
         let status = if ClusterFile::is_configured(cx) {
-            FileRegion::ask_briefly(file, region, cx, inspect).await?
+            FileRegion::brief_status(file, region, cx).await?.unwrap_or_default()
         } else {
-            None
+            InspectRegionResponse::default()
         };
-        let reports = status.unwrap_or_default().nodes;
-        let statuses = || reports.iter().filter_map(|report| report.status.as_ref());
 
         let record = record::read(file, region);
         let recorded = record.voters.into_iter().chain(record.planned).map(|it| (it.id, it.raft_address));
-        let members =
-            reports.iter().filter_map(|report| report.member.clone()).map(|it| (it.id, it.raft_address));
-        Ok(Self {
-            nodes: backup.members.clone().into_iter().chain(recorded).chain(members).collect(),
-            running: statuses().map(|status| status.node_id).collect(),
-            revision: statuses().map(|status| status.revision).max(),
-        })
+        let nodes = backup.members.clone().into_iter().chain(recorded).chain(members(&status)).collect();
+        Ok(Self { file, region, nodes, status })
     }
 
     pub(super) fn ids(&self) -> BTreeSet<u64> {
         self.nodes.iter().map(|(id, _)| *id).collect()
     }
 
-    /// The machines that have an old node, but no new one. Fails if an old node runs that the
-    /// restore cannot stop.
+    /// The region's revision, if a node has answered.
+    pub(super) fn revision(&self) -> Option<u64> {
+        self.running().map(|status| status.revision).max()
+    }
+
+    /// Whether the region has a leader and a majority.
+    pub(super) const fn has_leader(&self) -> bool {
+        self.status.leader_id != 0 && self.status.voters_missing == 0
+    }
+
+    fn running(&self) -> impl Iterator<Item = &StatusResponse> {
+        self.status.nodes.iter().flat_map(|report| &report.status)
+    }
+
+    /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
+    /// that the restore must not stop, or cannot stop.
     pub(super) async fn on_other_machines(
         &self,
-        file: &ClusterFile<'_>,
-        region: &Region,
         backup: &Backup,
+        gateways: &Gateways<'_>,
         cx: &Context,
-    ) -> Result<Vec<Host>> {
+    ) -> Result<Elsewhere> {
         let look = async |(id, address): &(u64, String)| {
             let host: Host = address.rsplit_once(':')?.0.parse().ok()?;
-            if region.nodes.values().any(|node| node.host == host) {
+            if self.region.nodes.values().any(|node| node.host == host) {
                 return None;
             }
+            let found = self.look_at(*id, address, &host, backup, cx).await;
+            Some((*id, address.clone(), host, found))
+        };
+        let all = Vec::from_iter(join_all(self.nodes.iter().map(&look)).await.into_iter().flatten());
 
-            let answer = installer::installed_node(file.machine(&host)).await;
-            let node = answer.as_ref().ok().and_then(Option::as_ref);
-            if node.is_some_and(|node| node.belongs_to(backup) && region.removed.contains(&node.id)) {
-                return Some(Ok(host));
-            }
+        let running = all
+            .iter()
+            .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
+        self.check_not_practising(
+            running.map(|(_, address, host, _)| (address, host)).collect(),
+            gateways,
+            cx,
+        )
+        .await?;
 
-            if self.running.contains(id) || accepts_connections(address).await {
-                let cause =
-                    answer.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned());
-                return Some(Err(Failure::local(format!(
-                    "a server answers at {address}, the address of the old node {id}, and this command cannot \
-                     stop it: {cause}\nNothing was changed. If it is the old node, run `systemctl disable --now \
-                     pi-region` on {host}, and repeat the command"
-                ))));
+        let mut elsewhere = Elsewhere::default();
+        for (id, address, host, found) in all {
+            match found {
+                Found::Nothing => {}
+                Found::Own { .. } => _ = elsewhere.hosts.insert(host),
+                Found::Foreign => {
+                    cx.warn(&format!(
+                        "the server at {address} has another CA or region than node {id}, and keeps running"
+                    ));
+                    elsewhere.has_foreign |= backup.members.contains_key(&id);
+                }
+                Found::Unstoppable(cause) => {
+                    return Err(Failure::local(format!(
+                        "a server answers at {address}, the address of the old node {id}, and this command cannot \
+                         stop it: {cause}\nNothing was changed. If it is the old node, run `systemctl disable --now \
+                         pi-region` on {host}, and repeat the command"
+                    )));
+                }
             }
+        }
+        Ok(elsewhere)
+    }
+
+    async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
+        let answer = installer::installed_node(self.file.machine(host)).await;
+        let is_reported = self.running().any(|status| status.node_id == id);
+
+        let node = answer.as_ref().ok().and_then(Option::as_ref);
+        if node.is_some_and(|node| node.belongs_to(backup) && self.region.removed.contains(&node.id)) {
+            let is_stopped =
+                matches!(dial::connect(address, self.file.machine(host)).await, Err(dial::Error::Refused));
+            return Found::Own { is_running: is_reported || !is_stopped };
+        }
+
+        // `pi-region restore` refuses to run if its own machine reaches an old node.
+        let restoring = self.region.nodes.values().next().expect("a region has a node");
+        if let Ok(connection) = dial::connect(address, self.file.machine(&restoring.host)).await {
+            if !is_reported && self.is_foreign(connection).await {
+                return Found::Foreign;
+            }
+        } else if !is_reported {
             if answer.is_err() {
                 cx.warn(&format!(
                     "cannot reach the old node {id} on {host}. Make sure that it never starts again"
                 ));
             }
-            None
-        };
+            return Found::Nothing;
+        }
+        Found::Unstoppable(
+            answer.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned()),
+        )
+    }
 
-        let hosts = join_all(self.nodes.iter().map(&look)).await.into_iter().flatten();
-        Ok(hosts.collect::<Result<BTreeSet<_>>>()?.into_iter().collect())
+    async fn is_foreign(&self, connection: Connection) -> bool {
+        let security = Security::from_authorities(self.file.cas().as_bytes());
+        let Ok(connector) = security.and_then(|it| it.connector(ServerAuth::Name)) else { return false };
+        let ask = connector.is_foreign(connection, MONITOR_NAME, self.region.name.as_str());
+        timeout(ANSWER_TIMEOUT, ask).await == Ok(true)
+    }
+
+    /// Refuses to stop a ready node whose region no gateway of the file serves. `running` has the
+    /// Raft address and the machine of each running node outside the file.
+    async fn check_not_practising(
+        &self,
+        mut running: Vec<(&String, &Host)>,
+        gateways: &Gateways<'_>,
+        cx: &Context,
+    ) -> Result {
+        let Self { file, region, .. } = *self;
+        if !running.is_empty() && gateways.serve(region.name.as_str()) {
+            // A spare gateway may serve the namesake that an earlier practice has left.
+            let mut direct = cx.clone();
+            direct.global.server =
+                Some(Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address)).join(","));
+            let status = FileRegion::brief_status(file, region, &direct).await.flatten();
+
+            let served =
+                Vec::from_iter(members(status.as_ref().unwrap_or(&self.status)).map(|(_, address)| address));
+            running.retain(|(address, _)| !served.is_empty() && !served.contains(address));
+        }
+
+        let hosts = BTreeSet::from_iter(running.into_iter().map(|(_, host)| host));
+        if !join_all(hosts.iter().map(|host| self.may_be_ready(host))).await.contains(&true) {
+            return Ok(());
+        }
+        Err(Failure::local(format!(
+            "region {name} still runs on {}, but no gateway of {} serves it. This looks like a drill in a copy of \
+             the cluster's directory, and it would stop that region. Nothing was changed.\nTo practise, use the \
+             unchanged file: `pi cluster restore -f FILE -r {name} BACKUP --drill`\nTo really replace that region, \
+             run `systemctl disable --now pi-region` on those machines, and repeat the command",
+            Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", "),
+            file.path.display(),
+            name = region.name
+        )))
+    }
+
+    /// False only if the node on `host` reports twice that it is not ready.
+    async fn may_be_ready(&self, host: &Host) -> bool {
+        if self.reports_ready(host).await != Some(false) {
+            return true;
+        }
+        tokio::time::sleep(ELECTION_MAX).await;
+        self.reports_ready(host).await != Some(false)
+    }
+
+    async fn reports_ready(&self, host: &Host) -> Option<bool> {
+        let trust = Trust::new(self.file.cas(), "http/1.1")?;
+        let connection =
+            dial::connect(&host.with_port(NODE_MONITOR_PORT), self.file.machine(host)).await.ok()?;
+
+        let ask = async {
+            let mut stream = trust.handshake(connection, MONITOR_NAME).await.ok()?;
+            stream
+                .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {MONITOR_NAME}\r\n\r\n").as_bytes())
+                .await
+                .ok()?;
+            stream.flush().await.ok()?;
+
+            let mut status_line = [0; "HTTP/1.1 503".len()];
+            stream.read_exact(&mut status_line).await.ok()?;
+            Some(!status_line.ends_with(b"503"))
+        };
+        timeout(ANSWER_TIMEOUT, ask).await.ok()?
     }
 }
 
-async fn accepts_connections(address: &str) -> bool {
-    tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.is_ok_and(|it| it.is_ok())
+/// The id and the Raft address of each member.
+fn members(status: &InspectRegionResponse) -> impl Iterator<Item = (u64, String)> {
+    status.nodes.iter().filter_map(|report| report.member.clone()).map(|it| (it.id, it.raft_address))
 }

@@ -1,0 +1,193 @@
+//! Asks one gateway which regions it serves, as a new client would: on a new connection, with the
+//! operator's CAs, and under the names that clients dial.
+
+use std::io;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use pi_auth::pki::Description;
+use pi_client::settings::{Authority, Side};
+use pi_cluster_file::Gateway;
+use pi_cluster_file::gateways::Answer;
+use pi_proto::regions::v1::regions_client::RegionsClient;
+use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
+use pi_runtime::causes;
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+use tonic::transport::Endpoint;
+
+use super::super::dial::{self, Connection};
+use super::super::{ClusterFile, certificates};
+use super::trust::{self, Trust};
+use crate::config;
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// How long a gateway may take for the handshake, and then to list its regions.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Asks the gateways of one cluster file.
+pub(super) struct Probe<'a> {
+    file: &'a ClusterFile<'a>,
+    trust: Option<Trust>,
+}
+
+/// What a gateway has shown.
+pub(super) struct Seen {
+    pub answer: Answer,
+    /// Empty unless it has answered.
+    pub version: String,
+    /// Whether it has presented another certificate than the cluster's directory has for it.
+    pub has_old_certificate: bool,
+}
+
+/// Why a handshake has failed.
+enum Refusal {
+    /// The certificate is valid, but only for other names.
+    OtherName(Answer),
+    Final(Answer),
+}
+
+impl<'a> Probe<'a> {
+    /// Trusts the operator's CAs, or the cluster's in a new clone that has no configuration yet.
+    pub(super) fn new(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
+        let is_configured = ClusterFile::is_configured(cx) || file.cas().is_empty();
+        let settings = config::settings(Side::Operator, cx).ok().filter(|_| is_configured);
+        let pem = match settings.as_ref().and_then(|settings| settings.authority().ok()) {
+            Some(Authority::File(path)) => certificates::read(path),
+            Some(Authority::Pem(pem)) => String::from_utf8_lossy(pem).into_owned(),
+            Some(Authority::None) | None => file.cas(),
+        };
+        Self { file, trust: Trust::new(pem, "h2") }
+    }
+
+    /// Refuses a `tls.user_certificate` that the operator's CAs do not verify.
+    pub(super) fn check_certificate(&self, gateway: &Gateway, cx: &Context) -> Result {
+        let Some((trust, path)) = self.trust.as_ref().zip(self.file.user_certificate_path(gateway)) else {
+            return Ok(());
+        };
+        match trust.verify(&self.file.user_certificate(gateway)) {
+            Err(error) if trust.has_other_ca() => {
+                return Err(Failure::local(format!("clients would refuse {path}: {}", trust::explain(&error))));
+            }
+            Err(_) => cx.warn_once(&format!(
+                "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
+                 certificate's CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+            )),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn ask(&self, gateway: &Gateway) -> Seen {
+        let unanswered = |answer| Seen { answer, version: String::new(), has_old_certificate: false };
+        self.try_to_ask(gateway).await.unwrap_or_else(unanswered)
+    }
+
+    async fn try_to_ask(&self, gateway: &Gateway) -> Result<Seen, Answer> {
+        let no_ca = || Answer::Unknown("the configuration of `pi` has no valid CA".to_owned());
+        let trust = self.trust.as_ref().ok_or_else(no_ca)?;
+
+        // The public certificate needs its own handshake: for other DNS names, the gateway presents
+        // the cluster's. Until its restart, a gateway may not know that certificate's name.
+        let mut has_old_certificate = false;
+        if let Some(name) = self.public_name(gateway).filter(|_| trust.has_other_ca()) {
+            match self.handshake(trust, gateway, &name).await {
+                Ok(stream) => has_old_certificate = self.is_outdated(gateway, &stream),
+                Err(Refusal::OtherName(_)) => {}
+                Err(Refusal::Final(answer)) => return Err(answer),
+            }
+        }
+
+        let stream = self.connect_as_client(trust, gateway).await?;
+        has_old_certificate |= self.is_outdated(gateway, &stream);
+        let listed = timeout(ANSWER_TIMEOUT, list_regions(stream)).await.map_err(|_| no_response())?;
+        let listed = listed.map_err(Answer::Down)?;
+
+        // A region that has left the file does not count.
+        let regions = listed.regions.into_iter().filter(|it| self.file.all_regions.contains(&it.name));
+        let answer = Answer::Regions(regions.map(|it| (it.name, it.available)).collect());
+        Ok(Seen { answer, version: listed.gateway_version, has_old_certificate })
+    }
+
+    /// A name for which `tls.user_certificate` is valid.
+    fn public_name(&self, gateway: &Gateway) -> Option<String> {
+        let names = Description::first(&self.file.user_certificate(gateway))?.names;
+        names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
+    }
+
+    /// Connects under the first name that works: one of `gateway_names`, or the gateway's host.
+    async fn connect_as_client(
+        &self,
+        trust: &Trust,
+        gateway: &Gateway,
+    ) -> Result<TlsStream<Connection>, Answer> {
+        let mut refusal = None;
+        for name in self.file.cluster.gateway_names.iter().chain([&gateway.host]) {
+            match self.handshake(trust, gateway, name.as_str()).await {
+                Ok(stream) => return Ok(stream),
+                Err(Refusal::OtherName(answer) | Refusal::Final(answer @ Answer::Untrusted(_))) => {
+                    refusal.get_or_insert(answer);
+                }
+                Err(Refusal::Final(answer)) => return Err(answer),
+            }
+        }
+        Err(refusal.expect("a gateway has a host"))
+    }
+
+    async fn handshake(
+        &self,
+        trust: &Trust,
+        gateway: &Gateway,
+        name: &str,
+    ) -> Result<TlsStream<Connection>, Refusal> {
+        let address = gateway.address();
+        let connection =
+            dial::connect(&address, self.file.machine(&gateway.host)).await.map_err(|error| {
+                let cause = format!("cannot connect to {address} from here or from its machine: {error}");
+                Refusal::Final(if let dial::Error::Refused = error {
+                    Answer::Down(cause)
+                } else {
+                    Answer::Unknown(cause)
+                })
+            })?;
+
+        let done = timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await;
+        done.map_err(|_| Refusal::Final(no_response()))?.map_err(|error| {
+            let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
+                return Refusal::Final(Answer::Down(format!("the TLS handshake failed: {error}")));
+            };
+            let answer = Answer::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
+            if trust::is_for_other_names(cause) { Refusal::OtherName(answer) } else { Refusal::Final(answer) }
+        })
+    }
+
+    /// Compares whole chains, because a new file may differ only in an intermediate certificate.
+    fn is_outdated(&self, gateway: &Gateway, stream: &TlsStream<Connection>) -> bool {
+        let mut expected = vec![self.file.own_certificate(gateway)];
+        expected
+            .extend(self.file.user_certificate_path(gateway).map(|_| self.file.user_certificate(gateway)));
+
+        let presented = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        expected.iter().all(|pem| !pem.is_empty() && trust::certificates(pem) != presented)
+    }
+}
+
+fn no_response() -> Answer {
+    Answer::Down(format!(
+        "it accepts connections, but does not respond within {} s",
+        ANSWER_TIMEOUT.as_secs()
+    ))
+}
+
+async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, String> {
+    let mut unused = Some(TokioIo::new(stream));
+    let connect = move |_| {
+        std::future::ready(unused.take().ok_or_else(|| io::Error::other("the connection was closed")))
+    };
+    let channel = Endpoint::from_static("https://gateway.invalid")
+        .connect_with_connector_lazy(tower::service_fn(connect));
+
+    let response = RegionsClient::new(channel).list_regions(ListRegionsRequest {}).await;
+    response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
+}

@@ -1,0 +1,193 @@
+//! Rehearses a restore on the new nodes' machines, and decides what the results mean. A drill is
+//! one rehearsal alone. `pi-region install --rehearse` does the work on each machine.
+//!
+//! **Invariant:** a failed rehearsal keeps a serving region from being stopped. Only a wrong key
+//! keeps a region that is down from being restored.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::time::Instant;
+
+use pi_cluster_file::phrases::KEY_NOT_CHECKED;
+use pi_cluster_file::restore::{Backup, Opened, Rehearsal};
+use pi_cluster_file::{Host, Region};
+use pi_types::duration::span;
+
+use super::super::ClusterFile;
+use super::super::installer::{self, NODE_CONFIG};
+use super::super::ssh::{self, Machine, NODE, Printed};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// How many times longer than `--wait` a machine may take to receive and restore the backup.
+const RESTORE_FACTOR: u32 = 10;
+
+/// A checked backup, and the region that it is for.
+pub(super) struct Source<'a> {
+    pub file: &'a ClusterFile<'a>,
+    pub region: &'a Region,
+    pub path: &'a Path,
+    pub backup: Backup,
+}
+
+/// What the checks have found out about the region that a restore replaces.
+pub(super) struct Replaced {
+    pub is_serving: bool,
+    /// The machines that have one of its nodes.
+    pub hosts: Vec<Host>,
+    /// Whether a server of another cluster or region has taken an address from the backup.
+    pub has_foreign: bool,
+}
+
+impl<'a> Source<'a> {
+    pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
+        let backup: Backup = installer::description(&describe("backup", file, path).await?)?;
+        if backup.region != region.name.as_str() {
+            return Err(Failure::local(format!(
+                "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
+                path.display(),
+                backup.region,
+                region.name
+            )));
+        }
+        Ok(Self { file, region, path, backup })
+    }
+
+    /// The machines of the file's nodes. The first one gets the backup.
+    pub(super) fn machines(&self) -> Vec<Machine<'a>> {
+        self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
+    }
+
+    /// Runs `pi-region restore` with the machine's installed configuration.
+    pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
+        let command = ["runuser", "-u", NODE, "--", NODE, "restore", "--config", NODE_CONFIG, "--alone"];
+        patient(machine).run(&[&command, options, &["-"]].concat(), Some(self.path)).await
+    }
+
+    /// `--drill`: succeeds only if every payload opens.
+    pub(super) async fn drill(&self, begun: Instant, cx: &Context) -> Result {
+        let (machine, name) = (self.machines()[0], &self.region.name);
+        cx.line(format!("The backup: {}", self.backup.summary));
+        cx.line(format!("Its data is {} old.", span((cx.now_ms() - self.backup.data_ms).max(0))));
+
+        let cause = match self.rehearse_on(machine, &self.requests().await?).await {
+            Ok(Some(Rehearsal::Restored(opened))) if opened.unreadable == 0 => {
+                let seconds = begun.elapsed().as_secs_f64();
+                cx.line(format!("region/{name} drill passed: {} in {seconds:.1} s", counted(opened)));
+                return Ok(());
+            }
+            Ok(Some(Rehearsal::Restored(opened))) => counted(opened),
+            Ok(Some(Rehearsal::WrongKey(cause) | Rehearsal::KeyUnavailable(cause))) => cause,
+            Ok(None) => ssh::too_old().to_string(),
+            Err(failure) => failure.to_string(),
+        };
+        Err(Failure::local(format!("{}: the drill of region {name} failed: {cause}", machine.host)))
+    }
+
+    /// Rehearses on every node's machine, because each must hold and decrypt the data in the end.
+    pub(super) async fn rehearse(&self, old: &Replaced, cx: &Context) -> Result {
+        let requests = self.requests().await?;
+        let work = async |machine: Machine<'_>| {
+            let host = machine.host;
+            match self.rehearse_on(machine, &requests).await {
+                Ok(result) => self.judge(host, result, old, cx).await?,
+                Err(cause) if old.is_serving => {
+                    return Err(Failure::local(format!("the rehearsal failed: {cause}")));
+                }
+                Err(cause) => {
+                    cx.warn(&format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"))
+                }
+            }
+            Ok(())
+        };
+
+        let done = ssh::on_each(self.machines(), cx, work).await;
+        done.map(drop).map_err(|failure| Failure::local(format!("{failure}. No node was stopped")))
+    }
+
+    async fn judge(&self, host: &Host, result: Option<Rehearsal>, old: &Replaced, cx: &Context) -> Result {
+        match result {
+            Some(Rehearsal::Restored(opened)) if opened.unreadable == 0 => {
+                cx.line(format!("{host}: the rehearsal {}", counted(opened)));
+            }
+            Some(Rehearsal::Restored(opened)) => {
+                cx.warn(&format!("{host}: the rehearsal {}", counted(opened)))
+            }
+            Some(Rehearsal::WrongKey(cause)) => {
+                return Err(Failure::local(format!(
+                    "{cause}. Bring that key back, or choose another backup"
+                )));
+            }
+            Some(Rehearsal::KeyUnavailable(cause)) => {
+                if old.is_serving && self.opens_on_old_node(old).await? {
+                    return Err(Failure::local(format!(
+                        "{cause}. The KMS answers an old node, so check its plugin on this machine"
+                    )));
+                }
+                cx.warn(&format!(
+                    "{host}: the rehearsal opened no payload, and neither can the restored node yet: {cause}"
+                ));
+            }
+            None => {
+                let is_first = host == self.machines()[0].host;
+                if is_first && old.has_foreign {
+                    return Err(ssh::too_old());
+                }
+                if is_first && self.backup.uses_kms {
+                    self.opens_on_old_node(old).await?;
+                }
+                cx.warn(&format!(
+                    "{host}: the restore was not rehearsed, so the disk and the key were not tried there: {}",
+                    ssh::too_old()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the KMS decrypts the backup for an old node. Fails if it lacks the key.
+    async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
+        for host in &old.hosts {
+            if !self.restore_on(self.file.machine(host), &["--dry-run"]).await?.err.contains(KEY_NOT_CHECKED)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The first line of each machine's input: its node's configuration and seal keys.
+    async fn requests(&self) -> Result<BTreeMap<&'a Host, String>> {
+        let printed = describe("rehearsal", self.file, self.path).await?;
+        let hosts = self.region.nodes.values().map(|node| &node.host);
+        Ok(hosts.zip(printed.out.split_inclusive('\n').map(str::to_owned)).collect())
+    }
+
+    /// `None` if the machine's release cannot rehearse.
+    async fn rehearse_on(
+        &self,
+        machine: Machine<'_>,
+        requests: &BTreeMap<&Host, String>,
+    ) -> Result<Option<Rehearsal>> {
+        let words = [NODE, "install", "--dry-run", "--rehearse", "-"];
+        let request = requests.get(machine.host).map_or("", String::as_str);
+        let printed = patient(machine).run_if_known(&words, request, Some(self.path)).await?;
+        printed.as_ref().map(installer::description).transpose()
+    }
+}
+
+async fn describe(what: &str, file: &ClusterFile<'_>, backup: &Path) -> Result<Printed> {
+    let command = ["describe", what, "--"].map(OsStr::new);
+    installer::pi_region(&[&command[..], &[file.path.as_os_str(), backup.as_os_str()]].concat()).await
+}
+
+fn patient(machine: Machine<'_>) -> Machine<'_> {
+    Machine { wait: machine.wait.saturating_mul(RESTORE_FACTOR), ..machine }
+}
+
+fn counted(Opened { secrets, earlier, unreadable }: Opened) -> String {
+    let rest =
+        if unreadable == 0 { String::new() } else { format!(", but {unreadable} payload(s) are damaged") };
+    format!("opened {secrets} secret(s) and {earlier} earlier payload(s){rest}")
+}

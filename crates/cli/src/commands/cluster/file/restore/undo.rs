@@ -1,0 +1,78 @@
+//! Saves a backup of the region that a restore replaces, so that a wrong restore can be undone.
+//!
+//! That backup and `keys` together open every secret. So it lies outside the cluster's directory,
+//! and only its owner can read it.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+
+use pi_cluster_file::Region;
+use pi_cluster_file::restore::Edit;
+use pi_types::terminal::shell_path;
+
+use super::super::ClusterFile;
+use crate::commands::cluster::backup::{Download, failed};
+use crate::context::Context;
+use crate::failure::{Failure, Result};
+
+/// Saves the backup, and prints how to return to it. A failure only warns: it must block no repair.
+pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+    let name = &region.name;
+    let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
+    match tokio::time::timeout(file.wait, download(file, region, cx)).await.map_err(too_slow).flatten() {
+        Ok(path) => {
+            cx.line(format!("region/{name} saved: {}", path.display()));
+            cx.note(&format!(
+                "note: to undo this restore once it has finished, write these lines into {}, and run `pi cluster \
+                 restore -f {} -r {name} {}`:\n{}",
+                file.path.display(),
+                file.word(),
+                shell_path(&path),
+                Edit::with_new_ids(region, &region.removed)
+            ));
+        }
+        Err(cause) => cx.warn(&format!(
+            "cannot save a backup of region {name}, so only an earlier backup can undo this restore: {cause}"
+        )),
+    }
+}
+
+/// The operator's task for the saved backups of this run and of earlier ones.
+pub(super) fn task(region: &Region, cx: &Context) -> Option<String> {
+    let dir =
+        directory(region, cx).filter(|dir| dir.read_dir().is_ok_and(|mut files| files.next().is_some()))?;
+    Some(format!(
+        "When you are sure that you will not undo the restore, delete its saved backup in {}",
+        dir.display()
+    ))
+}
+
+fn directory(region: &Region, cx: &Context) -> Option<PathBuf> {
+    let chosen = cx.var("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let state = chosen.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
+    Some(state.join("pi/before-restore").join(region.name.as_str()))
+}
+
+async fn download(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result<PathBuf> {
+    let name = &region.name;
+    let dir = directory(region, cx).ok_or_else(|| Failure::local("HOME is not set"))?;
+    let unwritable = |cause| failed(&dir.to_string_lossy(), cause);
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(unwritable)?;
+
+    // The time is in the name, too, because not every change raises the revision.
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    let unnamed = dir.join(format!("{name}-{time}.pibackup"));
+    let session = file.open(region, cx).await?;
+    let Download { partial, header, .. } = Download::to(session.region(name), &unnamed).await?;
+    partial.persist().map_err(unwritable)?;
+
+    let header = header.unwrap_or_default();
+    let group: String = header.group.iter().map(|byte| format!("{byte:02x}")).collect();
+    let path = dir.join(format!("{name}-{group}-revision-{}-{time}.pibackup", header.revision));
+    fs::rename(&unnamed, &path).map_err(unwritable)?;
+    if header.confirmed == Some(false) {
+        cx.warn(&format!("the saved backup may be out of date: no majority of region {name} confirmed it"));
+    }
+    Ok(path)
+}

@@ -1,0 +1,103 @@
+//! A command acts only on the cluster of its file, although others have the same names.
+
+use std::fs;
+use std::process::Command;
+
+use pi_e2e::command::succeed;
+use pi_e2e::files::files_below;
+use pi_e2e::generated::GATEWAY;
+use pi_e2e::ssh::{Fault, Machines};
+use pi_e2e::{Generated, assert_has};
+
+use super::{
+    CONFIRMED, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets, write_with_gateways,
+};
+
+fn shell(machines: &Machines, line: &str) {
+    succeed(Command::new("sh").args(["-ec", line]).current_dir(machines.cluster.path("")));
+}
+
+#[tokio::test]
+async fn the_configuration_of_a_cluster_with_the_same_name_is_refused() {
+    let Some((machines, _)) = formed("").await else { return };
+    back_up(&machines, "us.pibackup").await;
+    let other = Generated::formed().await.unwrap();
+    let config = other.path("config");
+
+    let state = || {
+        (files_below(&machines.cluster.path("")), node_pids(&machines), machines.pid(GATEWAY, "pi-gateway"))
+    };
+    let before = state();
+    for command in ["deploy", "deploy --dry-run", "restart", "restart --gateways", "apply", "form", CONFIRMED]
+    {
+        let ran = machines.run_with(command, &[("PI_CONFIG", &config)]).await;
+        assert_has(&ran.err, &[&format!("PI_CONFIG={} leads to another cluster", config.display())]);
+        assert!(ran.code == 1 && state() == before, "{command}: {ran:#?}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create(&alice, "later").await;
+    shell(&machines, "cp -a . ../production");
+
+    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]");
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["looks like a drill", "--drill`"]);
+    fs::remove_file(cluster.path("config")).unwrap();
+    let no_login = [1, 2, 3].map(|machine| machines.inject(machine, Fault::Profile("exit 255")));
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["looks like a drill"]);
+    drop(no_login);
+
+    // One node without a majority serves nothing, so the restore stops it.
+    for machine in [1, 2] {
+        machines.systemctl(machine, "stop pi-region");
+    }
+    run(&machines, CONFIRMED, 0).await;
+    assert_eq!(node_pids(&machines), [None, None, None]);
+    for machine in [1, 2, 3] {
+        machines.systemctl(machine, "enable --now pi-region");
+    }
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+
+    // The spare gateway serves a region of that name, but not production's.
+    write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 5 = '@4' }\nremoved = [1, 2, 3, 4]");
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["looks like a drill"]);
+
+    shell(&machines, "rm -r ./*; cp -a ../production/. .");
+    for id in [5, 4] {
+        cluster.write_file(&format!("nodes = {{ 1 = '@1', 2 = '@2', 3 = '@3', {id} = '@4' }}")).unwrap();
+        assert_has(
+            &assert_changes_nothing(&machines, "deploy", 1).await,
+            &["its node 4 has joined a Raft group"],
+        );
+    }
+
+    // The advice works.
+    machines.systemctl(4, "disable --now pi-region");
+    shell(&machines, "rm -r ../machine-4/etc/pi-region ../machine-4/var/lib/pi-region/*");
+    run(&machines, "deploy", 0).await;
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+}
+
+#[tokio::test]
+async fn a_restore_ignores_the_node_of_another_cluster_at_an_old_address() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+
+    machines.systemctl(3, "stop pi-region");
+    fs::remove_dir_all(cluster.root(3)).unwrap();
+    shell(&machines, "cp -a . ../production; rm -r ./*");
+    write_with_gateways(&machines, &[3], "nodes = { 1 = '@3' }");
+    run(&machines, "deploy --new", 0).await;
+    let foreign = machines.pid(3, "pi-region");
+
+    shell(&machines, "rm -r ./*; cp -a ../production/. .");
+    cluster.write_file("nodes = { 4 = '@1' }\nremoved = [1, 2, 3]").unwrap();
+    assert_has(&run(&machines, CONFIRMED, 0).await, &["has another CA or region than node 3"]);
+    assert_eq!(machines.pid(3, "pi-region"), foreign);
+    assert_eq!(secrets(&alice).await, ["first"]);
+}

@@ -1,0 +1,123 @@
+//! The rehearsal of `pi cluster restore`, and `--drill`: no obstacle stops a serving region.
+
+use std::fs;
+
+use pi_e2e::assert_has;
+use pi_e2e::files::paths_below;
+use pi_e2e::ssh::{Fault, Machines};
+use pi_seal::kms::fake::FakePlugin;
+use pi_test_support::tmpfs::Tmpfs;
+
+use super::{CONFIRMED, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets};
+
+const DRILL: &str = "restore -r us-central1 us.pibackup --drill";
+const DRY_RUN: &str = "restore -r us-central1 us.pibackup --dry-run";
+const SAME_MACHINES: &str = "nodes = { 4 = '@1', 5 = '@2', 6 = '@3' }\nremoved = [1, 2, 3]";
+const NEW_MACHINE: &str = "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]";
+
+/// Lets a machine answer like 0.7.0.
+const CANNOT_REHEARSE: &str = "if [[ $SSH_ORIGINAL_COMMAND = *--rehearse* ]]; then \
+     echo \"error: unexpected argument '--rehearse' found\" >&2; exit 2; fi";
+
+fn assert_no_scratch(machines: &Machines, machine: u8) {
+    let paths = paths_below(&machines.cluster.root(machine));
+    assert!(!paths.iter().any(|path| path.to_string_lossy().contains("rehearsal")), "{paths:?}");
+}
+
+#[tokio::test]
+async fn a_drill_opens_every_payload_without_the_key_of_the_ca_and_changes_nothing() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    for name in ["second", "deleted"] {
+        create(&alice, name).await;
+    }
+    alice.line("secret delete deleted", 0).await;
+    back_up(&machines, "us.pibackup").await;
+    fs::remove_file(cluster.path("keys/ca/ca.key")).unwrap();
+
+    // A colleague's dry run is under way, and an earlier drill was killed.
+    let killed = cluster.root(1).join("var/lib/pi-region/.set-aside/pi-rehearsal-killed");
+    for dir in [cluster.path("hosts/.dry-run"), killed] {
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("file"), "").unwrap();
+    }
+
+    let login = machines.inject(1, Fault::Profile("printf Welcome; export TMPDIR=/absent"));
+    let printed = assert_changes_nothing(&machines, DRILL, 0).await;
+    assert_has(&printed, &["Its data is ", "drill passed: opened 2 secret(s) and 1 earlier payload(s) in "]);
+    assert_no_scratch(&machines, 1);
+    drop(login);
+
+    let _old = machines.inject(1, Fault::Profile(CANNOT_REHEARSE));
+    assert_has(&assert_changes_nothing(&machines, DRILL, 1).await, &["too old for this command"]);
+}
+
+#[tokio::test]
+async fn an_obstacle_on_a_machine_leaves_the_region_serving_and_blocks_no_repair() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create(&alice, "later").await;
+
+    let disk = Tmpfs::of(30).unwrap();
+    let full_disk =
+        format!("nodes.4 = {{ host = '@1', settings.data_dir = {:?} }}\nremoved = [1, 2, 3]", disk.path());
+    let no_audit = format!("{SAME_MACHINES}\nsettings.audit.dir = '/proc/sys'");
+    for (file, cause) in [(&full_disk, "30 MiB free, but needs"), (&no_audit, "cannot write to /proc/sys")] {
+        cluster.write_file(file).unwrap();
+        for command in [DRY_RUN, CONFIRMED] {
+            let failed = format!("error: {}: the rehearsal failed", cluster.host(1));
+            assert_has(&assert_changes_nothing(&machines, command, 1).await, &[&failed, cause]);
+        }
+        assert_no_scratch(&machines, 1);
+    }
+
+    // Only a start shows that the unit is broken.
+    let before = node_pids(&machines);
+    for (file, machine) in [(NEW_MACHINE, 4), (SAME_MACHINES, 1)] {
+        cluster.write_file(file).unwrap();
+        let _broken = machines.inject(machine, Fault::ServersCrash);
+        for _ in 0..2 {
+            let printed = run(&machines, CONFIRMED, 3).await;
+            assert!(!printed.to_lowercase().contains("nothing was changed"), "{printed}");
+            assert_eq!(node_pids(&machines)[1..], before[1..]);
+            assert_eq!(secrets(&alice).await, ["first", "later"]);
+        }
+    }
+
+    for machine in [2, 3] {
+        machines.systemctl(machine, "stop pi-region");
+    }
+    let _old = machines.inject(1, Fault::Profile(CANNOT_REHEARSE));
+    let _failing = machines.inject(2, Fault::DisconnectsAt("--rehearse"));
+    assert_has(&run(&machines, CONFIRMED, 0).await, &["was not rehearsed", "so the restore may fail too"]);
+    assert_eq!(secrets(&alice).await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_machine_must_open_the_backup_with_its_kms() {
+    let dir = tempfile::tempdir().unwrap();
+    let kms = FakePlugin::start(&dir.path().join("kms.sock"));
+    let seal = |endpoint: &str| format!("settings.seal = {{ provider = 'kms-v2', endpoint = '{endpoint}' }}");
+    let Some((machines, _)) = formed(&seal(&kms.endpoint())).await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    assert_has(&assert_changes_nothing(&machines, DRILL, 0).await, &["opened 1 secret(s)"]);
+
+    cluster.write_file(&format!("{NEW_MACHINE}\n{}", seal("unix:///absent.sock"))).unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["check its plugin on this machine"]);
+
+    cluster.write_file(&format!("{NEW_MACHINE}\n{}", seal(&kms.endpoint()))).unwrap();
+    kms.behave(|it| it.keys = vec!["key-2".to_owned()]);
+    for command in [DRILL, DRY_RUN, CONFIRMED] {
+        assert_has(&assert_changes_nothing(&machines, command, 1).await, &["the key cannot open 1 of"]);
+    }
+    let old = machines.inject(4, Fault::Profile(CANNOT_REHEARSE));
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["the key cannot open 1 of"]);
+    drop(old);
+
+    kms.behave(|it| it.refuse = Some((tonic::Code::Unavailable, "down".to_owned())));
+    assert_has(&assert_changes_nothing(&machines, DRILL, 1).await, &["cannot check whether the key opens"]);
+    assert_has(&assert_changes_nothing(&machines, DRY_RUN, 0).await, &["the rehearsal opened no payload"]);
+    assert!(!cluster.root(4).join("var/lib").exists());
+}
