@@ -1,0 +1,88 @@
+//! A drill with more secrets than a rehearsal reads at a time. It prints the time and the memory
+//! for `docs/benchmarks.md`, at the sizes in `PI_DRILL_SECRETS`.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use pi_client::settings::{Options, Side};
+use pi_client::{Client, ConfigFile};
+use pi_e2e::ssh::Machines;
+use pi_e2e::{US, assert_has, request};
+use serde_json::json;
+
+use super::{back_up, formed, run};
+
+/// Gives a payload almost the largest size.
+const PASSWORD_BYTES: usize = 4_000;
+
+/// A region remembers at most 65,536 recent requests of one tenant.
+const TENANTS: [&str; 4] = ["one", "two", "three", "four"];
+
+/// Creates a tenant with a large quota.
+async fn client_of(machines: &Machines, tenant: &str) -> Client {
+    let cluster = &machines.cluster;
+    cluster.tenant(tenant).await;
+    cluster.operator().line(&format!("cluster set-quota {tenant} --secrets 1000000"), 0).await;
+
+    let config = ConfigFile::load(&cluster.path(&format!("../{tenant}.yaml")), |_| None).unwrap();
+    let settings = config.settings(&Options::default(), &|_| None, Side::Tenant).unwrap();
+    let builder = settings.client().unwrap().credential(settings.credential("pi").unwrap());
+    builder.region(US.parse().unwrap()).connect_lazy().unwrap()
+}
+
+/// The peak resident memory of a process of a drill, in kB.
+fn peak_of(process: &Path) -> Option<u64> {
+    let arguments = fs::read_to_string(process.join("cmdline")).ok()?;
+    ["--rehears", "large.pibackup"].iter().find(|word| arguments.contains(*word))?;
+
+    let status = fs::read_to_string(process.join("status")).ok()?;
+    status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
+}
+
+/// Runs a drill. Returns its output, and the largest sum of its processes' peaks on both machines.
+async fn measured_drill(machines: &Machines) -> (String, u64) {
+    let mut drill = std::pin::pin!(run(machines, "restore -r us-central1 large.pibackup --drill", 0));
+    let mut peak = 0;
+    loop {
+        if let Ok(printed) = tokio::time::timeout(Duration::from_millis(20), &mut drill).await {
+            return (printed, peak);
+        }
+        let processes = fs::read_dir("/proc").unwrap().flatten();
+        peak = peak.max(processes.filter_map(|process| peak_of(&process.path())).sum());
+    }
+}
+
+#[tokio::test]
+async fn a_drill_opens_many_secrets() {
+    let Some((machines, _)) = formed("").await else { return };
+    let clients = join_all(TENANTS.map(|tenant| client_of(&machines, tenant))).await;
+    let login = json!({"username": "bob", "password": "p".repeat(PASSWORD_BYTES)});
+    let payload = &json!({"auths": {"r.example.com": login}}).to_string();
+
+    let mut stored = 1;
+    for size in std::env::var("PI_DRILL_SECRETS").unwrap_or("300".to_owned()).split(',') {
+        let size: usize = size.parse().unwrap();
+        let store = async |index: usize| {
+            _ = request::store(&clients[index % clients.len()], &format!("s{index}"), payload.clone().into())
+                .await
+        };
+        futures::stream::iter(stored..size).for_each_concurrent(32, &store).await;
+        stored = size;
+        back_up(&machines, "large.pibackup").await;
+
+        let megabytes = machines.cluster.path("large.pibackup").metadata().unwrap().len() / 1_000_000;
+        for _ in 0..3 {
+            let begun = Instant::now();
+            let (printed, peak) = measured_drill(&machines).await;
+            assert_has(&printed, &[&format!("opened {size} secret(s)")]);
+            println!(
+                "{size} secrets, {megabytes} MB: {:.1?}, {} MB of memory",
+                begun.elapsed(),
+                peak * 1024 / 1_000_000
+            );
+        }
+    }
+}
