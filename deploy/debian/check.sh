@@ -53,7 +53,7 @@ check_packages() {
     apt-get install --yes --no-install-recommends ./pi-secrets_*.deb
     [ -z "$(dpkg --verify pi pi-secrets)" ]
     [ "$(servers)" = 0 ]
-    [ -z "$(find /etc -name 'pi-*')" ]
+    [ "$(find /etc -name 'pi-*')" = /etc/needrestart/conf.d/pi-secrets.conf ]
     shows 'pi-region 700' stat --format '%U %a' /var/lib/pi-region
     id pi-gateway pi-kubelet
 
@@ -78,6 +78,7 @@ check_packages() {
 
     shows 'Not deleted: /var/lib/pi-region' apt-get purge --yes pi pi-secrets
     [ -z "$(find /usr -name pi -o -name 'pi-*')" ]
+    [ ! -e /etc/needrestart ]
     sha256sum --check /tmp/configuration
     dpkg --install /tmp/pi.deb /tmp/pi-secrets.deb
     pi-dev up --dir $cluster --detach

@@ -126,6 +126,7 @@ fn pack_everything(work: &Work, builds: &[Programs]) -> Result<Vec<String>> {
         eprintln!("\n==> collect programs, man pages and documents");
         stage::client(programs, &work.dir.join("pi/usr"))?;
         stage::servers(programs, &work.dir.join("pi-secrets/usr"))?;
+        stage::conffiles(&work.dir.join("pi-secrets/etc"))?;
 
         if step::on_path("dpkg-deb") {
             files.extend([work.deb("pi", programs.target)?, work.deb("pi-secrets", programs.target)?]);

@@ -1,4 +1,4 @@
-//! The files of each package, laid out as below `/usr`, and the files of the Helm charts.
+//! The files of each package, laid out as they are installed, and the files of the Helm charts.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -18,6 +18,7 @@ const DOCUMENTED_CHARTS: &str = "share/doc/pi-secrets/deploy/helm";
 const DOCUMENTS: &str = "share/doc/pi-secrets";
 const UNITS: &str = "lib/systemd/system";
 const RENEWAL_SERVICE: &str = "pi-renew@.service";
+const NEEDRESTART: &str = "deploy/systemd/pi-secrets.needrestart.conf";
 const ZSH: &str = "share/zsh/vendor-completions";
 /// Programs that have a systemd unit, with the summary for their man page.
 const SERVERS: [(&str, &str); 3] = [
@@ -59,7 +60,7 @@ pub fn client(programs: &Programs, usr: &Path) -> Result<()> {
     Ok(symlink("../../../pi-secrets/helm", usr.join(DOCUMENTED_CHARTS))?)
 }
 
-/// The package `pi-secrets`. It has no file in `/etc` or `/var`, so dpkg never changes one there.
+/// The package `pi-secrets`. It has no server's configuration or data, so dpkg never changes them.
 pub fn servers(programs: &Programs, usr: &Path) -> Result<()> {
     for (name, summary) in SERVERS {
         program(programs, usr, name)?;
@@ -78,7 +79,12 @@ pub fn servers(programs: &Programs, usr: &Path) -> Result<()> {
     compress_man_pages(usr)?;
     copy("deploy/systemd/pi-secrets.sysusers.conf", &usr.join("lib/sysusers.d/pi-secrets.conf"))?;
     write(&usr.join(DOCUMENTS).join("copyright"), copyright::compose(programs, Contents::Everything)?)?;
-    documents(usr, &["deploy/config", "deploy/prometheus", "deploy/compose", "deploy/image"])
+    documents(usr, &["deploy/config", "deploy/prometheus", "deploy/compose", "deploy/image", NEEDRESTART])
+}
+
+/// The files of `pi-secrets` below `/etc`, which its `conffiles` lists. The tarball lacks them.
+pub fn conffiles(etc: &Path) -> Result<()> {
+    copy(NEEDRESTART, &etc.join("needrestart/conf.d/pi-secrets.conf"))
 }
 
 /// Copies each chart to a directory of its name in `dir`, and returns the names.

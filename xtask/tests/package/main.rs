@@ -74,8 +74,9 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
     for entry in dir.ok("for deb in out/*.deb; do dpkg-deb --contents $deb; done").lines() {
         let fields: Vec<&str> = entry.split_whitespace().collect();
         assert!(["drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--", "lrwxrwxrwx"].contains(&fields[0]), "{entry}");
+        let leads_to_conffile = "./etc/needrestart/conf.d/pi-secrets.conf".starts_with(fields[5]);
         assert!(
-            fields[1] == "root/root" && (fields[5] == "./" || fields[5].starts_with("./usr/")),
+            fields[1] == "root/root" && (leads_to_conffile || fields[5].starts_with("./usr/")),
             "{entry}"
         );
     }
