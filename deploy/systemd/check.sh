@@ -9,6 +9,8 @@
 #                 that crashes, and an interruption after each step.
 #   restores      `pi cluster restore`: its refusals, two restores in a row, an interruption after
 #                 each step, and wiped machines.
+#   mistakes      a drill, undoing a wrong restore, and a certificate without its intermediate. One
+#                 machine has the tarball.
 #   upgrade       from the packages of the previous release, with two gateways.
 #   steps         the single steps of reference/machines.md.
 #   emergencies   a lost directory `keys`, a stolen node, both rotations, and a restore onto new
@@ -24,7 +26,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
 packages=$(cd "${1:?usage: check.sh DIRECTORY_OF_PACKAGES, as made by cargo xtask package}" && pwd)
-parts=(routine failures restores upgrade steps emergencies operators)
+parts=(routine failures restores mistakes upgrade steps emergencies operators)
 part=${2:-}
 if [ -z "$part" ]; then
     for part in "${parts[@]}"; do bash "$0" "$packages" "$part"; done
@@ -35,11 +37,15 @@ fi
 name="pi-guide-$$"
 work=$(mktemp -d)
 
+# `pi` keeps its ssh connections open for the next command.
+close_connections() { find "$work" -type s -exec ssh -q -S {} -O exit any-host ';'; }
+
 clean() {
     code=$?
     trap - EXIT
     touch "$work/stop"
     wait
+    close_connections || true
     for container in $(docker ps --quiet --filter "name=$name-"); do
         [ "$code" = 0 ] || docker exec "$container" journalctl --unit 'pi-*' --lines 5 --no-pager >&2 || true
     done
@@ -71,7 +77,8 @@ fi
 source "$here/machines.sh"
 
 unset "${!PI_@}"
-export HOME=$work/home
+export HOME=$work/home TMPDIR=$work XDG_RUNTIME_DIR=$work
+unset XDG_STATE_HOME
 mkdir -p "$HOME/cluster"
 cd "$HOME/cluster"
 
@@ -88,7 +95,7 @@ sudo() { # apt-get install --yes PACKAGE…
 # gateway's name.
 guides=$work/guides
 cp -r "$here/../../docs/operating" "$guides"
-cp "$here/../../docs/reference/machines.md" "$guides"
+cp "$here/../../docs"/{install.md,reference/machines.md} "$guides"
 sed -i 's/pi\.example\.com/10.0.0.10/g; s/retired-ID/retired-$key_id/' "$guides"/*.md
 
 # blocks KIND PAGE HEADING [NUMBER…]: prints the `commands` of a section as a script, or the `output`
@@ -115,6 +122,7 @@ follow() {
     commands "$@" >"$work/commands"
     [ -s "$work/commands" ] || fail "$1 has no commands under the heading $2"
     local code=0 line
+    readers_pause
     set +e
     # Exit code 6 of `pi` reports only warnings, which a busy machine causes.
     trap '[[ $?:$BASH_COMMAND = "6:pi cluster status"* ]] || { code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2; }' ERR
@@ -124,6 +132,7 @@ follow() {
     set -e
     cat "$work/log"
     [ "$code" = 0 ]
+    readers_pause
 
     # `…` stands for any text, and any node may lead.
     while read -r line; do shows "$line"; done < <(blocks output "$@" | sed 's/…/.*/g; s/[0-9] leads/. leads/')
@@ -161,19 +170,29 @@ set_nodes() {
         -e "/^\[regions.us-central1\]/a nodes = { $nodes }\nremoved = [${2:-}]" cluster.toml
 }
 
+# Writes the lines `nodes` and `removed` that the last command has printed.
+take_printed_ids() {
+    sed -i '/^nodes =/d; /^removed =/d' cluster.toml
+    grep -E '^ *(nodes|removed) = ' "$work/log" | sed 's/^ *//' >>cluster.toml
+}
+
 # The second gateway shares a node's machine.
 use_two_gateways() { sed -i 's/gateways = \["10.0.0.10"/&, "10.0.0.3"/' "$guides"/*.md; }
 
 # Forms the region of production.md, on machines that already have the packages.
 set_up() { # FURTHER_MACHINE…
+    install_packages
+    start_machines packages 1 2 3 10 "$@"
+    form_region
+}
+install_packages() {
     make_image "$packages"
     sudo apt-get install --yes "$packages"/pi_*.deb "$packages"/pi-secrets_*.deb
-    start_machines packages 1 2 3 10 "$@"
-    for step in 2 3 4 5; do follow production.md "$step. "; done
 }
+form_region() { for step in 2 3 4 5; do follow production.md "$step. "; done; }
 
 # The client is a user who trusts the CAs that she was last given.
-give_ca() { cp keys/ca/ca.crt "$work/ca.new" && mv "$work/ca.new" "$work/ca.crt"; }
+give_ca() { cp "${1:-keys/ca/ca.crt}" "$work/ca.new" && mv "$work/ca.new" "$work/ca.crt"; }
 as_alice() { PI_CONFIG=$HOME/alice.yaml PI_CERTIFICATE_AUTHORITY=$work/ca.crt "$@"; }
 writes() { # ROUND
     echo "password-number-$1" | as_alice pi secret create "s$1" --docker-server="r$1.example.com" \
@@ -184,8 +203,8 @@ pulls() { # ROUND
 }
 
 # Creates one secret after the other and pulls it as Docker does, until `stop_client`. Never retries.
-start_client() {
-    give_ca
+start_client() { # [CA]
+    give_ca "$@"
     [ -e "$work/acknowledged" ] || pi cluster set-quota acme --secrets 10000 -r us-central1
     rm -f "$work"/{stop,errors,failures}
     touch "$work/acknowledged"
@@ -202,14 +221,19 @@ start_client() {
     client=$!
 }
 
+await_write() {
+    timeout 120 sh -c "until [ \$(wc -l <$work/acknowledged) -gt $(wc -l <"$work/acknowledged") ]; do sleep 1; done"
+}
+
 # Returns after one more acknowledged write, so that the client has used the latest state.
 stop_client() {
-    timeout 120 sh -c "until [ \$(wc -l <$work/acknowledged) -gt $(wc -l <"$work/acknowledged") ]; do sleep 1; done"
+    await_write
     touch "$work/stop"
     wait "$client"
 }
 
 no_request_failed() { [ ! -e "$work/failures" ] || fail "$(cat "$work/errors" "$work/failures")"; }
+lacks() { ! as_alice pi secret get "s$1" || fail "the restore has kept the later write $1"; }
 no_write_is_lost() {
     local round
     as_alice pi secret get --reveal -o yaml >"$work/secrets"

@@ -14,8 +14,10 @@ again() {
     for heading in "${@:2}"; do
         echo "== $1, again: $heading"
         commands "$1" "$heading" >"$work/commands"
+        readers_pause
         # shellcheck disable=SC1091
         source "$work/commands" >"$work/log" 2>&1 || true
+        readers_pause
     done
     lost_keys=$(comm -23 <(echo "$before") <(key_lines) | wc -l)
     [ "$lost_keys" = 0 ] || fail "a second run of $1 lost $lost_keys lines of keys"

@@ -30,6 +30,9 @@ ok "an invalid host, a mistyped address, an edit that stops the majority, and a 
 
 # Machine 4 is dead, and machine 5 lacks the packages.
 start_machines empty 5
+# An open connection would hide the unknown host key.
+close_connections
+forget_connections
 sed -i '/10.0.0.1]/d' "$work/ssh/known_hosts"
 on "echo 'admin ALL=(ALL) ALL' >/etc/sudoers.d/admin" 2
 on "sed -i '1i exec sleep 60' /home/admin/.bashrc" 3

@@ -4,6 +4,13 @@
 # Its sshd listens on port 2222, and admits only the user `admin`, only from the jump host. That user
 # has sudo. So a command arrives only if it takes the user, the port and the jump host from the
 # configuration of ssh.
+#
+# The machines are hardened as in many companies:
+#
+#   ufw             opens only the guide's ports, and refuses the sixth ssh connection in 30 s.
+#   sudo            reads standard input for its log, and does not search /usr/local/bin.
+#   needrestart     restarts outdated services after apt, without a question.
+#   libpam-tmpdir   gives root a TMPDIR that no other user can enter.
 
 jump=20
 mkdir "$work/ssh" "$work/bin"
@@ -54,11 +61,12 @@ interrupt() {
 }
 
 # The machines cannot download Prometheus, so the image has it.
-"$here/../debian/image.sh" "$name" systemd,ca-certificates,prometheus,openssh-server,sudo
+"$here/../debian/image.sh" "$name" systemd,ca-certificates,prometheus,openssh-server,sudo,ufw,needrestart,libpam-tmpdir
 docker network create --internal --subnet 10.0.0.0/24 --gateway 10.0.0.254 "$name" >/dev/null
 
 # The image `empty` is a machine without the packages.
-docker run --interactive --name "$name-empty" --network none "$name" bash -eu >"$work/ssh/host_key" <<END
+docker run --interactive --name "$name-empty" --network none --cap-add NET_ADMIN "$name" \
+    bash -eu >"$work/ssh/host_key" <<END
 for user in admin jump; do useradd --create-home --shell /bin/bash \$user; done
 for home in /home/* /root; do
     mkdir -p \$home/.ssh
@@ -66,6 +74,12 @@ for home in /home/* /root; do
 done
 echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
 printf 'Port 2222\nPermitRootLogin no\nAllowUsers admin@10.0.0.$jump jump\n' >/etc/ssh/sshd_config.d/check.conf
+
+echo 'Defaults log_input, secure_path="/sbin:/bin:/usr/sbin:/usr/bin"' >/etc/sudoers.d/hardened
+echo '\$nrconf{restart} = "a";' >/etc/needrestart/conf.d/automatic.conf
+# A container owns neither the kernel's settings nor its log.
+sed -i '/^IPT_SYSCTL=/d; s/^IPV6=.*/IPV6=no/' /etc/default/ufw
+for rule in 'logging off' 'limit 2222/tcp' 'allow 7100:7105/tcp' '--force enable'; do ufw \$rule >/dev/null; done
 
 systemctl --quiet disable prometheus
 # Units for hardware and the kernel, which containers do not own.
@@ -93,7 +107,8 @@ start_machines() { # IMAGE MACHINE…
     local machine
     for machine in "${@:2}"; do
         docker run --detach --name "$name-$machine" --network "$name" --ip "10.0.0.$machine" "${names[@]}" \
-            --cap-add SYS_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
+            --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE \
+            --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
             --cgroupns private --env container=docker --stop-signal SIGRTMIN+3 \
             --tmpfs /run:exec --tmpfs /tmp:exec --volume /var/lib/pi-region "$name:$1" /usr/bin/sh -c '
                 systemd-machine-id-setup
@@ -102,11 +117,25 @@ start_machines() { # IMAGE MACHINE…
                 exec /lib/systemd/systemd --unit=multi-user.target' >/dev/null
         trust_host "10.0.0.$machine"
     done
+    # Polling with ssh would exceed the firewall's limit.
     for machine in "${@:2}"; do
-        timeout 120 sh -c "until ssh -n -o BatchMode=yes 10.0.0.$machine true 2>/dev/null; do sleep 1; done" ||
-            fail "machine $machine does not start"
+        on 'timeout 120 sh -c "until systemctl --quiet is-active multi-user.target 2>/dev/null; do sleep 1; done"
+            systemctl start ssh ufw; iptables --list-rules | grep -q "hitcount 6"' "$machine" ||
+            fail "machine $machine does not start with sshd and its firewall"
     done
 }
+
+# The firewalls forget all earlier connections, as they do after 30 s.
+forget_connections() {
+    local container
+    for container in $(docker ps --format '{{.Names}}' --filter "name=$name-"); do
+        [ "$container" = "$name-$jump" ] || docker exec "$container" sh -c 'echo / >/proc/net/xt_recent/DEFAULT'
+    done
+}
+
+# A reader takes longer between two sections than this script. So a section that runs ssh itself
+# has the firewall's whole limit, and must stay within it. Other commands of `pi` get no such pause.
+readers_pause() { if grep -qw ssh "$work/commands"; then forget_connections; fi; }
 
 kill_machines() { for machine; do docker kill "$name-$machine" >/dev/null; done; }
 

@@ -3,13 +3,6 @@
 
 backup=~/us-central1.pibackup
 
-# Writes the lines `nodes` and `removed` that the last command has printed.
-take_printed_ids() {
-    sed -i '/^nodes =/d; /^removed =/d' cluster.toml
-    grep -E '^ *(nodes|removed) = ' "$work/log" | sed 's/^ *//' >>cluster.toml
-}
-lacks() { ! as_alice pi secret get "s$1" || fail "the restore has kept the later write $1"; }
-
 set_up 6
 start_client
 form_other_cluster 1 6
@@ -61,8 +54,8 @@ take_printed_ids
 : >"$work/acknowledged"
 interrupt 1 'disable --now' restore "$backup" --yes
 interrupt 3 'disable --now' restore "$backup" --yes
-# Each run first asks the four machines with `--dry-run`.
-interrupt 7 'pi-region install' restore "$backup" --yes
+# Each run first asks the four machines with `--dry-run`, and rehearses on three.
+interrupt 10 'pi-region install' restore "$backup" --yes
 start_client
 interrupt 1 'pi-region restore' restore "$backup" --yes
 interrupt 1 'enable --now' restore "$backup" --yes

@@ -77,8 +77,10 @@ first=$(pid)
 printf '\n[log]\nlevel = "debug"\n' >>/etc/$unit.toml
 systemctl reload $unit
 until journalctl --unit $unit | grep -q 'configuration reloaded.*log.level'; do sleep 1; done
-# dpkg runs the same scripts as in an upgrade.
-dpkg --install /root/pi-secrets_*.deb | grep "$unit keeps running the previous version"
+# dpkg runs the same scripts as in an upgrade, and then apt runs needrestart.
+apt-get install --yes --reinstall /root/pi-secrets_*.deb </dev/null &>installed
+grep "$unit keeps running the previous version" installed
+sed -n '/Service restarts being deferred/,$p' installed | grep $unit
 [ "$(pid)" = "$first" ]
 
 # A server is restarted after exit code 0, too.

@@ -8,6 +8,7 @@ make_image "$released"
 start_machines packages 1 2 3 10
 sudo apt-get install --yes "$released"/pi_*.deb "$released"/pi-secrets_*.deb
 follow production.md '2. '
+# The `deploy` of 0.7.0 fails on hardened machines.
 pi-region generate cluster.toml --new
 for host in hosts/*; do ssh "${host#*/}" sudo pi-region install - <"$host"; done
 pi --config config cluster form -f cluster.toml
@@ -23,11 +24,13 @@ succeeds restart
 shows "restarted: version $(version_in "$released")$"
 ok "deploy and restart work with the machines of the previous release"
 
+before=$(server_pids 1 2 3 10)
 cd "$packages"
 follow production.md '1. '
 ! grep FAILED "$work/log" || fail "a machine lacks the packages"
+shows 'Service restarts being deferred' 'systemctl restart pi-region' 'systemctl restart pi-gateway'
+[ "$(server_pids 1 2 3 10)" = "$before" ] || fail "installing the packages has restarted a server"
 cd "$HOME/cluster"
-before=$(server_pids 1 2 3 10)
 follow restarting.md 'Restarting and'
 shows "restarted: version $(version_in "$packages")$"
 [ "$(changed_pids "$before" 1 2 3 10)" = 5 ] || fail "a server was not restarted"
@@ -38,6 +41,7 @@ ok "packages, a restart and finalizing upgrade the cluster"
 # This team logs in as root, and has no sudo.
 on "sed -i 's/^PermitRootLogin no/AllowUsers root/' /etc/ssh/sshd_config.d/check.conf; systemctl reload ssh; rm /usr/bin/sudo" 1 2 3 10
 sed -i 's/User admin/User root/' "$work/ssh/config"
+forget_connections
 
 # Its script has the lines of the guides of 0.6.2.
 copied_lines() {
