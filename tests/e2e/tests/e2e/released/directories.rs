@@ -7,7 +7,7 @@ use pi_e2e::files::{assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
-const VERSIONS: [&str; 5] = ["0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2"];
+const VERSIONS: [&str; 6] = ["0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0"];
 
 #[test]
 fn machines_that_a_release_installed_keep_their_keys_and_data() {
