@@ -53,14 +53,15 @@ ok "a repeated restore keeps the later writes"
 take_printed_ids
 : >"$work/acknowledged"
 interrupt 1 'disable --now' restore "$backup" --yes
+interrupt 1 'enable --now' restore "$backup" --yes
 interrupt 3 'disable --now' restore "$backup" --yes
-# Each run first asks the four machines with `--dry-run`, and rehearses on three.
-interrupt 10 'pi-region install' restore "$backup" --yes
 start_client
 interrupt 1 'pi-region restore' restore "$backup" --yes
+# Before it restores the data, a run asks four machines, rehearses on three, and installs one.
+interrupt 10 'pi-region install' restore "$backup" --yes
 interrupt 1 'enable --now' restore "$backup" --yes
 interrupt 3 'enable --now' restore "$backup" --yes
-interrupt 2 'pi-region install' restore "$backup" --yes
+interrupt 1 'systemctl show' restore "$backup" --yes
 succeeds restore "$backup" --yes
 shows 'nodes 7, 8, 9$'
 stop_client
