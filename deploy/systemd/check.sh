@@ -124,8 +124,9 @@ follow() {
     local code=0 line
     readers_pause
     set +e
-    # Exit code 6 of `pi` reports only warnings, which a busy machine causes.
-    trap '[[ $?:$BASH_COMMAND = "6:pi cluster status"* ]] || { code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2; }' ERR
+    # Exit code 6 of `pi` reports only warnings, which a busy machine causes. `source` repeats the
+    # exit code of the last command.
+    trap '[[ $?:$BASH_COMMAND = 6:@("pi cluster status"|source)* ]] || { code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2; }' ERR
     # shellcheck disable=SC1091
     source "$work/commands" >"$work/log" 2>&1
     trap - ERR
