@@ -72,11 +72,11 @@ gateways_serve() {
     [ "$count" = "$1" ] || fail "$count gateways serve, expected $1"
 }
 
-keeps_one_gateway() { # COMMAND…
+keeps_gateways() { # COUNT CAUSE COMMAND…
     for _ in 1 2 3; do
-        fails "$@"
-        shows '^error: .*certificate'
-        gateways_serve 1 trusted.crt
+        fails "${@:3}"
+        shows "^error: .*$2"
+        gateways_serve "$1" trusted.crt
     done
 }
 
@@ -87,19 +87,27 @@ issue_without_intermediate
 commands keys-and-certificates.md 'Use a public' 1 | grep -v END_OF_FILE >>cluster.toml
 follow keys-and-certificates.md 'Use a public' 2
 start_client trusted.crt
-succeeds deploy
-keeps_one_gateway restart --gateways
+keeps_gateways 2 intermediate deploy
 cat "$work/middle.crt" >>user.crt
 follow keys-and-certificates.md 'Use a public' 3
 gateways_serve 2 public-ca.crt
-ok "with a first certificate that lacks its intermediate, repeated restarts keep one gateway"
+ok "a first certificate that lacks its intermediate reaches no gateway"
 
 issue_without_intermediate
-keeps_one_gateway deploy
+keeps_gateways 2 intermediate deploy
 cat "$work/middle.crt" >>user.crt
 succeeds deploy
+ok "nor does such a renewal"
+
+cp cluster.toml "$work/correct.toml"
+printf '[gateway_settings]\nlisten = "127.0.0.1:7100"\n' >>cluster.toml
+succeeds deploy
+keeps_gateways 1 'connection refused' pi cluster restart -f cluster.toml --gateways --wait 20s
+cp "$work/correct.toml" cluster.toml
+succeeds deploy
+succeeds restart --gateways
 gateways_serve 2 public-ca.crt
 stop_client
 no_request_failed
 no_write_is_lost
-ok "with a renewal that lacks its intermediate, repeated deploys keep one gateway, and no request has failed"
+ok "with a wrong address, repeated restarts keep one gateway, and no request has failed"

@@ -43,8 +43,10 @@ pub enum Fault {
     Lost(String),
     /// Its configuration lacks this region, which another gateway serves.
     Lacks(String),
-    /// It serves no region.
+    /// It serves no region, although another gateway does.
     ServesNothing,
+    /// No gateway serves, all are changed, and this one still fails before it lists its regions.
+    StillFails,
 }
 
 /// The next step. Gateways are named by their positions.
@@ -125,5 +127,10 @@ pub fn next(gateways: &[State]) -> Next {
 
     // The gateway that serves the most regions is the last.
     let waiting = gateways.iter().enumerate().filter(|(_, it)| !it.is_changed);
-    waiting.min_by_key(|(_, it)| it.served.len()).map_or(Next::Done, |(index, _)| Next::Change(index))
+    if let Some((index, _)) = waiting.min_by_key(|(_, it)| it.served.len()) {
+        return Next::Change(index);
+    }
+
+    let failing = gateways.iter().position(|it| matches!(it.answer, Answer::Down(_) | Answer::Untrusted(_)));
+    failing.map_or(Next::Done, |index| Next::Wait(index, Fault::StillFails))
 }

@@ -63,6 +63,7 @@ fn run(answers: &mut [Answer], result: &Answer) -> Next {
 #[test]
 fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_broken() {
     let (states, broken) = (states(), broken());
+    let fails = |it: &State| matches!(it.answer, Answer::Down(_) | Answer::Untrusted(_));
     let has_lost = |it: &State| it.is_changed && !it.served.is_subset(&it.answer.serves());
     let has_never_served = |it: &State| it.served.is_empty() && broken.contains(&it.answer);
 
@@ -73,8 +74,9 @@ fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_bro
 
         let is_right = match next(&all) {
             Next::Change(index) => !all[index].is_changed && (has_never_served(&all[index]) || !is_harmed),
+            Next::Wait(index, Fault::StillFails) => all.iter().all(|it| it.is_changed) && fails(&all[index]),
             Next::Wait(index, _) => all[index].is_changed && all[index].answer != healthy() && is_any_serving,
-            Next::Done => all.iter().all(|it| it.is_changed) && !is_harmed,
+            Next::Done => all.iter().all(|it| it.is_changed && !fails(it)) && !is_harmed,
         };
         assert!(is_right, "{:?} for {all:?}", next(&all));
     }

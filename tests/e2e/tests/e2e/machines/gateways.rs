@@ -6,14 +6,15 @@ use std::process::Command;
 use pi_e2e::assert_has;
 use pi_e2e::command::succeed;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
-use pi_e2e::ssh::Machines;
+use pi_e2e::ssh::{Fault, Machines};
 
 use super::{formed, run, write_with_gateways};
 
 const BOTH: [u8; 2] = [GATEWAY, GATEWAY + 1];
 const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
 
-/// Writes `leaf.crt` for both gateways, `chain.crt` with its intermediate, and trusts their root.
+/// Writes `leaf.crt` for both gateways, `chain.crt` with its intermediate, and `other.crt` for
+/// another name. Lets the operator trust their root.
 async fn create_public_certificate(machines: &Machines) {
     let cluster = &machines.cluster;
     let script = format!(
@@ -22,6 +23,8 @@ async fn create_public_certificate(machines: &Machines) {
         cert -subj /CN=middle -CA root.crt -CAkey root.key -keyout middle.key -out middle.crt
         cert -subj /CN=gateway -CA middle.crt -CAkey middle.key -keyout keys/user.key -out leaf.crt \
             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{},IP:{}
+        openssl req -x509 -key keys/user.key -subj /CN=other -CA root.crt -CAkey root.key -out other.crt \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:other.invalid
         cat leaf.crt middle.crt >chain.crt
         cat keys/ca/ca.crt root.crt >trusted.crt",
         cluster.host(BOTH[0]),
@@ -47,40 +50,67 @@ async fn a_certificate_without_its_intermediate_never_reaches_the_last_gateway()
     create_public_certificate(&machines).await;
 
     let choose = |name: &str| fs::copy(cluster.path(name), cluster.path("user.crt")).unwrap();
-    let assert_stops_twice = async |command: &str| {
-        let broken = format!("error: {}: the gateway does not serve", cluster.host(BOTH[0]));
-        let left = format!("keep serving: {}", cluster.host(BOTH[1]));
-        for _ in 0..2 {
-            let printed = run(&machines, command, 3).await;
-            assert_has(&printed, &[&broken, "lacks an intermediate certificate", &left]);
-            assert!(!printed.contains("restarted"), "{printed}");
-            assert_serves(&machines, BOTH[1]).await;
-        }
-    };
+    let left = format!("keep serving: {}", cluster.host(BOTH[1]));
 
-    // The first certificate takes effect at a restart.
-    choose("leaf.crt");
+    // A certificate beside the file is checked before any gateway gets it.
     write_with_gateways(&machines, &BOTH, &format!("{THREE_NODES}\n{PUBLIC}"));
-    assert_has(&run(&machines, "deploy --dry-run", 1).await, &["clients would refuse user.crt"]);
-    run(&machines, "deploy", 0).await;
-    assert_stops_twice("restart --gateways").await;
+    for (name, cause) in
+        [("leaf.crt", "lacks an intermediate certificate"), ("other.crt", "is not valid for")]
+    {
+        choose(name);
+        assert_has(&run(&machines, "deploy --dry-run", 1).await, &["clients would refuse user.crt", cause]);
+        assert_has(&run(&machines, "deploy", 3).await, &["clients would refuse user.crt", cause]);
+        assert!(!cluster.root(BOTH[0]).join("etc/pi-gateway/tls.user_certificate").exists());
+    }
 
-    choose("chain.crt");
-    run(&machines, "deploy", 0).await;
-    run(&machines, "restart --gateways", 0).await;
-
-    // A renewed one takes effect at a reload.
+    // One with an absolute path lies on the machines, and shows its fault only after a restart.
     choose("leaf.crt");
-    assert_stops_twice("deploy").await;
+    let absolute = PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy());
+    write_with_gateways(&machines, &BOTH, &format!("{THREE_NODES}\n{absolute}"));
+    run(&machines, "deploy", 0).await;
+    for command in ["restart --gateways", "restart --gateways", "deploy"] {
+        let printed = run(&machines, command, 3).await;
+        let broken = format!("error: {}: the gateway does not serve", cluster.host(BOTH[0]));
+        assert_has(&printed, &[&broken, "lacks an intermediate certificate", &left]);
+        assert!(!printed.contains("restarted"), "{printed}");
+        assert_serves(&machines, BOTH[1]).await;
+    }
 
-    // The other gateway's machine is dead, so no gateway can try the certificate first.
-    write_with_gateways(&machines, &[9, BOTH[1]], &format!("{THREE_NODES}\n{PUBLIC}"));
-    assert_has(&run(&machines, "deploy", 3).await, &["No other gateway is seen to serve"]);
-    assert_serves(&machines, BOTH[1]).await;
+    // The repair needs a restart, and must reach both gateways before it.
+    write_with_gateways(
+        &machines,
+        &BOTH,
+        &format!("{THREE_NODES}\n{}", PUBLIC.replace("user.crt", "chain.crt")),
+    );
+    assert_has(&run(&machines, "deploy", 0).await, &["Restart the servers"]);
+    run(&machines, "restart --gateways", 0).await;
+    for gateway in BOTH {
+        assert_serves(&machines, gateway).await;
+    }
+}
 
-    choose("chain.crt");
-    let printed = run(&machines, "deploy", 3).await;
-    assert_has(&printed, &[&format!("{}: gateway: ", cluster.host(BOTH[1])), "1 of 5 machines failed"]);
+#[tokio::test]
+async fn the_last_gateway_gets_its_file_beside_a_dead_one_but_restarts_only_if_it_can_reconnect() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+
+    // The machine's logins have no network, as if a firewall blocked new connections.
+    let offline = r#"SSH_ORIGINAL_COMMAND="unshare --net $SSH_ORIGINAL_COMMAND""#;
+    let (fault, before) =
+        (machines.inject(GATEWAY, Fault::Profile(offline)), machines.pid(GATEWAY, "pi-gateway"));
+    assert_has(
+        &run(&machines, "restart --gateways", 1).await,
+        &[&format!("nodes at {}:7101", cluster.host(1))],
+    );
+    assert_eq!(machines.pid(GATEWAY, "pi-gateway"), before);
+    drop(fault);
+
+    write_with_gateways(&machines, &[9, GATEWAY], THREE_NODES);
+    let printed = run(&machines, "deploy --renew", 3).await;
+    assert_has(
+        &printed,
+        &[&format!("{}: gateway: installed", cluster.host(GATEWAY)), "1 of 5 machines failed"],
+    );
 }
 
 #[tokio::test]

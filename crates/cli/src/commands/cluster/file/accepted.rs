@@ -65,11 +65,25 @@ async fn lasting_refusals<'a>(
     tokio::time::sleep(REPORTED_AFTER).await;
 
     loop {
-        match target.status().await.map(|status| refusals(file, region, &status)) {
-            Ok(found) if found.is_empty() || begun.elapsed() >= REFUSED_FOR => return Ok(found),
-            Ok(_) => tokio::time::sleep(POLL_EVERY).await,
-            Err(failure) => retry.wait_after(failure, cx).await?,
+        let status = match target.status().await {
+            Ok(status) => status,
+            Err(failure) => {
+                retry.wait_after(failure, cx).await?;
+                continue;
+            }
+        };
+
+        let found = refusals(file, region, &status);
+        if found.is_empty() || begun.elapsed() >= REFUSED_FOR {
+            for silent in status.nodes.iter().filter(|node| node.status.is_none()).flat_map(|it| &it.member) {
+                cx.warn(&format!(
+                    "cannot check whether node {} of {} has accepted its files",
+                    silent.id, region.name
+                ));
+            }
+            return Ok(found);
         }
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 

@@ -135,7 +135,7 @@ async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> 
     for (host, printed) in installer.preview(&args.generate_options(), &install, cx).await? {
         installer::show(host, &printed, cx);
     }
-    Gateways::survey(file, cx).await.check_certificates(cx)?;
+    Gateways::survey(file, cx).await.check_certificates(cx).await?;
     apply::run(&file.only(|region| running.contains_key(&region.name)), cx).await
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use pi_net::socket::Bytes;
 use pi_runtime::host::without_brackets;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -48,8 +49,23 @@ pub(super) async fn connect(address: &str, fallback: Machine<'_>) -> Result<Conn
     }
 }
 
+/// Checks that one of these machines reaches its address. Passes if none of them could try.
+pub(super) async fn check_any<'a>(
+    routes: impl Iterator<Item = (Machine<'a>, &'a String)>,
+) -> Result<(), Error> {
+    let attempts = join_all(routes.map(|(machine, address)| connect_from(machine, address))).await;
+    if attempts.iter().any(Result::is_ok) {
+        return Ok(());
+    }
+    attempts
+        .into_iter()
+        .filter_map(Result::err)
+        .find(|it| !matches!(it, Error::NoLogin(_)))
+        .map_or(Ok(()), Err)
+}
+
 /// Connects to `host:port` from `machine`.
-pub(super) async fn connect_from(machine: Machine<'_>, address: &str) -> Result<Connection, Error> {
+async fn connect_from(machine: Machine<'_>, address: &str) -> Result<Connection, Error> {
     let mut ssh = machine.command(&["bash", "-c", RELAY]).await;
     let mut child = ssh.spawn().map_err(|cause| Error::NoLogin(pi_client::plain(&cause)))?;
     let mut input = child.stdin.take().expect("it is piped");

@@ -4,6 +4,7 @@
 mod probe;
 pub(super) mod trust;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -30,8 +31,8 @@ pub(super) struct Gateways<'a> {
     probe: Probe<'a>,
     /// In the order of the file.
     states: Vec<State>,
-    /// Whether the gateways serve the operator, although none answers at the address in the file.
-    are_hidden: bool,
+    /// The gateways whose failures prove nothing: clients use another address, or a restart is due.
+    excused: BTreeSet<usize>,
     /// The gateway whose turn it was last.
     last: Option<usize>,
     /// How long the changed gateways must serve before a serving one gets its turn.
@@ -44,17 +45,20 @@ impl<'a> Gateways<'a> {
         let probe = Probe::new(file, cx);
         let seen = join_all(file.cluster.gateways.iter().map(|gateway| probe.ask(gateway))).await;
         let states = seen.into_iter().map(|seen| State::new(seen.answer)).collect();
-        let mut gateways = Self { file, probe, states, are_hidden: false, last: None, pause: Duration::ZERO };
+        let mut gateways =
+            Self { file, probe, states, excused: BTreeSet::new(), last: None, pause: Duration::ZERO };
+
+        if !gateways.should_serve() {
+            return gateways;
+        }
 
         let begun = Instant::now();
-        while gateways.should_serve() && gateways.states.iter().all(|it| it.served.is_empty()) {
-            if begun.elapsed() >= ELECTION_MAX {
-                gateways.are_hidden = gateways.states.iter().all(|it| it.answer.cause().is_some())
-                    && serves_operator(file, cx).await;
-                gateways.ask_again().await;
-                break;
-            }
+        while begun.elapsed() < ELECTION_MAX && gateways.states.iter().all(|it| it.served.is_empty()) {
             tokio::time::sleep(POLL_EVERY).await;
+            gateways.ask_again().await;
+        }
+        if gateways.states.iter().all(|it| it.answer.cause().is_some()) && serves_operator(file, cx).await {
+            gateways.excused.extend(0..gateways.states.len());
             gateways.ask_again().await;
         }
         gateways
@@ -65,10 +69,26 @@ impl<'a> Gateways<'a> {
         self.states.iter().any(|it| it.served.contains(region))
     }
 
+    /// The gateways that serve this region at present.
+    pub(super) fn serving(&self, region: &str) -> Vec<&'a Host> {
+        self.all()
+            .filter(|(_, state)| state.answer.serves().contains(region))
+            .map(|(it, _)| &it.host)
+            .collect()
+    }
+
     /// Refuses a public certificate that would break a serving gateway.
-    pub(super) fn check_certificates(&self, cx: &Context) -> Result {
-        let mut serving = self.all().filter(|(_, state)| !state.served.is_empty());
-        serving.try_for_each(|(gateway, _)| self.probe.check_certificate(gateway, cx))
+    pub(super) async fn check_certificates(&self, cx: &Context) -> Result {
+        for (gateway, _) in self.all().filter(|(_, state)| !state.served.is_empty()) {
+            self.probe.check_certificate(gateway, cx).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the run continue if the last changed gateway did not serve before either, because its
+    /// repair waits for a restart. The others must get the corrected file before that restart.
+    pub(super) fn excuse_until_restart(&mut self) {
+        self.excused.extend(self.last);
     }
 
     /// The next gateway to change, if it serves nothing or its unit has stopped. Does not wait.
@@ -85,10 +105,11 @@ impl<'a> Gateways<'a> {
         let mut last_fault = begun;
         loop {
             let is_loading = self.ask_again().await && begun.elapsed() < RELOAD_MAX;
-            match self.step() {
+            match rules::next(&self.states) {
                 Next::Change(index) if self.states[index].is_idle() => {
                     return Ok(Some(self.take_turn(index)));
                 }
+                Next::Wait(_, Fault::StillFails) if !self.should_serve() => break,
                 Next::Wait(index, fault) => {
                     let is_untrusted = matches!(self.states[index].answer, Answer::Untrusted(_));
                     if begun.elapsed() >= if is_untrusted { limit.min(RELOAD_MAX) } else { limit } {
@@ -99,16 +120,16 @@ impl<'a> Gateways<'a> {
                 _ if is_loading => {}
                 Next::Change(_) if self.last.is_some() && last_fault.elapsed() < self.pause => {}
                 Next::Change(index) => {
-                    self.check_if_last(index, cx)?;
+                    self.check_before_turn(index, cx).await?;
                     return Ok(Some(self.take_turn(index)));
                 }
-                Next::Done => {
-                    self.warn_of_gaps(cx);
-                    return Ok(None);
-                }
+                Next::Done => break,
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+
+        self.warn_of_gaps(cx);
+        Ok(None)
     }
 
     /// Advises how to continue without the gateways that cannot be asked.
@@ -151,15 +172,6 @@ impl<'a> Gateways<'a> {
         &self.file.cluster.gateways[index].host
     }
 
-    /// The step of [`rules`]. In the end, a gateway must also answer while its regions are down.
-    fn step(&self) -> Next {
-        let is_broken = |state: &State| matches!(state.answer, Answer::Down(_) | Answer::Untrusted(_));
-        match (rules::next(&self.states), self.states.iter().position(is_broken)) {
-            (Next::Done, Some(index)) if self.should_serve() => Next::Wait(index, Fault::ServesNothing),
-            (step, _) => step,
-        }
-    }
-
     /// Updates the answers. Returns whether the last changed gateway still has an old certificate.
     async fn ask_again(&mut self) -> bool {
         // Asking a dead machine takes long, so that is repeated only after its turn.
@@ -171,30 +183,37 @@ impl<'a> Gateways<'a> {
         let mut is_loading = false;
         for (index, seen) in join_all(asked.map(&ask)).await {
             is_loading |= seen.has_old_certificate && self.last == Some(index);
-            let is_hidden = self.are_hidden && self.states[index].served.is_empty();
+            let is_excused = self.excused.contains(&index) && self.states[index].served.is_empty();
             self.states[index].record(match seen.answer {
-                Answer::Down(cause) | Answer::Untrusted(cause) if is_hidden => Answer::Unknown(cause),
+                answer if is_excused && answer.serves().is_empty() => {
+                    Answer::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
+                }
                 answer => answer,
             });
         }
         is_loading
     }
 
-    /// Checks the certificate of the last serving gateway, because no other has tried the change.
-    fn check_if_last(&self, index: usize, cx: &Context) -> Result {
-        let gateway = &self.file.cluster.gateways[index];
-        let mut others = self.all().filter(|(other, _)| other.host != gateway.host);
-        match self.probe.check_certificate(gateway, cx) {
-            Err(failure) if others.all(|(_, state)| state.answer.serves().is_empty()) => {
-                Err(Failure::local(format!(
-                    "{}: {failure}\nNo other gateway is seen to serve, so this one was not changed. Correct the \
-                 certificate, and run `pi cluster deploy -f {}`",
-                    gateway.host,
-                    self.file.word()
-                )))
-            }
-            _ => Ok(()),
+    async fn check_before_turn(&self, index: usize, cx: &Context) -> Result {
+        if self.excused.contains(&index) {
+            return Ok(());
         }
+        self.probe.check_certificate(&self.file.cluster.gateways[index], cx).await.map_err(|failure| {
+            Failure::local(format!(
+                "{failure}\nCorrect the certificate, and run `pi cluster deploy -f {}`{}",
+                self.file.word(),
+                self.unchanged().unwrap_or_default()
+            ))
+        })
+    }
+
+    /// A line that names the machines whose turns have not come.
+    fn unchanged(&self) -> Option<String> {
+        let left =
+            Vec::from_iter(self.all().filter(|(_, it)| !it.is_changed).map(|(it, _)| it.host.as_str()));
+        (!left.is_empty()).then(|| {
+            format!("\nThese gateways were not changed, so that they keep serving: {}", left.join(", "))
+        })
     }
 
     fn stopped_at(&self, index: usize, fault: &Fault) -> Failure {
@@ -207,7 +226,9 @@ impl<'a> Gateways<'a> {
             (None, Fault::Lost(region)) => {
                 format!("does not serve region {region} any more{}", self.nodes_of(Some(region)))
             }
-            (None, Fault::ServesNothing) => format!("serves no region{}", self.nodes_of(None)),
+            (None, Fault::ServesNothing | Fault::StillFails) => {
+                format!("serves no region{}", self.nodes_of(None))
+            }
         };
 
         let mut text = format!(
@@ -215,14 +236,8 @@ impl<'a> Gateways<'a> {
              the cause, then repeat the command. To install a corrected file: `pi cluster deploy -f {}`",
             self.file.word()
         );
-        let left =
-            Vec::from_iter(self.all().filter(|(_, it)| !it.is_changed).map(|(it, _)| it.host.as_str()));
-        if !left.is_empty() {
-            text += &format!(
-                "\nThese gateways were not changed, so that they keep serving: {}. To change them in an emergency, \
-                 take {host} out of `gateways`",
-                left.join(", ")
-            );
+        if let Some(left) = self.unchanged() {
+            text += &format!("{left}. To change them in an emergency, take {host} out of `gateways`");
         }
         Failure::local(text)
     }

@@ -33,6 +33,8 @@ pub(super) struct Installer<'a> {
     keys_before: Versions,
     formed_before: Versions,
     needs_restart: Cell<bool>,
+    /// Whether the gateway that was installed last needs a restart.
+    gateway_waits: Cell<bool>,
     /// Whether a gateway serves a region that has left the file.
     drops_region: Cell<bool>,
 }
@@ -63,6 +65,7 @@ impl<'a> Installer<'a> {
             keys_before,
             formed_before,
             needs_restart: Cell::new(false),
+            gateway_waits: Cell::new(false),
             drops_region: Cell::new(false),
         }
     }
@@ -110,14 +113,32 @@ impl<'a> Installer<'a> {
 
         let mut gateways = Gateways::survey(file, cx).await;
         let mut limit = file.wait;
-        while let Some(host) = gateways.next(limit, cx).await? {
+        loop {
+            let host = match gateways.next(limit, cx).await {
+                Ok(Some(host)) => host,
+                Ok(None) => return outcomes.finish().map(drop),
+                Err(failure) => return Err(self.with_skipped_nodes(failure, &outcomes)),
+            };
             let outcome = work(file.machine(host)).await;
+            if outcome.is_ok() && self.gateway_waits.get() {
+                gateways.excuse_until_restart();
+            }
 
             // Do not wait for a gateway that could not be installed.
             limit = if outcome.is_ok() { file.wait } else { Duration::ZERO };
             outcomes.record(host, outcome, cx);
         }
-        outcomes.finish().map(drop)
+    }
+
+    /// Adds the nodes that share a machine with an unchanged gateway, and so lack their new files.
+    fn with_skipped_nodes(&self, failure: Failure, outcomes: &Outcomes<'_, ()>) -> Failure {
+        let skipped = self.file.servers().filter(|(host, unit)| *unit == NODE && !outcomes.has(host));
+        match Vec::from_iter(skipped.map(|(host, _)| host.as_str())).join(", ") {
+            hosts if hosts.is_empty() => failure,
+            hosts => Failure::local(format!(
+                "{failure}\nThe nodes on {hosts} keep their earlier settings and certificates, too"
+            )),
+        }
     }
 
     /// Like [`Self::install`], and fails if a server of the machine does not run afterwards.
@@ -151,6 +172,7 @@ impl<'a> Installer<'a> {
         printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
         self.needs_restart.update(|needs| needs || printed.all().contains(NEEDS_RESTART));
+        self.gateway_waits.set(printed.out.contains(&format!("gateway {NEEDS_RESTART}")));
         self.drops_region.update(|drops| drops || printed.all().contains(UNTIL_RESTART));
         show(machine.host, &printed, cx);
         Ok(())

@@ -19,7 +19,7 @@ use super::apply::FileRegion;
 use super::gateways::Gateways;
 use super::order::{self, Next, Process, Processes};
 use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
-use super::{ClusterFile, accepted};
+use super::{ClusterFile, accepted, dial};
 use crate::args;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
@@ -82,6 +82,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
         cx.lines(unconfirmed.drain(..).map(|host| format!("gateway/{host} restarted")));
 
         let Some(host) = next else { break };
+        check_reconnects(file, host, &gateways).await?;
         restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
         unconfirmed.push(host);
     }
@@ -110,6 +111,22 @@ async fn check_statuses(file: &ClusterFile<'_>, cx: &Context) -> Result {
                 file.word()
             )));
         }
+    }
+    Ok(())
+}
+
+/// Refuses to restart a region's last gateway if it serves only over earlier connections.
+async fn check_reconnects(file: &ClusterFile<'_>, host: &Host, gateways: &Gateways<'_>) -> Result {
+    for region in file.cluster.regions.values().filter(|it| gateways.serving(it.name.as_str()) == [host]) {
+        let seeds = region.seeds();
+        dial::check_any(seeds.iter().map(|address| (file.machine(host), address))).await.map_err(|cause| {
+            Failure::local(format!(
+                "{host}: the last gateway of region {} was not restarted, because its machine cannot connect to the \
+                 nodes at {}: {cause}. Check the firewall, and repeat the command",
+                region.name,
+                seeds.join(", ")
+            ))
+        })?;
     }
     Ok(())
 }

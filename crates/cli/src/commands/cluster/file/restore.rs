@@ -20,7 +20,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use futures::future::join_all;
 use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, NOT_STARTED};
 use pi_cluster_file::restore::{self, Edit, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
@@ -194,7 +193,7 @@ impl<'a> Restore<'a> {
 
         let previewed = self.installer.preview(&self.generate_options(), &self.install_options(), cx).await;
         previewed.inspect_err(|_| gateways.advise_on_dead_machines(cx))?;
-        gateways.check_certificates(cx)?;
+        gateways.check_certificates(cx).await?;
 
         let is_old = |node: &InstalledNode| node.has_joined || self.region.removed.contains(&node.id);
         let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, _)| (*host).clone());
@@ -255,16 +254,11 @@ impl<'a> Restore<'a> {
 
         let address = node.client_address();
         let gateways = self.file.cluster.gateways.iter().map(|gateway| self.file.machine(&gateway.host));
-        let attempts = join_all(gateways.map(|gateway| dial::connect_from(gateway, &address))).await;
-        if attempts.iter().any(Result::is_ok) {
-            return Ok(());
-        }
-        match attempts.into_iter().filter_map(Result::err).find(|it| !matches!(it, dial::Error::NoLogin(_))) {
-            Some(cause) => Err(Failure::local(format!(
+        dial::check_any(gateways.map(|gateway| (gateway, &address))).await.map_err(|cause| {
+            Failure::local(format!(
                 "no gateway's machine reaches node {id} at {address}: {cause}. Open that port in the firewall"
-            ))),
-            None => Ok(()),
-        }
+            ))
+        })
     }
 
     /// Stops the old nodes, and restores the backup on the first new one.

@@ -46,6 +46,8 @@ const NO_CONNECTION: i32 = 255;
 const UNKNOWN_ARGUMENT: i32 = 2;
 /// Starts the message of `pi-region` about an unknown argument. A login may exit with 2, too.
 const USAGE: &str = "error: un";
+/// How `ssh` names the other side of a connection through a jump host.
+const PROXY_FAILED: &str = "UNKNOWN port 65535";
 
 /// The systemd units of the servers.
 pub(super) const NODE: &str = "pi-region";
@@ -78,10 +80,14 @@ pub(super) enum Unit {
 impl Machine<'_> {
     /// The call of `ssh` that runs `words` as the login's user, with pipes for all three streams.
     pub(super) async fn command(self, words: &[&str]) -> Command {
+        self.command_with(&sharing::options(self.host).await, words)
+    }
+
+    fn command_with(self, options: &[String], words: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-o", "BatchMode=yes", "-o", CONNECT_TIMEOUT]);
-        for option in sharing::options(self.host).await {
-            ssh.args(["-o", &option]);
+        for option in options {
+            ssh.args(["-o", option]);
         }
 
         let remote = Vec::from_iter(words.iter().map(|word| shell_word(word)));
@@ -126,8 +132,19 @@ impl Machine<'_> {
         match output.status.code() {
             Some(0) => Ok(Some(printed)),
             Some(UNKNOWN_ARGUMENT) if words[0] == NODE && printed.err.contains(USAGE) => Ok(None),
+            Some(NO_CONNECTION) if printed.err.contains(PROXY_FAILED) => {
+                let printed = self.unshared_failure().await.unwrap_or(printed);
+                Err(Failure::local(self.explain(words[0], Some(NO_CONNECTION), &printed)))
+            }
             code => Err(Failure::local(self.explain(words[0], code, &printed))),
         }
+    }
+
+    /// Why a login without a shared connection fails. A shared one discards a jump host's messages.
+    async fn unshared_failure(self) -> Option<Printed> {
+        let login = output_of(self.command_with(&[], &["true"]), tokio::io::empty());
+        let output = tokio::time::timeout(self.wait, login).await.ok()?.ok()?;
+        (!output.status.success()).then(|| Printed::from(&output))
     }
 
     fn explain(self, program: &str, code: Option<i32>, printed: &Printed) -> String {
@@ -274,6 +291,11 @@ impl<'a, T> Outcomes<'a, T> {
                 self.failed.insert(host.as_str());
             }
         }
+    }
+
+    /// Whether the machine has had its turn.
+    pub(super) fn has(&self, host: &Host) -> bool {
+        self.done.contains_key(host) || self.failed.contains(host.as_str())
     }
 
     /// The result of each machine. The error names every machine that has failed.

@@ -7,11 +7,13 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use pi_auth::pki::Description;
 use pi_client::settings::{Authority, Side};
-use pi_cluster_file::Gateway;
 use pi_cluster_file::gateways::Answer;
+use pi_cluster_file::{Gateway, Host};
+use pi_net::PeerIdentity;
 use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
 use pi_runtime::causes;
+use pi_runtime::host::without_port;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::Endpoint;
@@ -30,6 +32,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) struct Probe<'a> {
     file: &'a ClusterFile<'a>,
     trust: Option<Trust>,
+    /// The names under which clients reach every gateway: `gateway_names`, and the operator's own.
+    shared_names: Vec<Host>,
 }
 
 /// What a gateway has shown.
@@ -58,25 +62,52 @@ impl<'a> Probe<'a> {
             Some(Authority::Pem(pem)) => String::from_utf8_lossy(pem).into_owned(),
             Some(Authority::None) | None => file.cas(),
         };
-        Self { file, trust: Trust::new(pem, "h2") }
+
+        let servers = settings.iter().flat_map(|settings| settings.endpoints().unwrap_or_default());
+        let own =
+            servers.filter_map(|server| without_port(server.trim_start_matches("https://")).parse().ok());
+        let own = own.filter(|name| file.cluster.gateways.iter().all(|gateway| gateway.host != *name));
+        let shared_names = file.cluster.gateway_names.iter().cloned().chain(own).collect();
+        Self { file, trust: Trust::new(pem, "h2"), shared_names }
     }
 
-    /// Refuses a `tls.user_certificate` that the operator's CAs do not verify.
-    pub(super) fn check_certificate(&self, gateway: &Gateway, cx: &Context) -> Result {
-        let Some((trust, path)) = self.trust.as_ref().zip(self.file.user_certificate_path(gateway)) else {
+    /// Refuses a `tls.user_certificate` that the gateway's present clients would not accept.
+    pub(super) async fn check_certificate(&self, gateway: &Gateway, cx: &Context) -> Result {
+        let (pem, path) = (self.file.user_certificate(gateway), self.file.user_certificate_path(gateway));
+        let Some((trust, path)) = self.trust.as_ref().zip(path).filter(|_| !pem.is_empty()) else {
             return Ok(());
         };
-        match trust.verify(&self.file.user_certificate(gateway)) {
-            Err(error) if trust.has_other_ca() => {
-                return Err(Failure::local(format!("clients would refuse {path}: {}", trust::explain(&error))));
-            }
+        let refused =
+            |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
+
+        match trust.verify(&pem) {
+            Err(error) if trust.has_other_ca() => return Err(refused(trust::explain(&error))),
             Err(_) => cx.warn_once(&format!(
                 "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
                  certificate's CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
             )),
             Ok(()) => {}
         }
-        Ok(())
+        if self.names(gateway).any(|name| trust::has_name(&pem, name.as_str())) {
+            return Ok(());
+        }
+
+        // A client that dials a DNS name and gets the cluster's certificate keeps getting it.
+        let Ok((name, stream)) = self.connect_as_client(trust, gateway).await else { return Ok(()) };
+        if name.ip().is_none() && PeerIdentity::from_connection(stream.get_ref().1).is_some() {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "it is not valid for {name}. If clients use another name, add that to `gateway_names`"
+        )))
+    }
+
+    /// The names that clients dial, first those of the public certificate.
+    fn names<'s>(&'s self, gateway: &'s Gateway) -> impl Iterator<Item = &'s Host> {
+        let pem = self.file.user_certificate(gateway);
+        let mut names = Vec::from_iter(self.shared_names.iter().chain([&gateway.host]));
+        names.sort_by_key(|name| !trust::has_name(&pem, name.as_str()));
+        names.into_iter()
     }
 
     pub(super) async fn ask(&self, gateway: &Gateway) -> Seen {
@@ -99,7 +130,7 @@ impl<'a> Probe<'a> {
             }
         }
 
-        let stream = self.connect_as_client(trust, gateway).await?;
+        let (_, stream) = self.connect_as_client(trust, gateway).await?;
         has_old_certificate |= self.is_outdated(gateway, &stream);
         let listed = timeout(ANSWER_TIMEOUT, list_regions(stream)).await.map_err(|_| no_response())?;
         let listed = listed.map_err(Answer::Down)?;
@@ -116,21 +147,22 @@ impl<'a> Probe<'a> {
         names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
     }
 
-    /// Connects under the first name that works: one of `gateway_names`, or the gateway's host.
+    /// Connects under the first name that the gateway's certificate has.
     async fn connect_as_client(
         &self,
         trust: &Trust,
         gateway: &Gateway,
-    ) -> Result<TlsStream<Connection>, Answer> {
+    ) -> Result<(Host, TlsStream<Connection>), Answer> {
         let mut refusal = None;
-        for name in self.file.cluster.gateway_names.iter().chain([&gateway.host]) {
-            match self.handshake(trust, gateway, name.as_str()).await {
-                Ok(stream) => return Ok(stream),
-                Err(Refusal::OtherName(answer) | Refusal::Final(answer @ Answer::Untrusted(_))) => {
-                    refusal.get_or_insert(answer);
-                }
+        for name in self.names(gateway) {
+            let answer = match self.handshake(trust, gateway, name.as_str()).await {
+                Ok(stream) => return Ok((name.clone(), stream)),
+                Err(Refusal::OtherName(answer)) => answer,
+                // An operator without the public CA can use only the cluster's certificate.
+                Err(Refusal::Final(answer @ Answer::Untrusted(_))) if !trust.has_other_ca() => answer,
                 Err(Refusal::Final(answer)) => return Err(answer),
-            }
+            };
+            refusal.get_or_insert(answer);
         }
         Err(refusal.expect("a gateway has a host"))
     }

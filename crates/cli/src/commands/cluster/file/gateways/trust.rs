@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pi_auth::pki::Description;
 use pi_auth::tls::{self, Material, ServerAuth};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -61,6 +61,14 @@ impl Trust {
 /// The certificates of a PEM text, in order.
 pub(super) fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).collect()
+}
+
+/// Whether the first certificate of a PEM text is for `name`.
+pub(super) fn has_name(pem: &str, name: &str) -> bool {
+    let chain = certificates(pem);
+    let leaf = chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+    leaf.zip(ServerName::try_from(name).ok())
+        .is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
 }
 
 /// Whether the certificate is valid, but not for the dialled name.
