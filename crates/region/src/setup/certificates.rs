@@ -105,10 +105,10 @@ impl Certificates {
         if !has_ca_key {
             bail!(
                 "{holder} needs a new certificate, but the CA's key {} does not exist. Repeat the command with \
-                 `--ca-key FILE`. If the key is lost, replace the CA: `pi-region rotate ca add FILE`. Until its \
-                 last step, take servers without a certificate out of the cluster file \
-                 (/usr/share/doc/pi-secrets/operating/emergencies.md). A restore with unchanged ids needs no \
-                 certificate (/usr/share/doc/pi-secrets/reference/machines.md)",
+                 `--ca-key FILE`. If the key is lost, a restore must keep the nodes' ids, which needs no \
+                 certificate (/usr/share/doc/pi-secrets/reference/machines.md). For any other change, replace the CA: \
+                 `pi-region rotate ca add FILE`. Until its last step, take servers without a certificate out of the \
+                 cluster file (/usr/share/doc/pi-secrets/operating/emergencies.md)",
                 self.ca_files.key.display()
             );
         }

@@ -143,6 +143,7 @@ impl<'a> Plan<'a> {
         if server.program == Program::Node {
             let config = load_node_config("the new configuration", &plan.config)?.check()?;
             plan.earlier = EarlierNode::find(&config, plan.old_config.as_ref(), options.set_aside);
+            plan.earlier.iter().try_for_each(EarlierNode::check_movable)?;
             let data = plan.inspect_data(&config)?;
             plan.check_empty_node(&config, data, machine)?;
             if data == Data::ToFormat {

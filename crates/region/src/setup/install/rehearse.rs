@@ -7,8 +7,10 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, BufRead as _, Read as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use pi_health::disk::Levels;
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::scratch::{Created, Scratch};
 use super::set_aside::SET_ASIDE_DIR;
-use super::{Program, separate_directories};
+use super::{Program, STAMP, separate_directories};
 use crate::backup::rehearsal::try_writing;
 use crate::setup::bundle::{Bundle, SEAL_FILE};
 use crate::setup::disk::{self, Content};
@@ -55,7 +57,9 @@ pub(crate) fn run(request: &Request, root: &Path, machine: &dyn Machine) -> Resu
     let server = request.bundle.servers.first().context("the input has no node")?;
     let config = load_node_config("the new configuration", &server.config_below(root))?.check()?;
     let hand_over = |path: &Path| machine.hand_over(Program::Node, path);
-    check_installable(&root.join(Program::Node.key_dir()))?;
+    let installed = root.join(Program::Node.key_dir());
+    check_installable(&installed)?;
+    check_ports(&config, &installed.with_extension("toml"))?;
 
     // Reversed, so that a shared parent is removed by the directory that has created it.
     let created = separate_directories(&config).map(|dir| Created::new(dir, &hand_over));
@@ -91,6 +95,24 @@ fn check_installable(key_dir: &Path) -> Result<()> {
             .write(true)
             .open(&config)
             .with_context(|| format!("cannot write {}", config.display()))?;
+    }
+    Ok(())
+}
+
+/// Refuses a port that another program than the `installed` node uses.
+fn check_ports(config: &Checked, installed: &Path) -> Result<()> {
+    // A configuration that a person has written may leave a port to its default.
+    let installed = disk::read_if_exists(installed)?;
+    let is_own = |port| {
+        installed.as_ref().is_some_and(|it| !STAMP.is_intact(it) || it.contains(&format!(":{port}\"")))
+    };
+
+    let monitor = config.monitor_listen.as_ref().map(|address| address.socket);
+    for address in [config.client_listen, config.raft_listen].into_iter().chain(monitor) {
+        ensure!(
+            is_own(address.port()) || TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_err(),
+            "another program listens on {address}. Stop it, or give the node another port"
+        );
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use pi_node::config::Checked;
 use pi_node::parsers::anchors;
 use pi_runtime::files;
@@ -57,6 +57,22 @@ impl EarlierNode {
 
     pub(super) const fn id(&self) -> u64 {
         self.owner.node_id
+    }
+
+    /// Refuses a mount point among the data, which could not be moved after the node has stopped.
+    pub(super) fn check_movable(&self) -> Result<()> {
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+        let Ok(dir) = self.data_dir.canonicalize() else { return Ok(()) };
+        for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new) {
+            ensure!(
+                mount.parent() != Some(&dir),
+                "{} is a mount point, so the data of node {} cannot be set aside. Mount that disk outside the data \
+                 directory, and name it in `data_dir` or `audit.dir`",
+                mount.display(),
+                self.id()
+            );
+        }
+        Ok(())
     }
 
     /// Moves the data of the stopped node, and returns its new place.

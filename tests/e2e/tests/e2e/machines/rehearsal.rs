@@ -13,6 +13,7 @@ use super::{CONFIRMED, assert_changes_nothing, back_up, create, formed, node_pid
 const DRILL: &str = "restore -r us-central1 us.pibackup --drill";
 const DRY_RUN: &str = "restore -r us-central1 us.pibackup --dry-run";
 const SAME_MACHINES: &str = "nodes = { 4 = '@1', 5 = '@2', 6 = '@3' }\nremoved = [1, 2, 3]";
+const STOPPED_FIRST: &str = "nodes = { 4 = '@3', 5 = '@2', 6 = '@1' }\nremoved = [1, 2, 3]";
 const NEW_MACHINE: &str = "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]";
 
 /// Lets a machine answer like 0.7.0.
@@ -63,7 +64,12 @@ async fn an_obstacle_on_a_machine_leaves_the_region_serving_and_blocks_no_repair
     let full_disk =
         format!("nodes.4 = {{ host = '@1', settings.data_dir = {:?} }}\nremoved = [1, 2, 3]", disk.path());
     let no_audit = format!("{SAME_MACHINES}\nsettings.audit.dir = '/proc/sys'");
-    for (file, cause) in [(&full_disk, "30 MiB free, but needs"), (&no_audit, "cannot write to /proc/sys")] {
+    let used_port = "nodes.4 = { host = '@1', monitor_port = 7122 }\nremoved = [1, 2, 3]".to_owned();
+    for (file, cause) in [
+        (&used_port, "another program listens"),
+        (&full_disk, "30 MiB free, but needs"),
+        (&no_audit, "cannot write to /proc/sys"),
+    ] {
         cluster.write_file(file).unwrap();
         for command in [DRY_RUN, CONFIRMED] {
             let failed = format!("error: {}: the rehearsal failed", cluster.host(1));
@@ -72,20 +78,30 @@ async fn an_obstacle_on_a_machine_leaves_the_region_serving_and_blocks_no_repair
         assert_no_scratch(&machines, 1);
     }
 
-    // Only a start shows that the unit is broken.
+    cluster.write_file(SAME_MACHINES).unwrap();
+    let mounted =
+        r#"SSH_ORIGINAL_COMMAND="mount -t tmpfs none /var/lib/pi-region/audit; $SSH_ORIGINAL_COMMAND""#;
+    let fault = machines.inject(2, Fault::Profile(mounted));
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["audit is a mount point"]);
+    drop(fault);
+
+    // Only a start shows that the unit is broken. The region needs both of its running nodes.
+    machines.systemctl(3, "stop pi-region");
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+    assert_has(&run(&machines, DRY_RUN, 0).await, &["stops with node 1", "give the lowest new id"]);
     let before = node_pids(&machines);
-    for (file, machine) in [(NEW_MACHINE, 4), (SAME_MACHINES, 1)] {
+    for (file, machine) in [(NEW_MACHINE, 4), (STOPPED_FIRST, 3)] {
         cluster.write_file(file).unwrap();
         let _broken = machines.inject(machine, Fault::ServersCrash);
         for _ in 0..2 {
             let printed = run(&machines, CONFIRMED, 3).await;
             assert!(!printed.to_lowercase().contains("nothing was changed"), "{printed}");
-            assert_eq!(node_pids(&machines)[1..], before[1..]);
+            assert_eq!(node_pids(&machines), before);
             assert_eq!(secrets(&alice).await, ["first", "later"]);
         }
     }
 
-    for machine in [2, 3] {
+    for machine in [1, 2] {
         machines.systemctl(machine, "stop pi-region");
     }
     let _old = machines.inject(1, Fault::Profile(CANNOT_REHEARSE));

@@ -3,18 +3,18 @@
 //!
 //! [`restore::stage`] decides from the machines how far the restore has come, so the command keeps
 //! no state. `old_nodes` finds the old region's nodes on other machines, `rehearsal` tries the
-//! restore first, and `undo` saves the old region.
+//! restore first, `undo` saves the old region, and `replace` changes the machines.
 //!
 //! **Invariants:**
 //! - Every check and the question come before the first change.
-//! - The first new node has started once before the other old nodes stop.
 //! - The old nodes' data is set aside, never deleted.
 
 mod old_nodes;
 mod rehearsal;
+mod replace;
 mod undo;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -27,16 +27,18 @@ use pi_types::terminal::shell_path;
 
 use self::old_nodes::OldNodes;
 use self::rehearsal::{Replaced, Source};
+use super::ClusterFile;
 use super::apply::{self, FileRegion};
 use super::gateways::Gateways;
 use super::installer::{self, Install, Installer};
 use super::ssh::{self, Machine, NODE};
-use super::{ClusterFile, dial, record};
 use crate::args;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
+/// How long the gateways usually need to find the restored node.
+const FOUND_WITHIN: Duration = Duration::from_secs(10);
 /// The warnings of `pi-region install` about the restore's own steps.
 const EXPECTED_WARNINGS: [&str; 2] = [ADDS_RETIRED_KEY, NOT_STARTED];
 
@@ -129,7 +131,7 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         restore.generate(cx).await?;
         restore.prepare(&replaced, cx).await?;
         if replaced.is_serving || old.revision().is_some() {
-            undo::save(file, region, &file.operator_context(cx)).await;
+            undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
         }
         restore.replace_data(&replaced, cx).await?;
         restore.install_all(cx).await?;
@@ -142,10 +144,6 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
 
 async fn start(machine: Machine<'_>) -> Result {
     machine.systemctl(&["enable", "--now"], NODE).await
-}
-
-async fn stop(machine: Machine<'_>) -> Result {
-    machine.systemctl(&["disable", "--now"], NODE).await
 }
 
 impl<'a> Restore<'a> {
@@ -196,14 +194,29 @@ impl<'a> Restore<'a> {
         gateways.check_certificates(cx).await?;
 
         let is_old = |node: &InstalledNode| node.has_joined || self.region.removed.contains(&node.id);
-        let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, _)| (*host).clone());
+        let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, node)| (*host, node.id));
+        let in_file = BTreeMap::from_iter(in_file);
+
         let replaced = Replaced {
             is_serving: old.has_leader() || gateways.serve(name.as_str()),
-            hosts: in_file.chain(elsewhere.hosts).collect(),
+            hosts: in_file.keys().copied().cloned().chain(elsewhere.hosts).collect(),
             has_foreign: elsewhere.has_foreign,
         };
         self.source.rehearse(&replaced, cx).await?;
 
+        let displaced = in_file.get(self.source.machines()[0].host).copied();
+        if let Some(id) = displaced.filter(|id| old.has_leader() && old.needs(*id)) {
+            cx.warn(&format!(
+                "region {name} stops with node {id}, before a new node has shown that it starts. To try that \
+                 first, give the lowest new id to a machine without a running node"
+            ));
+        }
+        self.print_consequences(old, &replaced, cx);
+        Ok(replaced)
+    }
+
+    fn print_consequences(&self, old: &OldNodes<'_>, replaced: &Replaced, cx: &Context) {
+        let (backup, name) = (&self.source.backup, &self.region.name);
         cx.text(&format!("The backup: {}\n{}", backup.summary, backup.what_comes_back));
         if let Some(revision) = old.revision() {
             cx.line(format!(
@@ -218,8 +231,12 @@ impl<'a> Restore<'a> {
             cx.line(format!(
                 "Region {name} still serves. The command saves a backup of it before it stops a node."
             ));
+        } else if old.revision().is_none() && !replaced.hosts.is_empty() {
+            cx.warn(&format!(
+                "region {name} does not answer, so no backup of it is saved. If only its gateways are down, \
+                 first deploy a gateway with the earlier node ids"
+            ));
         }
-        Ok(replaced)
     }
 
     fn confirm(&self, cx: &Context) -> Result {
@@ -231,94 +248,6 @@ impl<'a> Restore<'a> {
         Err(Failure::local(
             "the restore was not confirmed, so nothing was changed. Type the region's name on a terminal, or add --yes",
         ))
-    }
-
-    /// While the old region serves, installs the machines that it does not need, and starts their
-    /// empty nodes. That finds what a rehearsal cannot, such as a used port or a broken unit.
-    async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
-        if !old.is_serving {
-            return Ok(());
-        }
-        let unused = self.file.machines().into_iter().filter(|machine| !old.hosts.contains(machine.host));
-        let done = ssh::on_each(unused, cx, async |machine| self.try_out(machine, cx).await).await;
-        done.map(drop).map_err(|failure| Failure::local(format!("{failure}. The old region still serves")))
-    }
-
-    /// Installs a machine, and checks that its node starts and that a gateway's machine reaches it.
-    async fn try_out(&self, machine: Machine<'_>, cx: &Context) -> Result {
-        self.installer.install(machine, &self.install_options(), cx).await?;
-        let Some((id, node)) = self.region.nodes.iter().find(|(_, node)| node.host == *machine.host) else {
-            return Ok(());
-        };
-        start(machine).await?;
-
-        let address = node.client_address();
-        let gateways = self.file.cluster.gateways.iter().map(|gateway| self.file.machine(&gateway.host));
-        dial::check_any(gateways.map(|gateway| (gateway, &address))).await.map_err(|cause| {
-            Failure::local(format!(
-                "no gateway's machine reaches node {id} at {address}: {cause}. Open that port in the firewall"
-            ))
-        })
-    }
-
-    /// Stops the old nodes, and restores the backup on the first new one.
-    async fn replace_data(&self, old: &Replaced, cx: &Context) -> Result {
-        let machines = self.source.machines();
-        let first = machines[0];
-        cx.changes.record_setup();
-
-        // If this fails, the other old nodes keep serving.
-        let replace_first = async |machine| {
-            stop(machine).await?;
-            if old.is_serving {
-                self.try_out(machine, cx).await
-            } else {
-                self.installer.install(machine, &self.install_options(), cx).await
-            }
-        };
-        if !old.is_serving || old.hosts.contains(first.host) {
-            ssh::on_each([first], cx, replace_first).await?;
-        }
-
-        // Stop the new nodes, too. `pi-region restore` would take a running node at one of the
-        // backup's addresses for an old node.
-        let hosts = BTreeSet::from_iter(machines.iter().map(|machine| machine.host).chain(&old.hosts));
-        ssh::on_each(hosts.into_iter().map(|host| self.file.machine(host)), cx, stop).await?;
-        cx.line("the old nodes are stopped".to_owned());
-
-        let restore = async |machine| self.source.restore_on(machine, &[]).await;
-        for (host, printed) in ssh::on_each([first], cx, restore).await? {
-            printed.err.lines().for_each(|line| cx.note(&format!("{host}: {line}")));
-        }
-        let id = self.region.nodes.keys().next().expect("a region has a node");
-        cx.line(format!("node/{id} has the backup's data"));
-        Ok(())
-    }
-
-    /// Whether the run that has restored the data may have ended before [`Self::install_all`] did.
-    fn may_lack_files(&self, installed: &Installed<'_>) -> bool {
-        let is_new = |id: &u64| self.region.nodes.contains_key(id);
-        let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));
-        joined.count() == 1 && !record::read(self.file, self.region).voters.iter().any(|it| is_new(&it.id))
-    }
-
-    /// Installs every machine. The restored node starts even if another machine fails.
-    async fn install_all(&self, cx: &Context) -> Result {
-        let first = self.source.machines()[0].host;
-        let work = async |machine: Machine<'_>| match self
-            .installer
-            .install(machine, &self.install_options(), cx)
-            .await
-        {
-            Ok(()) if machine.host == first => start(machine).await,
-            // The nodes can join without this gateway, and the last step installs it again.
-            Err(failure) if !self.file.units(machine.host).contains(&NODE) => {
-                cx.warn(&format!("{}: {failure}", machine.host));
-                Ok(())
-            }
-            outcome => outcome,
-        };
-        ssh::on_each(self.file.machines(), cx, work).await.map(drop)
     }
 
     /// Starts the nodes, lets them join the restored one, and removes the old addresses and keys.
@@ -374,7 +303,7 @@ impl<'a> Restore<'a> {
     async fn wait_for_leader(&self, cx: &Context) -> Result {
         let Self { file, region, .. } = *self;
         let target = FileRegion { file, region, session: file.open(region, cx).await? };
-        let mut retry = RetryDeadline::new(file.wait);
+        let (begun, mut retry) = (Instant::now(), RetryDeadline::new(file.wait));
         loop {
             let cause = match target.leader_status().await {
                 Ok(Some(status)) if region.nodes.contains_key(&status.leader_id) => return Ok(()),
@@ -389,7 +318,11 @@ impl<'a> Restore<'a> {
                 Err(failure) => cause_of(&failure),
             };
             retry.pause(&cause).await?;
-            retry.note("waiting for the restored node".to_owned(), cx);
+
+            // Until a gateway finds the restored node, the empty ones refuse most operators, too.
+            let is_late = begun.elapsed() >= FOUND_WITHIN;
+            let detail = if is_late { format!(": {cause}") } else { String::new() };
+            retry.note(format!("waiting for the restored node{detail}"), cx);
         }
     }
 }

@@ -150,6 +150,9 @@ impl Machine<'_> {
     fn explain(self, program: &str, code: Option<i32>, printed: &Printed) -> String {
         let (host, cause) = (self.host, printed.all());
         match code {
+            Some(NO_CONNECTION) if cause.is_empty() => {
+                format!("cannot connect with ssh: the connection or {program} has ended without a message")
+            }
             Some(NO_CONNECTION) => format!(
                 "cannot connect with ssh: {cause}\n`ssh {host} true` must work without a question. Set the \
                  user, the port and the key in ~/.ssh/config"

@@ -93,6 +93,16 @@ impl<'a> OldNodes<'a> {
         self.status.leader_id != 0 && self.status.voters_missing == 0
     }
 
+    /// Whether the region reports this node as running.
+    fn is_running(&self, id: u64) -> bool {
+        self.running().any(|status| status.node_id == id)
+    }
+
+    /// Whether the region would stop with this node.
+    pub(super) fn needs(&self, id: u64) -> bool {
+        self.is_running(id) && self.status.failure_tolerance == 0
+    }
+
     fn running(&self) -> impl Iterator<Item = &StatusResponse> {
         self.status.nodes.iter().flat_map(|report| &report.status)
     }
@@ -150,7 +160,7 @@ impl<'a> OldNodes<'a> {
 
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
         let answer = installer::installed_node(self.file.machine(host)).await;
-        let is_reported = self.running().any(|status| status.node_id == id);
+        let is_reported = self.is_running(id);
 
         let node = answer.as_ref().ok().and_then(Option::as_ref);
         if node.is_some_and(|node| node.belongs_to(backup) && self.region.removed.contains(&node.id)) {

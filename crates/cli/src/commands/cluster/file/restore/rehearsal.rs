@@ -54,7 +54,8 @@ impl<'a> Source<'a> {
         Ok(Self { file, region, path, backup })
     }
 
-    /// The machines of the file's nodes. The first one gets the backup.
+    /// The machines of the file's nodes. The first one gets the backup, because only higher ids can
+    /// join a restored node.
     pub(super) fn machines(&self) -> Vec<Machine<'a>> {
         self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
     }

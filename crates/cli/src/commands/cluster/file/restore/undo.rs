@@ -5,7 +5,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use pi_cluster_file::Region;
 use pi_cluster_file::restore::Edit;
@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 /// Saves the backup, and prints how to return to it. A failure only warns: it must block no repair.
-pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option<&Path>, cx: &Context) {
     let name = &region.name;
     let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
     match tokio::time::timeout(file.wait, download(file, region, cx)).await.map_err(too_slow).flatten() {
@@ -25,10 +25,11 @@ pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, cx: &Context) 
             cx.line(format!("region/{name} saved: {}", path.display()));
             cx.note(&format!(
                 "note: to undo this restore once it has finished, write these lines into {}, and run `pi cluster \
-                 restore -f {} -r {name} {}`:\n{}",
+                 restore -f {} -r {name} {}{}`:\n{}",
                 file.path.display(),
                 file.word(),
                 shell_path(&path),
+ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
                 Edit::with_new_ids(region, &region.removed)
             ));
         }
