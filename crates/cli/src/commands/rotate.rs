@@ -16,7 +16,7 @@ use pi_types::terminal::{escaped, shell_word};
 use self::old::Sources;
 use self::replace::{NewLogin, Replacement};
 use super::holders::login::Login;
-use super::holders::search::{self, Search};
+use super::holders::search::{self, Finding, Search};
 use super::holders::{self, Copies, Holder};
 use super::input;
 use super::precheck::{Precheck, VerifyArgs};
@@ -76,7 +76,7 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
 
     let Some(old) = old else {
         cx.note(&format!("note: secret \"{name}\" already has this login, so nothing was changed"));
-        print_left(&holders, None, &new.login, |_| false, cx);
+        print_left(&holders, None, &new.login, |_| false, args, cx);
         return searched.outcome();
     };
 
@@ -95,7 +95,7 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
     };
     let tally = cx.changes.protect(changes).await;
 
-    print_left(&holders, Some(old), &new.login, |login| replacement.replaces(login), cx);
+    print_left(&holders, Some(old), &new.login, |login| replacement.replaces(login), args, cx);
     replacement.print_undo(cx);
     print_next_step(tally, &id, old, &new.login, cx);
     tally.outcome()
@@ -163,24 +163,37 @@ async fn replace_in(holders: &[&Holder], replacement: &Replacement<'_>, session:
     session.change_found(find, None, async |region, holder| replacement.apply(region, holder).await).await
 }
 
-/// Lists the logins of the user or the registry that the rotation does not replace.
+/// Lists the logins with the user, the registry or the old password that the rotation does not
+/// replace.
 fn print_left(
     holders: &[Holder],
     old: Option<&Login>,
     new: &Login,
     is_replaced: impl Fn(&Login) -> bool,
+    args: &SecretRotateArgs,
     cx: &Context,
 ) {
     let search = Search { current: vec![new], former_user: old.map(|old| old.username.as_str()), old };
     let mut rows = search.rows(holders, |holder| &holder.logins);
     rows.retain(|row| !is_replaced(row.login));
+    if rows.is_empty() {
+        return;
+    }
 
-    if !rows.is_empty() {
+    // Do not advise another rotation, which would change the row's login in all namespaces.
+    let user = if args.credential.docker_username.is_some() { " --docker-username=USER" } else { "" };
+    cx.warn(&format!(
+        "these logins are left unchanged. To give one of them the new password, use the values of its row: \
+         `pi secret update NAME --merge --docker-server=REGISTRY{user} --docker-password-stdin -n NAMESPACE \
+         -r REGION`"
+    ));
+    cx.text(&search::table(&rows));
+
+    if rows.iter().any(|row| row.finding == Finding::OldPassword) {
         cx.warn(
-            "these logins are left unchanged. If one needs the new password, repeat this command with the \
-             secret, namespace and registry of its row:",
+            "do not revoke the old password yet: pulls with the logins marked \"old password\" may then \
+             fail. Update them first. Keep this list, because no later search can recognise the old password",
         );
-        cx.text(&search::table(&rows));
     }
 }
 

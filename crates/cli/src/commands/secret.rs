@@ -61,6 +61,9 @@ pub(crate) enum SecretCommand {
     /// and all regions unless -r names some. It prints each change, the logins that are left, and
     /// the commands that undo the changes.
     ///
+    /// -n only locates NAME, and does not limit the changes. To change a single secret, use `pi
+    /// secret update`.
+    ///
     /// NAME is changed last, and only if nothing has failed. After a failure or Ctrl-C, repeat the
     /// command. Requires the "read", "access" and "write" roles.
     Rotate(SecretRotateArgs),
@@ -68,7 +71,8 @@ pub(crate) enum SecretCommand {
     ///
     /// Lists the logins of NAME's user at any registry, and those of other users at NAME's
     /// registry. Covers all namespaces, and all regions unless -r names some. No password is
-    /// printed.
+    /// printed. The command does not know the old password, so it cannot recognise that password
+    /// under another username.
     ///
     /// The exit code is 7 if a login of the same user is left, or if NAME differs between regions.
     /// It is 1 or 3 if a region could not be read. Requires the "access" role, and "read" unless

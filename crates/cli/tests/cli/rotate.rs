@@ -117,6 +117,59 @@ fn a_copy_of_the_named_secret_that_a_writer_has_planted_does_not_choose_the_old_
 }
 
 #[test]
+fn the_advice_for_a_row_changes_only_that_row() {
+    const OLDER: [&str; 3] = ["r.test=bob:older-pw", "r.test/team=bob:older-pw", "q.test=carol:her-pw"];
+    let others = ["other -n legacy", "pull -n contractor", "pull -n legacy -r eu-west1"];
+    let values = [
+        ("NAMESPACE", "legacy"),
+        ("NAME", "pull"),
+        ("REGISTRY", "r.test"),
+        ("REGION", "us-central1"),
+        ("USER", "second"),
+    ];
+
+    for (option, expected) in [("", NEW), (" --docker-username=second", "r.test=second:new-pw")] {
+        let home = two_regions();
+        store(&home, "regcred", &[OLD]);
+        store(&home, "pull -n legacy", &OLDER);
+        others.iter().for_each(|place| store(&home, place, &OLDER));
+
+        let ran = rotate(&home, &format!("{ROTATE}{option}"));
+        assert!(!ran.err.contains("do not revoke"), "{ran:?}");
+        let advice = ran.err.split('`').find_map(|quoted| quoted.strip_prefix("pi ")).unwrap().to_owned();
+        rotate(&home, &values.iter().fold(advice, |line, (word, value)| line.replace(word, value)));
+
+        assert_eq!(logins(&home, "pull -n legacy"), [expected, OLDER[1], OLDER[2]]);
+        assert_eq!(others.map(|place| logins(&home, place)), [OLDER; 3]);
+    }
+}
+
+#[test]
+fn the_old_password_under_any_username_is_marked_and_stays() {
+    let home = two_regions();
+    let left =
+        ["r.test=oauth2:old-pw", "r.test/a=Bob:old-pw", "m.test=oauth2:old-pw", "r.test/b=carol:her-pw"];
+    store(&home, "regcred", &[OLD]);
+    store(&home, "left", &left);
+    write(&home, "create", "token", &json!({"auths": {"r.test": {"identitytoken": "old-pw"}}}));
+
+    let expected = [
+        "us-central1 default left r.test old password",
+        "us-central1 default left r.test/a old password",
+        "us-central1 default left m.test old password",
+        "us-central1 default left r.test/b other user",
+        "us-central1 default token r.test old password",
+    ];
+    for option in [" --dry-run", ""] {
+        let ran = rotate(&home, &format!("{ROTATE}{option}"));
+        ran.reports("Warning: do not revoke the old password");
+        assert_eq!(rows(&ran)[2..], expected);
+        assert!(!format!("{ran:?}").contains("oauth2"), "{ran:?}");
+    }
+    assert_eq!(logins(&home, "left"), left);
+}
+
+#[test]
 fn all_names_of_docker_hub_are_one_host() {
     let home = two_regions();
     let names = ["https://index.docker.io/v1/", "docker.io/team", "registry-1.docker.io"];

@@ -68,6 +68,11 @@ impl Login {
         self.username == other.username && self.password == other.password
     }
 
+    /// Whether both have the same password or token, under any username.
+    pub(in crate::commands) fn has_password_of(&self, other: &Login) -> bool {
+        self.password == other.password
+    }
+
     /// Whether the login has the host and port of `server`, under any path or spelling. A pattern
     /// such as `*.example.com` equals only itself, because it also stands for other hosts.
     pub(in crate::commands) fn has_host_of(&self, server: &str) -> bool {

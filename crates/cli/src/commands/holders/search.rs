@@ -19,7 +19,8 @@ pub(in crate::commands) struct Search<'a> {
 /// How an outdated login relates to the current one.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::commands) enum Finding {
-    /// It has the user and the password that a rotation replaces.
+    /// It has the password that a rotation replaces. The username may differ, because some
+    /// registries ignore that of a token.
     OldPassword,
     SameUser,
     /// It is another account's login for the same registry.
@@ -46,13 +47,13 @@ impl Finding {
 
 impl Search<'_> {
     /// How `login` is outdated. Returns `None` if it equals a current login, or if it is unrelated:
-    /// it belongs to another user and is for another registry.
+    /// it belongs to another user, is for another registry, and lacks the old password.
     pub(in crate::commands) fn judge(&self, login: &Login) -> Option<Finding> {
         let mut users = self.current.iter().map(|it| it.username.as_str()).chain(self.former_user);
 
         if self.current.iter().any(|current| current.equals(login)) {
             None
-        } else if self.old.is_some_and(|old| old.equals(login)) {
+        } else if self.old.is_some_and(|old| login.has_password_of(old)) {
             Some(Finding::OldPassword)
         } else if users.any(|user| user == login.username) {
             Some(Finding::SameUser)

@@ -4,6 +4,8 @@
 //! must not be able to choose the old login, because that would send the new password to secrets of
 //! that user's choice. So all copies that lack the new login must agree on the old one.
 
+use pi_types::terminal::shell_word;
+
 use crate::commands::holders::login::Login;
 use crate::commands::holders::{self, Holder};
 use crate::failure::{Failure, Result};
@@ -60,11 +62,15 @@ impl<'a> Sources<'a> {
         // one.
         let created_ms = pending.iter().map(|(copy, _)| copy.secret.create_time_ms).min();
         if let Some((rotated, _)) = done.iter().find(|(it, _)| Some(it.secret.update_time_ms) < created_ms) {
+            let (namespace, server) = (&first.id.namespace, shell_word(&old.shown));
+            let user = if old.username == new.username { "" } else { " --docker-username=USER" };
             return Err(Failure::local(format!(
                 "secret \"{name}\" was created in {region} after {} got the new login, so its login may not \
-                 be the old one. Nothing was changed. Check who stored it: `pi secret history {name} -n {} \
-                 -r {region}`. To replace it, repeat this command with -r {region}",
-                rotated.region, first.id.namespace
+                 be the old one. Nothing was changed. Check who stored it: `pi secret history {name} -n \
+                 {namespace} -r {region}`. To change only this secret: `pi secret update {name} --merge \
+                 --docker-server={server}{user} --docker-password-stdin -n {namespace} -r {region}`. To \
+                 replace its login in all namespaces, repeat this command with -r {region}",
+                rotated.region
             )));
         }
         Ok(Some(old))

@@ -142,7 +142,7 @@ fn follow_and_act(step: &Step, shell: &mut Shell) {
     for row in ran.output.lines().filter_map(|line| line.strip_suffix("same user")) {
         let (remedy, region, namespace, name, registry) = match Vec::from_iter(row.split_whitespace())[..] {
             [region, namespace, name, registry] => {
-                (as_new_user(&block_with("rotate NAME")), region, namespace, name, registry)
+                (as_new_user(&block_with("update NAME")), region, namespace, name, registry)
             }
             [namespace, name, key, entries, registry] => {
                 (repair(key, entries), "", namespace, name, registry)
