@@ -277,5 +277,12 @@ pub(crate) fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroiz
 
 /// Makes the error for a file or stream that cannot be read.
 pub(crate) fn unreadable(name: impl std::fmt::Display) -> impl Fn(io::Error) -> Failure {
-    move |cause| Failure::local(format!("error reading {name}: {}", pi_client::plain(&cause)))
+    move |cause| {
+        let text = format!("error reading {name}: {}", pi_client::plain(&cause));
+        if cause.kind() == io::ErrorKind::FileTooLarge {
+            Failure::TooLarge(text)
+        } else {
+            Failure::Local(text)
+        }
+    }
 }

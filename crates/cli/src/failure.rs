@@ -50,6 +50,9 @@ pub(crate) enum Failure {
     /// A client-side error, such as an unreadable file. The text has the cause and the remedy.
     #[error("{0}")]
     Local(String),
+    /// A file or standard input exceeds its size limit.
+    #[error("{0}")]
+    TooLarge(String),
     /// A client-side error whose remedy is a command for an operator.
     #[error("{0}")]
     NeedsOperator(String),

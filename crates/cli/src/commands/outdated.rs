@@ -31,8 +31,7 @@ pub(crate) struct SecretOutdatedArgs {
     /// User of the old password, if the new password belongs to another user
     #[arg(long, value_name = "NAME")]
     old_username: Option<String>,
-    /// Search this output of `kubectl get secrets -A -o json` ("-" for standard input) instead of
-    /// Pi
+    /// Search this output of `kubectl get secrets -o json` ("-" for standard input) instead of Pi
     #[arg(short = 'f', long = "filename", value_name = "FILE")]
     paths: Vec<PathBuf>,
 }

@@ -25,6 +25,7 @@ use crate::context::Context;
 use crate::credential::{self, PayloadArgs};
 use crate::failure::{Failure, Result, Tally};
 use crate::hint::Audience;
+use crate::manifest::import::LIST_COMMAND;
 use crate::object::{Id, Kind};
 use crate::session::{Region, Session};
 
@@ -218,6 +219,6 @@ fn print_next_step(tally: Tally, Id { namespace, name, .. }: &Id, old: &Login, n
 
     if !cx.dry_run.is_set() {
         let search = cx.typed.complete(&search, Audience::User);
-        cx.note(&format!("note: to search Kubernetes: `kubectl get secrets -A -o json | {search} -f -`"));
+        cx.note(&format!("note: to search Kubernetes: `{LIST_COMMAND} | {search} -f -`"));
     }
 }

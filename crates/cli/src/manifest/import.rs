@@ -18,7 +18,12 @@ pub(super) const LEGACY_TYPE: &str = "kubernetes.io/dockercfg";
 
 /// Maximum file size. kubectl prints all Secrets as one list, in which 5,000 ECR tokens with their
 /// last-applied annotations take about 65 MiB.
-pub(super) const LIST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+const LIST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// The command that prints a cluster's Secrets. It leaves out Helm's releases, which are large, and
+/// in which `pi` finds no login because they are compressed.
+pub(crate) const LIST_COMMAND: &str =
+    "kubectl get secrets -A -o json --field-selector type!=helm.sh/release.v1";
 
 /// An object of the files.
 pub(crate) struct Candidate {
@@ -28,10 +33,21 @@ pub(crate) struct Candidate {
     pub warnings: Vec<String>,
 }
 
+/// Reads the files that kubectl has printed.
+pub(super) fn read_lists(paths: &[PathBuf], cx: &Context) -> Result<Vec<source::ManifestFile>> {
+    source::collect(paths, LIST_BYTES_MAX, cx).map_err(|failure| match failure {
+        Failure::TooLarge(cause) => Failure::TooLarge(format!(
+            "{cause}. Leave out the Secrets of Helm's releases: `{LIST_COMMAND}`. If that is still too \
+             large, pass one namespace at a time"
+        )),
+        other => other,
+    })
+}
+
 /// Reads every object of the files. Fails only if they do not consist of Secrets and pods.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<Candidate>> {
     let failed = |cause: &str| Failure::local(format!("{cause}\nNothing was changed"));
-    match objects(&source::collect(paths, LIST_BYTES_MAX, cx)?, &candidate, &mut Vec::new()) {
+    match objects(&read_lists(paths, cx)?, &candidate, &mut Vec::new()) {
         Ok(Manifests::Objects(candidates)) => Ok(candidates),
         Ok(Manifests::Access(_)) => Err(failed("only secrets can be imported, not credentials or quotas")),
         Err(refusals) => Err(failed(&refusals)),

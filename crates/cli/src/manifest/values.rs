@@ -7,8 +7,8 @@ use pi_types::document::Node;
 use pi_types::{Invalid, PAYLOAD_KEY, SECRET_TYPE};
 use zeroize::Zeroizing;
 
-use super::import::{LEGACY_TYPE, LIST_BYTES_MAX};
-use super::{Field, Manifests, objects, read_header, secret, source};
+use super::import::{LEGACY_TYPE, LIST_COMMAND, read_lists};
+use super::{Field, Manifests, objects, read_header, secret};
 use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
@@ -36,15 +36,14 @@ impl SecretValue {
 /// Reads all values. Fails if a file has no Secret, because the command that wrote it has probably
 /// failed.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<SecretValue>> {
-    let failed =
-        |cause: &str| Failure::local(format!("{cause}\nPass the output of `kubectl get secrets -A -o json`"));
+    let failed = |cause: &str| Failure::local(format!("{cause}\nPass the output of `{LIST_COMMAND}`"));
     let read = |object: &Node, kind: Kind, place: &str| match kind {
         Kind::Secret => values_of(object, place).map_err(|invalid| refusal(place, &invalid)),
         Kind::Pod => Err(format!("{place}: expected a Secret, found a Pod")),
     };
 
     let mut values = Vec::new();
-    for file in source::collect(paths, LIST_BYTES_MAX, cx)? {
+    for file in read_lists(paths, cx)? {
         match objects(std::slice::from_ref(&file), &read, &mut Vec::new()) {
             Ok(Manifests::Objects(secrets)) => values.extend(secrets.into_iter().flatten()),
             Ok(Manifests::Access(_)) => return Err(failed(&format!("{}: no Secrets found", file.name))),

@@ -9,6 +9,7 @@ use crate::logins::{payload, rows, store, write};
 
 const NEW: &str = "r.test=bob:new-pw";
 const OLD: &str = "r.test=bob:old-pw";
+const KUBECTL: &str = "`kubectl get secrets -A -o json --field-selector type!=helm.sh/release.v1`";
 
 /// The exit code, and the rows without their header.
 fn outdated(home: &Home, options: &str, input: &str) -> (i32, Vec<String>) {
@@ -138,10 +139,20 @@ fn an_input_without_secrets_or_without_their_data_fails() {
     let pod = home.run("pod create web --image=r.test/web --dry-run -o json").out;
 
     for input in ["", "\n", &list(&[]), table, &without_data, &pod] {
-        home.run_stdin("secret outdated regcred -f -", input).fails(1, "`kubectl get secrets -A -o json`");
+        home.run_stdin("secret outdated regcred -f -", input).fails(1, KUBECTL);
     }
 
     home.file("full.json", &list(&[pull_secret("current", &payload(&[NEW]))]), 0o600);
     home.file("empty.json", "", 0o600);
     home.run("secret outdated regcred -f full.json,empty.json").fails(1, "empty.json: no objects found");
+}
+
+#[test]
+fn the_refusal_of_a_large_list_advises_leaving_out_the_releases_of_helm() {
+    let home = two_regions();
+    std::fs::File::create(home.path("all.json")).unwrap().set_len(257 << 20).unwrap();
+
+    for line in ["secret outdated regcred -f all.json", "secret import -f all.json"] {
+        home.run(line).fails(1, "exceeds the limit of 268435456 bytes").reports(KUBECTL);
+    }
 }

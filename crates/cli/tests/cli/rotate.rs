@@ -57,6 +57,7 @@ fn a_rotation_reaches_every_holder_and_prints_the_changes_the_rest_and_the_undo(
     assert_eq!(rows(&ran), expected);
     ran.reports("\n  pi --user= secret rollback pull -n shop -r eu-west1 --to-revision 2\n");
     ran.reports("\n  pi --user= secret rollback regcred -n default -r us-central1 --to-revision 1\n");
+    ran.reports("--field-selector type!=helm.sh/release.v1 | pi --user= secret outdated regcred");
 
     assert_eq!(logins(&home, "regcred"), [NEW, "q.test=carol:her-pw"]);
     let pull = logins(&home, "pull -n shop -r eu-west1");
