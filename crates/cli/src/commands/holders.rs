@@ -15,6 +15,7 @@ use pi_types::docker_config::same_registry;
 use zeroize::Zeroizing;
 
 use self::login::Login;
+use super::history;
 use crate::failure::{Failure, Result, Tally};
 use crate::object::{Id, Kind};
 use crate::session::{Filter, Region, Session};
@@ -26,6 +27,9 @@ pub(super) struct Holder {
     pub secret: Secret,
     pub payload: Zeroizing<Vec<u8>>,
     pub logins: Vec<Login>,
+    /// When the payload was stored. Only [`copies`] asks the history for it. Without the history,
+    /// it is the time of the last change, which may have been that of a label.
+    pub stored_ms: i64,
 }
 
 impl Holder {
@@ -36,7 +40,23 @@ impl Holder {
             accessed => accessed?,
         };
         let logins = Login::all_in(&payload);
-        Ok(Some(Holder { region: region.name.clone(), id: id.clone(), secret, payload, logins }))
+        let stored_ms = secret.update_time_ms;
+        Ok(Some(Holder { region: region.name.clone(), id: id.clone(), secret, payload, logins, stored_ms }))
+    }
+
+    /// Like [`Holder::read`], but takes the payload's time from the history if it is there.
+    async fn read_with_history(region: Region<'_>, id: &Id) -> Result<Option<Holder>> {
+        let Some(holder) = Holder::read(region, id).await? else { return Ok(None) };
+        let versions = match history::versions(region, id).await {
+            Ok(history) => history.versions,
+            Err(failure) if failure.retryable() => return Err(failure),
+            Err(_) => Vec::new(),
+        };
+
+        // A concurrent change may have added a later version.
+        let version = versions.iter().rfind(|version| version.revision <= holder.secret.revision);
+        let stored_ms = version.map_or(holder.stored_ms, |version| version.time_ms);
+        Ok(Some(Holder { stored_ms, ..holder }))
     }
 
     /// The login that `server` names. The first of three rules that matches decides: the exact
@@ -84,7 +104,7 @@ pub(super) async fn copies(session: &mut Session, id: &Id) -> Result<Copies> {
     let is_refused = Cell::new(false);
     let note = |failure: &Failure| is_refused.set(is_refused.get() || failure.is(reason::UNAUTHENTICATED));
     let (answers, tally) =
-        session.read_each(async |region| Holder::read(region, id).await.inspect_err(note)).await;
+        session.read_each(async |region| Holder::read_with_history(region, id).await.inspect_err(note)).await;
     session.targets.regions.retain(|name| answers.iter().any(|(answered, _)| answered == name));
     if answers.is_empty() {
         return Err(Failure::Counted(tally));

@@ -81,8 +81,8 @@ pub(super) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     Ok(())
 }
 
-/// Takes the current logins from the copy that was updated last. Also returns whether all other
-/// regions agree with that copy.
+/// Takes the current logins from the copy whose payload was stored last. Also returns whether all
+/// other regions agree with that copy.
 fn search_for<'a>(
     id: &Id,
     copies: &'a [Holder],
@@ -98,7 +98,7 @@ fn search_for<'a>(
         chosen.extend((!logins.is_empty()).then_some((copy, logins)));
     }
 
-    chosen.sort_by_key(|(copy, _)| copy.secret.update_time_ms);
+    chosen.sort_by_key(|(copy, _)| copy.stored_ms);
     let (newest, current) = chosen.pop().ok_or_else(|| holders::no_login(id, copies))?;
     let search = Search { current, former_user: args.old_username.as_deref(), old: None };
 

@@ -111,3 +111,21 @@ async fn a_refused_password_replaces_nothing_and_a_personal_login_stays_personal
     let stored = pi.json(&["secret", "get", "pull", "-n", "shop"]).await;
     assert_eq!(stored["metadata"]["annotations"]["secrets.pi/personal-logins"], registry.address());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_label_does_not_make_a_login_the_later_one() {
+    let (_cluster, pi) = start("rotate-label", SERVER).await;
+    pi.line(&format!("{ROTATE} -r us-central1"), 0).await;
+
+    pi.line(&format!("label secret pull team=web -n shop -r {EU}"), 0).await;
+    let found = pi.line("secret outdated pull -n shop", 7).await;
+    assert!(found.contains("The search uses the one in us-central1"), "{found}");
+
+    // A copy that was created after the rotation does not choose the old login.
+    let login = "--docker-username=bob --docker-password=guessed-pw";
+    pi.line(&format!("secret create db -r {EU} {SERVER} {login}"), 0).await;
+    pi.line("label secret db team=web", 0).await;
+    let refused = pi.line(ROTATE, 1).await;
+    let advice = format!("`pi secret update db --merge {SERVER} --docker-password-stdin -n default -r {EU}`");
+    assert!(refused.contains(&advice), "{refused}");
+}

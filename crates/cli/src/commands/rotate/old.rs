@@ -61,7 +61,7 @@ impl<'a> Sources<'a> {
         // run. If all pending copies were created later, their login may never have been the old
         // one.
         let created_ms = pending.iter().map(|(copy, _)| copy.secret.create_time_ms).min();
-        if let Some((rotated, _)) = done.iter().find(|(it, _)| Some(it.secret.update_time_ms) < created_ms) {
+        if let Some((rotated, _)) = done.iter().find(|(it, _)| Some(it.stored_ms) < created_ms) {
             let (namespace, server) = (&first.id.namespace, shell_word(&old.shown));
             let user = if old.username == new.username { "" } else { " --docker-username=USER" };
             return Err(Failure::local(format!(
