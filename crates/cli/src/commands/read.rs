@@ -267,7 +267,10 @@ impl Query {
         let (Resource::Secret(stored, _), Some(Format::Kubernetes)) = (resource, self.read.output) else {
             return resource.object();
         };
-        if let Some(registries) = stored.annotations.get(PERSONAL_LOGINS) {
+
+        let marked = stored.annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(','));
+        let registries = Vec::from_iter(marked.filter(|registry| !registry.trim().is_empty())).join(",");
+        if !registries.is_empty() {
             self.session.cx.warn(&format!(
                 "secret {} has a user's personal login for {registries}. In Kubernetes, every pod of the \
                  namespace can read it",

@@ -187,3 +187,16 @@ fn a_change_with_all_regions_and_a_region_is_refused_in_any_position() {
     }
     home.run("--all-regions=false secret delete db -r us-central1").prints("secret \"db\" deleted\n");
 }
+
+#[test]
+fn an_export_warns_only_if_the_annotation_names_a_personal_login() {
+    let home = home();
+    let export = |marked: &str| {
+        home.run(&format!("secret update db --annotation secrets.pi/personal-logins={marked}"))
+            .prints("secret/db updated\n");
+        home.run("secret get db --reveal -o kubernetes")
+    };
+
+    export("r.io").reports("personal login for r.io.");
+    assert_eq!(export("").err, "");
+}
