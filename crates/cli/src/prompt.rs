@@ -2,9 +2,10 @@
 //! line. This file discards the further lines of a paste, which the shell would otherwise run.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read, Write as _};
 
 use pi_types::terminal::escaped;
+use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
@@ -15,6 +16,8 @@ const SECOND_LINE_WAIT: u8 = 3;
 /// The pause that ends a paste of several lines, in tenths of a second. A slow link delivers a
 /// paste in pieces.
 const PASTE_END_WAIT: u8 = 20;
+/// The byte that a terminal sends for Ctrl-C.
+const CTRL_C: u8 = 3;
 
 /// Reads one line, and refuses a paste of several. `remedy` is the advice for that error.
 pub(crate) fn hidden_line(question: &str, remedy: &str) -> Result<Zeroizing<String>> {
@@ -32,7 +35,14 @@ pub(crate) fn hidden_line(question: &str, remedy: &str) -> Result<Zeroizing<Stri
 /// Returns `None` if the input has several lines.
 fn read(question: &str) -> io::Result<Option<Zeroizing<String>>> {
     let terminal = Terminal::without_echo()?;
-    let line = rpassword::prompt_password(escaped(question)).map(Zeroizing::new);
+    let line = terminal.read_line(question);
+
+    if line.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::Interrupted) {
+        // Restore the terminal's modes before the signal ends the process.
+        drop(terminal);
+        kill_process(getpid(), Signal::INT)?;
+        return line.map(Some);
+    }
 
     let begins_key = line.as_ref().is_ok_and(|line| line.trim() == "{" || line.starts_with("-----BEGIN "));
     if begins_key || terminal.discard_input(SECOND_LINE_WAIT)? {
@@ -42,6 +52,20 @@ fn read(question: &str) -> io::Result<Option<Zeroizing<String>>> {
     line.map(Some)
 }
 
+/// The terminal's input, which fails at Ctrl-C. If `rpassword` saw that key, it would end the
+/// process while echo is off.
+struct UntilCtrlC(File);
+
+impl Read for UntilCtrlC {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        if buffer[..count].contains(&CTRL_C) {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        Ok(count)
+    }
+}
+
 /// The process's terminal. It gets its earlier modes back on drop.
 struct Terminal {
     file: File,
@@ -49,24 +73,35 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Opens the terminal and turns off echo. After the first line, `rpassword` restores the modes
-    /// that it found. If echo were on in those, the rest of a pasted key would appear on screen.
+    /// Opens the terminal and turns off echo. It stays off after the first line, or the rest of a
+    /// pasted key would appear on screen.
     fn without_echo() -> io::Result<Self> {
-        let file = File::open("/dev/tty")?;
+        let file = File::options().read(true).write(true).open("/dev/tty")?;
         let terminal = Self { earlier: tcgetattr(&file)?, file };
-        terminal.set_modes(SECOND_LINE_WAIT)?;
+        terminal.set_modes(None)?;
         Ok(terminal)
     }
 
-    /// Turns off echo and line buffering. A read then ends after `wait` tenths of a second.
+    /// Prints the question, and reads the answer's first line. Fails at Ctrl-C.
+    fn read_line(&self, question: &str) -> io::Result<Zeroizing<String>> {
+        let input = UntilCtrlC(self.file.try_clone()?);
+        let config = rpassword::ConfigBuilder::new().input_reader(input).build();
+        let line = rpassword::prompt_password_with_config(escaped(question), config).map(Zeroizing::new);
+
+        writeln!(&self.file)?;
+        line
+    }
+
+    /// Turns off echo and line buffering. A read then ends after `wait` tenths of a second. With
+    /// `None`, it waits for input.
     ///
     /// Ctrl-C becomes input, because its signal would end the process with these modes still set.
     /// A shell such as dash would then read the end of its input, and exit.
-    fn set_modes(&self, wait: u8) -> io::Result<()> {
+    fn set_modes(&self, wait: Option<u8>) -> io::Result<()> {
         let mut modes = self.earlier.clone();
         modes.local_modes -= LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ICANON | LocalModes::ISIG;
-        modes.special_codes[SpecialCodeIndex::VMIN] = 0;
-        modes.special_codes[SpecialCodeIndex::VTIME] = wait;
+        modes.special_codes[SpecialCodeIndex::VMIN] = u8::from(wait.is_none());
+        modes.special_codes[SpecialCodeIndex::VTIME] = wait.unwrap_or(0);
         Ok(tcsetattr(&self.file, OptionalActions::Now, &modes)?)
     }
 
@@ -74,7 +109,7 @@ impl Terminal {
     /// space nor a control character. Returns false if the input first pauses for `wait` tenths of
     /// a second. Fails at Ctrl-C.
     fn discard_input(&self, wait: u8) -> io::Result<bool> {
-        self.set_modes(wait)?;
+        self.set_modes(Some(wait))?;
 
         let mut buffer = Zeroizing::new([0; 1024]);
         loop {

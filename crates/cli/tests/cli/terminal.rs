@@ -96,3 +96,29 @@ fn a_paste_of_several_lines_is_refused_and_does_not_reach_the_shell() {
     assert_eq!((screen.contains("exit code 0"), rest.as_str()), (true, "next\n"), "{screen}");
     assert!(home.pi(&["secret", "get", "typed", "--reveal"]).out.contains(r#""password":"canary""#));
 }
+
+#[test]
+fn ctrl_c_at_a_prompt_restores_the_terminal() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    let create = "secret create typed --docker-server=r.io --docker-username=bob";
+
+    for (command, text) in [
+        (create, "\x03"),
+        (create, "canary\x1b[\x03"),
+        ("config set-credentials bob -e PIAKAAAAAAAAAAAAAAAAAAAA", "canary\x03"),
+    ] {
+        let (screen, rest) = paste(&home, command, text);
+        for mode in ["echo", "icanon", "isig"] {
+            assert!(screen.split_whitespace().any(|it| it == mode), "{mode}: {screen}");
+        }
+
+        // A test that runs as a background job ignores the signal, and so does its `pi`.
+        assert!(screen.contains("exit code 130") || screen.contains("interrupted by Ctrl-C"), "{screen}");
+        assert_eq!((screen.contains("canary"), rest.as_str()), (false, "next\n"), "{screen}");
+    }
+    home.run("secret get typed").fails(1, "not found");
+}
