@@ -146,6 +146,9 @@ fn parse_kubeconfig(
     }
     let mut user = user.unwrap_or_default();
     locate_files(path, &mut cluster, &mut user)?;
+    if user.token.is_none() {
+        user.token = user.token_file.as_deref().and_then(trimmed_token).map(Into::into);
+    }
 
     let url = cluster.server.as_deref().and_then(|server| server.parse::<Uri>().ok());
     let url = url.ok_or_else(|| format!("{shown}: cluster {:?} has no valid server URL", context.cluster))?;
@@ -193,6 +196,18 @@ fn locate_files(kubeconfig: &Path, cluster: &mut Cluster, user: &mut AuthInfo) -
         locate(program);
     }
     Ok(())
+}
+
+/// The token in a file, if it has white space around it. kubectl ignores that space, but `kube`
+/// would put it into the header. The sync reads such a file again when Kubernetes refuses the
+/// token. `kube` handles all other files, and reports their errors.
+fn trimmed_token(path: &str) -> Option<String> {
+    // A pipe can be read only once.
+    let path = Some(Path::new(path)).filter(|path| path.is_file())?;
+    let text = files::read_text(path).ok()?;
+
+    let token = text.trim();
+    (token.len() < text.len()).then(|| token.to_owned())
 }
 
 /// The cluster's CA certificates. `None` selects those of the system.
@@ -345,6 +360,26 @@ mod tests {
         }
         let refused = describe(&send(&self_signed()).await.unwrap_err());
         assert!(refused.contains("certificate"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn white_space_around_the_token_of_a_file_is_ignored() {
+        let own = Identity::new("127.0.0.1", true);
+        let address = Server::start_with(Some(&own), |_, request| Answer::body(&*request.text)).await.address;
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("kubeconfig");
+
+        let cluster = format!("{address}\n    certificate-authority-data: {}", STANDARD.encode(own.pem()));
+        let text = KUBECONFIG.replace(", client-key: /key, exec: {command: bin/login}", "");
+        std::fs::write(&path, text.replace("api.invalid", &cluster)).unwrap();
+        let origin = Origin { kubeconfig: Some(path), proxies: proxy::Rules::default(), pause: Pause::new() };
+
+        for (saved, token) in [("a", "a"), ("b\n", "b"), ("c\r\n", "c"), ("\n d \n\n", "d")] {
+            std::fs::write(directory.path().join("token"), saved).unwrap();
+            let request = http::Request::get("/api").body(Vec::new()).unwrap();
+            let sent = origin.connect().await.unwrap().client.request_text(request).await.unwrap();
+            assert!(sent.contains(&format!("authorization: Bearer {token}\r\n")), "{sent}");
+        }
     }
 
     #[tokio::test]
