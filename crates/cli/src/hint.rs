@@ -27,6 +27,9 @@ impl KnownOption {
     }
 }
 
+const REGION: KnownOption = KnownOption::with_value("--region", Some('r'));
+const ALL_REGIONS: KnownOption = KnownOption::flag("--all-regions");
+
 /// Options that select the cluster and credential.
 const CONNECTION: [KnownOption; 8] = [
     KnownOption::with_value("--config", None),
@@ -44,9 +47,9 @@ const OMITTED: [KnownOption; 6] = [
     KnownOption::with_value("--docker-password", None),
     KnownOption::with_value("--secret-key", Some('k')),
     KnownOption::with_value("--token", None),
-    KnownOption::with_value("--region", Some('r')),
+    REGION,
     KnownOption::with_value("--request-id", None),
-    KnownOption::flag("--all-regions"),
+    ALL_REGIONS,
 ];
 /// Options with container arguments or variables, which may be secret. A command line that has one
 /// is never shown.
@@ -142,6 +145,14 @@ impl CommandLine {
         }
         pieces.join("`")
     }
+}
+
+/// Whether `--all-regions` is the last option among `words` that selects regions. clap does not
+/// record the order of options that have a subcommand between them.
+pub(crate) fn is_all_regions_last(words: &[String]) -> bool {
+    let mut options = parts(words).into_iter().map(|part| Word::parse(part.words[0]));
+    let last = options.rfind(|word| REGION.matches(word) || ALL_REGIONS.matches(word));
+    last.is_some_and(|word| ALL_REGIONS.matches(&word))
 }
 
 /// How an option is treated in a suggested command.

@@ -6,11 +6,14 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command};
 
 use super::unused;
+use crate::hint;
 
 /// The command lines that change nothing in a region, as patterns for [`unused::is_one_of`].
 const READS: &str = "get, list, describe, watch, history !on !off, verify, compare, outdated, readers, diff, \
      info, export, auth, status, keys, backup, upgrade !finalize, config, integrate, completion, version, \
      options";
+/// The command lines that delete or purge something.
+const DELETIONS: &str = "delete, --purge, history off, remove-node, replace-node, restore, --again";
 
 /// `definition` builds the command tree that has parsed `args` into `matches`.
 pub(super) fn check(
@@ -30,13 +33,24 @@ pub(super) fn check(
     }
 
     // clap finds this conflict only if no subcommand is between the two options.
-    if unused::is_one_of("--all-regions --region", matches) && !unused::is_one_of(READS, matches) {
+    if unused::is_one_of("--all-regions --region", matches) && !may_ignore_region(args, matches) {
         return Err(clap::Error::raw(
             ErrorKind::ArgumentConflict,
             "--all-regions cannot be used with --region (-r). Remove one of the two options\n",
         ));
     }
     Ok(())
+}
+
+/// Whether `--all-regions` overrides `-r`. A wrapper puts its `-r` before the user's words, so a
+/// later `--all-regions` is the user's choice. For a deletion, a wrong guess would cost too much.
+fn may_ignore_region(args: &[OsString], matches: &ArgMatches) -> bool {
+    if unused::is_one_of(READS, matches) {
+        return true;
+    }
+
+    let words = Vec::from_iter(args.iter().map(|arg| arg.to_string_lossy().into_owned()));
+    hint::is_all_regions_last(&words) && !unused::is_one_of(DELETIONS, matches)
 }
 
 /// Finds `--docker-password $TOKEN --verify` with an empty variable. clap takes `--verify` for the

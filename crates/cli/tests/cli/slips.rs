@@ -163,13 +163,36 @@ fn blank_lines_and_invisible_characters_get_a_warning_and_the_way_back() {
 }
 
 #[test]
-fn a_change_with_all_regions_and_a_region_is_refused_in_any_position() {
+fn all_regions_overrides_the_region_of_a_wrapper() {
+    let home = home();
+    for (line, result) in [
+        (format!("-r eu-west1 secret create new {LOGIN} --all-regions").as_str(), "created"),
+        ("--region=eu-west1 secret update new --all-regions --docker-password -rX7q", "updated"),
+        ("-reu-west1 label secret new a=b --all-regions=true", "labeled"),
+    ] {
+        home.run_stdin(line, "pw")
+            .prints(&format!("eu-west1: secret/new {result}\nus-central1: secret/new {result}\n"))
+            .reports("Warning: --region has no effect");
+    }
+}
+
+#[test]
+fn all_regions_is_refused_before_a_region_and_in_a_deletion_with_a_region() {
     let home = home();
     for line in [
         "--all-regions secret delete db -r eu-west1",
         "-r eu-west1 secret delete db --all-regions",
         "secret --all-regions=true delete db --region=eu-west1",
-        "-reu-west1 label secret db a=b --all-regions",
+        "-r eu-west1 secret rm db --all-regions",
+        "-r eu-west1 delete -f db.yaml --all-regions",
+        "-r eu-west1 pod delete web --all-regions",
+        "-r eu-west1 machine delete m1 --all-regions",
+        "-r eu-west1 credential delete acme:ci --all-regions",
+        "-r eu-west1 secret update db --purge --all-regions",
+        "-r eu-west1 cluster history off --all-regions",
+        "-r eu-west1 cluster remove-node 3 --all-regions",
+        "--all-regions label secret db a=b -reu-west1",
+        "-r eu-west1 secret --all-regions update db --labels a=b --region eu-west1",
         "--all-regions secret rollback db -r eu-west1",
         "--all-regions credential disable acme:ci -r eu-west1",
         "--all-regions cluster history off -r eu-west1",
