@@ -35,7 +35,8 @@ async fn ask(region: &Region, image: &ImageName) -> Result<ImageLogin, Fault> {
 
 /// Why a pull would not get the login `found` from `region`. Only prints a warning, and returns
 /// `None`, if the region is unreachable, or if the difference is expected: `docker login` stores
-/// only in the first region, and each region may have renewed its token at another time.
+/// only in the first region, each region may have renewed its token at another time, and each may
+/// have its own account at the registry.
 fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&ImageLogin>) -> Option<String> {
     let Region { name, namespace, .. } = region;
     let compare = |found: &ImageLogin| {
@@ -74,6 +75,14 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
         }
         (Ok(login), Some(found)) if are_tokens_of_one_user(&login, found) => {
             warn(format_args!("region {name} has another token of the same user, which has not expired"));
+            None
+        }
+        (Ok(login), Some(found)) if login.username != found.username && !login.is_expired() => {
+            warn(format_args!(
+                "region {name} has another user's login, from secret {}, which was not tested. {}",
+                login.secret,
+                compare(found)
+            ));
             None
         }
         (Ok(login), Some(found)) => {

@@ -249,6 +249,17 @@ async fn the_check_tries_every_region_that_the_plugin_would_fail_over_to() {
     update(&eu, "regcred", token(1_600_000_000)).await;
     check(1, "region eu-west1 has another login").await;
 
+    // Each region may have its own account, whose token must not have expired.
+    let of_robot = |payload: Vec<u8>| {
+        let mut payload: serde_json::Value = serde_json::from_slice(&payload).unwrap();
+        payload["auths"]["r.test"]["username"] = "robot-eu".into();
+        payload.to_string().into_bytes()
+    };
+    update(&eu, "regcred", of_robot(login(canary::PASSWORD))).await;
+    check(0, "Warning: region eu-west1 has another user's login, from secret regcred").await;
+    update(&eu, "regcred", of_robot(token(1_600_000_000))).await;
+    check(1, "region eu-west1 has another login").await;
+
     // The user's own login, for a registry that no other secret serves.
     let mut alice = Machine::in_regions(&cluster, "alice", "read,write,access", &regions).await;
     alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
