@@ -27,6 +27,7 @@ mod rules;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The client that [`Cluster::with_client`] takes.
 pub use kube::Client as KubeClient;
@@ -52,6 +53,8 @@ pub struct Options {
     pub selector: Option<Selector>,
     /// The accounts whose `imagePullSecrets` name the copies.
     pub service_accounts: Vec<SecretName>,
+    /// How long those accounts keep the name of a deleted secret.
+    pub keep_names_for: Duration,
     /// Never delete a copy.
     pub keep: bool,
     /// Take over a pull secret that has the name of a secret in Pi and belongs to no sync.

@@ -19,6 +19,7 @@ mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use k8s_openapi::ByteString;
 use pi_client::secrets::Secret as PiSecret;
@@ -177,6 +178,8 @@ pub(crate) struct Plan<'a> {
     pub selector: Option<&'a str>,
     /// False in a namespace that the label selector does not match.
     pub is_selected: bool,
+    /// `--keep-names-for`: how long an account keeps the name of a deleted secret.
+    pub keep_names_for: Duration,
     /// `--keep`: never delete a copy.
     pub keep: bool,
     /// `--adopt`: take over a pull secret that no sync created.

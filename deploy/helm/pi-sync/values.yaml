@@ -18,6 +18,9 @@ namespaces: []
 namespaceSelector: {}
 # The accounts whose imagePullSecrets name the copies.
 serviceAccounts: [default]
+# How long they keep the name of a deleted secret, such as 10m. Default: 24h. Set 0 with Flux, which
+# fails while an account names a missing Secret.
+keepNamesFor: ""
 # Never delete a copy.
 keep: false
 # Take over the pull secrets that have the name of a secret in Pi.

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use pi_client::settings::{Regions, Settings, Side};
 use pi_runtime::{proxy, shutdown};
 use pi_sync::{Cluster, Frontend, Options, Rule, Rules};
-use pi_types::{RegionName, SecretName, Selector};
+use pi_types::{RegionName, SecretName, Selector, duration};
 use tokio::sync::mpsc;
 
 use crate::config;
@@ -34,6 +35,10 @@ pub(crate) struct SyncArgs {
     /// commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub service_accounts: Vec<SecretName>, // Service accounts follow the same naming rule.
+    /// How long the service accounts keep the name of a deleted secret. Use 0 with Flux, which
+    /// fails while an account names a missing Secret
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration::parse)]
+    pub keep_names_for: Duration,
     /// Keep the Kubernetes copy of a secret deleted from Pi
     #[arg(long)]
     pub keep: bool,
@@ -80,6 +85,7 @@ pub(crate) async fn sync(
         rules: Rules::new(args.namespaces.clone())?,
         selector: args.namespace_selector.clone(),
         service_accounts: args.service_accounts.clone(),
+        keep_names_for: args.keep_names_for,
         keep: args.keep,
         adopt: args.adopt,
         monitor: args.monitor_listen,

@@ -149,6 +149,7 @@ impl<'a> Controller<'a> {
             namespace,
             selector: self.selector.as_deref(),
             is_selected: true,
+            keep_names_for: self.options.keep_names_for,
             keep: self.options.keep,
             adopt: self.options.adopt,
         }

@@ -3,9 +3,9 @@
 //! An annotation on the account records the names that this sync added. It removes no others.
 //!
 //! Kubernetes copies an account's `imagePullSecrets` into a pod only when it creates the pod. So
-//! the name of a deleted secret stays for a day: pods that are created during that day can pull as
-//! soon as the secret is restored. A second annotation records when each such name expires, so a
-//! restart of the sync does not change that time.
+//! the name of a deleted secret stays for `--keep-names-for`: pods that are created meanwhile can
+//! pull as soon as the secret is restored. A second annotation records when each such name expires,
+//! so a restart of the sync does not change that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 use super::{Facts, Map, Observed, Owner, Ownership, Plan};
 
-/// How long an account keeps the name of a deleted secret, in seconds.
-const NAME_KEPT_SECONDS: i64 = 24 * 60 * 60;
+/// The longest wait before an expiry is checked again. An edited annotation can have any time.
+const WAIT_SECONDS_MAX: i64 = 24 * 60 * 60;
 
 /// What the sync remembers of a service account.
 #[derive(Debug, Clone)]
@@ -55,7 +55,7 @@ impl Account {
     /// that the sync of `owner` has added from Pi's namespace `source`.
     pub(crate) fn next_expiry(&self, owner: &Owner, source: &str, now: i64) -> Option<Duration> {
         let time = self.expiries(&owner.expiries_key(source)).into_values().min()?;
-        Some(Duration::from_secs(time.saturating_sub(now).clamp(1, NAME_KEPT_SECONDS).unsigned_abs()))
+        Some(Duration::from_secs(time.saturating_sub(now).clamp(1, WAIT_SECONDS_MAX).unsigned_abs()))
     }
 }
 
@@ -181,11 +181,15 @@ impl Plan<'_> {
         facts: &Facts,
         now: i64,
     ) -> Disposition {
+        // A shorter `--keep-names-for` also applies to recorded times. Outside the selection, the
+        // time may be that of another sync.
+        let latest = now.saturating_add_unsigned(self.keep_names_for.as_secs());
+        let expiry = if self.is_selected { Some(expiry.unwrap_or(latest).min(latest)) } else { expiry };
+
         let is_personal = self.listing.personal.contains(name) || facts.personal.contains(name);
         match expiry {
             _ if self.wants(name) => Disposition::Stays,
             None if !self.may_remove(name, facts) => Disposition::Stays,
-            None if self.is_selected && !is_personal => Disposition::Expires(now + NAME_KEPT_SECONDS),
             Some(time) if time > now && !is_personal => Disposition::Expires(time),
             None | Some(_) => Disposition::Removed,
         }

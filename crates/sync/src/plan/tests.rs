@@ -1,6 +1,7 @@
 //! Tests of every decision of the plan, and of the objects and patches that the sync sends.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use pi_types::docker_config::{Logins, PERSONAL_LOGINS};
@@ -45,6 +46,7 @@ impl Region {
             namespace: "web",
             selector: None,
             is_selected: true,
+            keep_names_for: Duration::from_secs(86_400),
             keep: false,
             adopt: false,
         }
@@ -482,6 +484,20 @@ fn the_name_of_a_deleted_secret_stays_for_a_day() {
         |expiries| account_with(expiries).next_expiry(&empty.owner, "prod", NOW).map(|it| it.as_secs());
     let waits = ["", "a=1060,b=2000", "a=-5", "a=9223372036854775807"].map(wait);
     assert_eq!(waits, [None, Some(60), Some(1), Some(86_400)]);
+}
+
+#[test]
+fn the_time_for_which_a_name_stays_is_an_option_that_also_shortens_recorded_times() {
+    let (empty, facts) = (region("g1", &[]), Facts::default());
+    let plan = |seconds| Plan { keep_names_for: Duration::from_secs(seconds), ..empty.plan() };
+
+    for recorded in ["", "a=87400"] {
+        assert_eq!(expired(plan(0), recorded, &[], &facts), Some((false, Value::Null)));
+        assert_eq!(expired(plan(60), recorded, &[], &facts), Some((true, json!("a=1060"))));
+    }
+    assert_eq!(expired(plan(200_000), "", &[], &facts), Some((true, json!("a=201000"))));
+    assert_eq!(expired(plan(200_000), "a=87400", &[], &facts), None);
+    assert_eq!(expired(Plan { is_selected: false, ..plan(0) }, "a=87400", &[], &facts), None);
 }
 
 #[test]

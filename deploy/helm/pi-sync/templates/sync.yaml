@@ -52,6 +52,10 @@ spec:
             {{- with .Values.serviceAccounts }}
             - --service-accounts={{ join "," . }}
             {{- end }}
+            {{- /* `with` alone would skip the number 0. */}}
+            {{- with get .Values "keepNamesFor" | list | join "" }}
+            - --keep-names-for={{ . }}
+            {{- end }}
             {{- with .Values.connection.region }}
             - --region={{ . }}
             {{- end }}

@@ -53,6 +53,17 @@ async fn with_a_key_the_sync_reaches_only_its_namespaces_and_its_copies_outlast_
     assert!(!sync.output().contains("polling"), "{}", sync.output());
     end(sync).await;
 
+    // With 0, an account loses the names of earlier deletions, and those of new ones.
+    site.await_pull_secrets(&prod, &["other", "regcred"]).await;
+    helm(&site.kube, "upgrade --reuse-values --set=keepNamesFor=0", &home, &json!({})).await.succeeded();
+    let pod = Pod::of_sync(&site.kube, &home).await;
+    let sync = pod.start_sync();
+    site.create("third", "third").await;
+    site.await_pull_secrets(&prod, &["regcred", "third"]).await;
+    site.delete("third").await;
+    site.await_pull_secrets(&prod, &["regcred"]).await;
+    end(sync).await;
+
     let account = format!("--as=system:serviceaccount:{home}:pi-sync");
     for request in [["list", "secrets", &home], ["patch", "serviceaccounts/other", &prod]] {
         let [verb, resource, namespace] = request;
