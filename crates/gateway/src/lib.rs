@@ -34,6 +34,7 @@ mod refusal;
 mod region;
 mod regions;
 mod relay;
+mod repeated;
 mod route;
 mod secure;
 mod seed_check;

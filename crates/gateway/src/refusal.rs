@@ -1,9 +1,10 @@
 //! The errors that the gateway itself returns; those of nodes pass through unchanged. Codes,
 //! reasons and texts are in [`pi_proto::problem`].
 
-use pi_proto::frame;
+use pi_proto::metadata::REQUEST_ID;
 use pi_proto::problem::{Capacity, ConnectionLimit, Kind, Problem, Rate, Regions, Streams, Violation};
 use pi_proto::status::Details;
+use pi_proto::{frame, reason};
 use pi_runtime::rate::Exceeded;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -76,6 +77,17 @@ pub(crate) fn outcome_unknown(code: Code, region: &str, request_id: &str, cause:
     let mut problem = Problem::in_region(region, Kind::ChangeUnanswered(cause.to_owned()));
     problem.request_id = Some(request_id.to_owned());
     Details { code, ..problem.into_details() }.build()
+}
+
+/// A library's retry of a change was refused. The code stays, because the retry policy names codes.
+/// The refusal's text and problem are dropped, because they may claim that nothing changed.
+pub(crate) fn retry_refused(refused: Details) -> Status {
+    let message = format!(
+        "a retry was refused with {}, but an earlier attempt may have applied the change. Retry with the \
+         same {REQUEST_ID} within 10 minutes. Without an id, check the object's state first",
+        refused.reason.as_deref().unwrap_or_default()
+    );
+    Details { reason: Some(reason::OUTCOME_UNKNOWN.to_owned()), message, problem: None, ..refused }.build()
 }
 
 /// A unary answer or a stream began and did not end. Only a change can have an unknown outcome.

@@ -25,9 +25,9 @@ use crate::body::status_response;
 use crate::cancel::Cancellable;
 use crate::config::Limits;
 use crate::read_budget::ReadBudget;
-use crate::refusal;
 use crate::service::Gateway;
 use crate::source::{ConnectionPermits, SourceAddress};
+use crate::{refusal, repeated};
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lifetime of a connection that is open only to report the limit that it exceeds.
@@ -148,9 +148,11 @@ async fn refuse(
         let Some(stream) = handshake(socket, acceptor).await else { return };
         let answered = Shutdown::new();
         let on_request = answered.clone();
-        let service = service_fn(move |_: Request<Incoming>| {
+        let service = service_fn(move |request: Request<Incoming>| {
             on_request.trigger();
-            std::future::ready(Ok::<_, Infallible>(status_response(&status)))
+            let answer = status_response(&status);
+            let answer = if repeated::is_change(&request) { repeated::correct(answer) } else { answer };
+            std::future::ready(Ok::<_, Infallible>(answer))
         });
 
         let connection = builder(&gateway.config.limits).serve_connection(TokioIo::new(stream), service);
@@ -182,8 +184,10 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
         }
         let (gateway, client, request) = (Arc::clone(&gateway), Arc::clone(&client), Box::new(request));
         Cancellable::new(|progress| async move {
+            let is_repeated = repeated::is_change(&request);
             let answer = gateway.answer(request, &client, &progress).await;
             let answer = answer.unwrap_or_else(|status| status_response(&status));
+            let answer = if is_repeated { repeated::correct(answer) } else { answer };
             Ok::<_, Infallible>(answer.map(|body| client.track_body(body)))
         })
     });

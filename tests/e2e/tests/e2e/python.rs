@@ -120,6 +120,8 @@ async fn a_library_repeats_a_change_with_an_unknown_outcome_only_under_the_calle
         (vec![refuse(reason::SEAL_UNAVAILABLE)], "Create", "", "OK 2"),
         (vec![refuse(reason::REGION_UNAVAILABLE)], "Get", "", "OK 2"),
         (vec![refuse(reason::OUTCOME_UNKNOWN)], "Create", ID, "OK 2"),
+        (vec![refuse(reason::OUTCOME_UNKNOWN), refuse(reason::SEAL_UNAVAILABLE)], "Create", ID, "OK 3"),
+        (vec![refuse(reason::SEAL_UNAVAILABLE); 2], "Create", "", "OK 3"),
         (vec![refuse(reason::OUTCOME_UNKNOWN)], "Create", "", "UNAVAILABLE 1"),
         (vec![refuse(reason::REGION_UNAVAILABLE)], "Create", "", "UNAVAILABLE 1"),
         (vec![Act::Foreign(Code::Unavailable)], "Create", "", "UNAVAILABLE 1"),
