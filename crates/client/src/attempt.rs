@@ -40,6 +40,8 @@ pub(crate) struct Undecided {
     pub no_connection: bool,
     /// The gateway reaches no node of the region.
     pub is_region_down: bool,
+    /// A node has probed the members of a new region, and has not reached all of them.
+    pub lacks_members: bool,
     /// The call's deadline ended the attempt, so an earlier failure may explain more.
     pub is_cut_short: bool,
     /// The gateway that the request was sent to.
@@ -309,6 +311,7 @@ impl Client {
         Ok(Undecided {
             cause,
             neutral_cause: neutral_cause(&details),
+            lacks_members: matches!(kind(&details), Some(Kind::MembersAbsent(_))),
             may_have_happened,
             retry_after: details.retry_after.unwrap_or_default(),
             reason: details.reason,

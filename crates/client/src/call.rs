@@ -63,6 +63,7 @@ impl Client {
                 let prepared = holder.prepare(request.clone(), audience.as_ref());
                 send(channel, with_call_metadata(prepared, request_id, deadline))
             };
+            let sent = Instant::now();
             let failure = match self.attempt(&mut attempts, audience.as_ref(), deadline, send).await {
                 Ok((answer, _)) => return Ok(answer),
                 Err(Failed::Undecided(failure)) => failure,
@@ -89,8 +90,12 @@ impl Client {
             may_have_happened |= mutates && failure.may_have_happened;
             let delay = delays.next_delay().max(failure.retry_after);
             tracing::debug!(operation = operation.title(), cause = %failure.cause, ?delay, "request attempt failed");
+
+            // Probes of members take seconds if a firewall drops them. If the deadline ended a
+            // retry, its unknown outcome would hide which members are unreachable.
+            let lacks_time = failure.lacks_members && Instant::now() + delay + 2 * sent.elapsed() > deadline;
             attempts.record(failure);
-            if attempts.is_permanent(self) || !attempts.pause(self, delay, deadline).await {
+            if lacks_time || attempts.is_permanent(self) || !attempts.pause(self, delay, deadline).await {
                 break;
             }
         }

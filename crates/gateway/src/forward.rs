@@ -64,6 +64,9 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
             Ok(Attempt::Late) => {
                 return call.lost(Code::DeadlineExceeded, "timed out waiting for a response");
             }
+            Ok(Attempt::MembersAbsent(answer)) => {
+                return failures.broken.map_or(answer, |cause| call.lost(Code::Unavailable, &cause));
+            }
             Ok(Attempt::NotAdmitted(code, answer)) => {
                 if call.only_reads() {
                     return answer;

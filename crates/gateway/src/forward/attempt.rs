@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use http::{HeaderMap, Response, StatusCode};
+use pi_proto::problem::Kind;
 use pi_proto::reason;
-use pi_proto::status::reason_of;
+use pi_proto::status::{decode, reason_of};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
@@ -38,6 +39,9 @@ pub(super) enum Attempt {
     NotAdmitted(Code, Response<Body>),
     /// The node did not propose the request to Raft, so this attempt changed nothing.
     NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
+    /// The node did not form the region, because it cannot reach all members. Another node would
+    /// repeat the probes, which take seconds if a firewall drops them.
+    MembersAbsent(Response<Body>),
     /// The deadline passed.
     Late,
 }
@@ -111,6 +115,11 @@ fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
     let reason = status.as_ref().and_then(reason_of);
     let reason = reason.as_deref();
 
+    if reason == Some(reason::NOT_BOOTSTRAPPED)
+        && let Some(Kind::MembersAbsent(_)) = status.as_ref().and_then(|status| decode(status).problem?.kind)
+    {
+        return Attempt::MembersAbsent(trailers_only(trailers));
+    }
     if let Some(NotProposed { leader }) = not_proposed {
         let overloaded = reason == Some(reason::OVERLOADED);
         return Attempt::NotProposed { leader, overloaded, answer: trailers_only(trailers) };

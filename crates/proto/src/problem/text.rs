@@ -351,8 +351,8 @@ fn node_state(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
         ),
         Kind::MembersAbsent(it) => format!(
             "region {region} was not formed: some of its nodes are unreachable at their raft_address: {}. \
-             On each of these nodes, run `pi-region init` if the node is new, then `pi-region serve`. When \
-             all nodes are running, try again",
+             On each of these nodes, run `pi-region init` if the node is new, then `pi-region serve`. If a \
+             node is running, open that port to the other nodes in its firewall. Then try again",
             it.members.join("; ")
         ),
         Kind::ClientsUnserved(it) => format!(

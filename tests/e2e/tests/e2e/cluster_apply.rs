@@ -349,3 +349,32 @@ async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
     cluster.roll_out(&["--renew"]).await.unwrap();
     eventually("the warnings end", || warnings(0)).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn form_names_a_node_whose_port_never_answers() {
+    let cluster = Generated::started(r#"nodes = { 1 = "@1" }"#).await.unwrap();
+    cluster.write_file(r#"nodes = { 1 = "@1", 2 = "@2" }"#).unwrap();
+
+    // A listener that accepts no connection is as silent as a firewall that drops packets.
+    let address = format!("{}:7102", cluster.host(2));
+    let _silent = std::net::TcpListener::bind(&address).unwrap();
+
+    let refused = run(&cluster, "form", &["--wait=1s", "--request-timeout=30s"], 1).await;
+    assert_has(&refused.err, &[&format!("node 2 at {address}"), "firewall"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn form_names_the_client_addresses_if_the_gateway_reaches_no_node() {
+    let mut cluster = Generated::started(r#"nodes = { 1 = "@1" }"#).await.unwrap();
+    cluster.stop(1);
+
+    // Until the gateway has noticed the stop, it may report a lost request instead.
+    let (pi, file) = (cluster.operator(), cluster.file());
+    let address = format!("{}:7101", cluster.host(1));
+    let is_named = || async {
+        let refused =
+            pi.run(&["cluster", "form", "-f", &file, "--wait=1s", "--request-timeout=3s"]).await.unwrap();
+        (refused.err.contains(&address) && refused.err.contains("firewall")).then_some(())
+    };
+    eventually("form names the node's client address", is_named).await.unwrap();
+}

@@ -1,10 +1,11 @@
 //! Tests the refusals that a retry would hide or falsify.
 
+use pi_proto::problem::{Kind, Problem, Unreached};
 use pi_proto::reason;
 use pi_proto::secrets::v1::CreateRequest;
 use tonic::{Code, Request};
 
-use super::{create, gateway, is, kind, nodes, refused};
+use super::{Part, create, gateway, is, kind, nodes, refused};
 use crate::support::get;
 
 /// A request as a gRPC library repeats it.
@@ -43,4 +44,17 @@ async fn a_librarys_retry_of_a_change_has_an_unknown_outcome_unless_its_answer_s
     let elsewhere = CreateRequest { region: "us".to_owned(), ..create() };
     let status = raw.create(repeated(elsewhere)).await.unwrap_err();
     assert_eq!(kind(&status).1.as_deref(), Some(reason::OUTCOME_UNKNOWN));
+}
+
+#[tokio::test]
+async fn the_refusal_that_names_unreachable_members_is_not_retried() {
+    let all = nodes::<3>().await;
+    let mut raw = gateway(&all, &[]).await;
+    let absent = Kind::MembersAbsent(Unreached { members: vec!["node 3 at h:7102".to_owned()] });
+    let refusal = Problem::in_region("eu", absent).into_details().not_proposed(None).build();
+    all[0].script([vec![Part::Ended(refusal)]]);
+
+    let status = raw.create(create()).await.unwrap_err();
+    assert!(status.message().contains("node 3 at h:7102"), "{status}");
+    assert_eq!(all.map(|node| node.seen().len()), [1, 0, 0]);
 }

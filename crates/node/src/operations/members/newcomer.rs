@@ -55,7 +55,8 @@ impl Operations {
                 return not_ready(format!(
                     "node {id} does not answer at {address}: {why}. Start it and retry. With a cluster file: \
                      `pi cluster deploy -f FILE`, or `pi-region install` for a moved node. Without one, give it its \
-                     own certificate, and run `pi-region init`, then `pi-region serve`"
+                     own certificate, and run `pi-region init`, then `pi-region serve`. If it is running, \
+                     open that port to the other nodes in its firewall"
                 ));
             }
         };

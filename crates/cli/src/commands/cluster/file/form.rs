@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use pi_client::admin::{BootstrapRequest, InspectRegionResponse, Member};
-use pi_client::{Client, reason};
+use pi_client::{Client, Error, reason};
 use pi_cluster_file::Region;
 
 use super::{ClusterFile, RESTORE, record};
@@ -132,10 +132,28 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session) -> Res
             true => return Ok(Outcome::AlreadyFormed),
             false => may_have_formed |= failure.may_have_happened(),
         }
-        retry.wait_after(failure, &session.cx).await?;
+
+        if let Some(cause) = unreached_by_gateway(&failure) {
+            retry.pause(&cause).await?;
+            retry.note(format!("waiting: {cause}"), &session.cx);
+        } else {
+            retry.wait_after(failure, &session.cx).await?;
+        }
     }
 
     Ok(Outcome::Formed)
+}
+
+/// The cause and the remedy if the gateway reaches no node. The usual message for that is meant for
+/// tenants, and leaves out the addresses that the gateway has tried.
+fn unreached_by_gateway(failure: &Failure) -> Option<String> {
+    match failure.service()? {
+        Error::Unavailable(unavailable) if failure.is(reason::REGION_UNAVAILABLE) => Some(format!(
+            "{}. If the nodes are running, open their client ports to the gateways in their firewalls",
+            unavailable.cause
+        )),
+        _ => None,
+    }
 }
 
 /// Extends the advice for an unknown credential: only a formed region can register one.
