@@ -245,6 +245,9 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
     let mut names: BTreeSet<String> = images
         .map(|image| if image.is_on_hub() { DEFAULT_SERVER } else { image.host() }.to_owned())
         .collect();
+
+    // `is_on_hub` excludes the Hub's other hosts, such as `registry-1.docker.io`, which keep their
+    // names. Their logins also serve the Hub, which Docker looks up only as `DEFAULT_SERVER`.
     if names.iter().any(|name| is_docker_hub(name)) {
         names.insert(DEFAULT_SERVER.to_owned());
     }

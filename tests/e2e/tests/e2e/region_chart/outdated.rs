@@ -33,7 +33,8 @@ async fn no_earlier_values_take_a_seal_key_back_and_a_restore_gets_its_key() {
     for step in STEPS {
         earlier.push(release.rotate("seal-key", step, "values.yaml", earlier.len()).await);
         for values in &earlier {
-            // Helm would merge the stages of both files.
+            // Overwrite the current values, which `Release::helm` always passes. With a second
+            // `-f`, Helm would merge the key stages of the earlier and the current values.
             let current = release.path("us-central1/values.yaml");
             fs::copy(values, &current).unwrap();
             let ran = release.helm("upgrade", &["--no-hooks"]).await;

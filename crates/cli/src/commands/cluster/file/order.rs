@@ -35,7 +35,8 @@ pub(super) enum Next {
     Done,
     Wait(String),
     DrainAndRestart(u64),
-    /// The region has fewer than three nodes. It stops during any restart, and refuses every drain.
+    /// Restart a node that cannot be drained. Either the node is [`silent`], or the region has
+    /// fewer than three nodes: such a region stops during any restart, and refuses every drain.
     Restart(u64),
 }
 
@@ -95,6 +96,10 @@ pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Nex
 
 /// The next step on machines. `tolerance` is the number of failures that the region survived before
 /// the first restart.
+///
+/// A drain only needs a majority without its node. With five nodes, the region would allow one
+/// while the previous node still catches up, so this waits for `tolerance`. A rollout of pods has
+/// no such fixed number, because it also adds and removes nodes. It relies on the drain's check.
 pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse, tolerance: u32) -> Next {
     if let Some(id) = silent(processes, region) {
         return Next::Restart(id);
