@@ -49,9 +49,9 @@ pub(crate) enum ClusterCommand {
     ///
     /// Run this command after each edit of the file, and after each step of `pi-region rotate`. It
     /// generates the machines' files, installs them over ssh as root or with sudo, and then adds,
-    /// replaces and removes nodes. It never forms a region, and deletes no data. Gateways change one
-    /// at a time. The exit code is 0 only if every machine is done, and no server has refused its
-    /// file. If it is interrupted, run it again.
+    /// replaces and removes nodes. It never forms a region, and deletes no data. Gateways change
+    /// one at a time. The exit code is 0 only if every machine is done, and no server has refused
+    /// its file. If it is interrupted, run it again.
     ///
     /// It uses the configuration `config` beside the file, unless you choose another one.
     Deploy(DeployArgs),

@@ -9,7 +9,7 @@
 //! call of the named commands in turn.
 
 use pi_e2e::files::{Files, files_below};
-use pi_e2e::generated::GATEWAY;
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines, When};
 use pi_e2e::{CommandOutput, Pi, assert_has};
 use rand::rngs::StdRng;
@@ -83,6 +83,7 @@ impl Site {
         let mut has_served = command != CONFIRMED;
         for _ in 0..3 {
             if self.run_failing(command, machine).await.code == 0 {
+                drop(fault);
                 return self.assert_done(command, &pids_before).await;
             }
             has_served = has_served
@@ -125,6 +126,9 @@ impl Site {
 #[tokio::test]
 async fn a_failed_call_is_reported_and_repeating_the_command_finishes_it() {
     let Some((machines, alice)) = formed("").await else { return };
+    write_with_gateways(&machines, &GATEWAYS, THREE_NODES);
+    run(&machines, "deploy", 0).await;
+
     let mut site = Site { machines, alice, ids: [1, 2, 3] };
     let mut random = StdRng::seed_from_u64(pi_test_report::seed(1));
     let in_full = std::env::var("PI_TEST_EVERY_CALL").unwrap_or_default();

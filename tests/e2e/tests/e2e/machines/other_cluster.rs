@@ -67,6 +67,8 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["looks like a drill"]);
 
     shell(&machines, "rm -r ./*; cp -a ../production/. .");
+    cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["removed = [1, 2, 3, 4]"]);
     for id in [5, 4] {
         cluster.write_file(&format!("nodes = {{ 1 = '@1', 2 = '@2', 3 = '@3', {id} = '@4' }}")).unwrap();
         assert_has(

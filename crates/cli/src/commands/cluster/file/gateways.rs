@@ -80,7 +80,12 @@ impl<'a> Gateways<'a> {
     /// Refuses a public certificate that would break a serving gateway.
     pub(super) async fn check_certificates(&self, cx: &Context) -> Result {
         for (gateway, _) in self.all().filter(|(_, state)| !state.served.is_empty()) {
-            self.probe.check_certificate(gateway, cx).await?;
+            self.probe.check_certificate(gateway, cx).await.map_err(|failure| {
+                Failure::local(format!(
+                    "{failure}\nCorrect the certificate, or put back the one that the gateways use, with its key. \
+                     Then repeat the command"
+                ))
+            })?;
         }
         Ok(())
     }
@@ -250,7 +255,8 @@ impl<'a> Gateways<'a> {
         region.map(|it| format!(". It must reach the nodes at {}", it.seeds().join(", "))).unwrap_or_default()
     }
 
-    fn warn_of_gaps(&self, cx: &Context) {
+    /// Warns of each gateway that is not seen to serve all formed regions.
+    pub(super) fn warn_of_gaps(&self, cx: &Context) {
         for (Gateway { host, .. }, State { answer, .. }) in self.all() {
             if let Some(cause) = answer.cause() {
                 cx.warn_once(&format!("cannot check whether the gateway on {host} serves: {cause}"));

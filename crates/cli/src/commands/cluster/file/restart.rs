@@ -68,6 +68,10 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     // A gateway that is down comes first: the regions may be reachable only through it.
     let mut unconfirmed = Vec::new();
     while let Some(host) = gateways.next_idle(|host| stopped.contains(&(host, GATEWAY))) {
+        // A running gateway may still serve clients that trust other CAs than the operator.
+        if !unconfirmed.is_empty() && !stopped.contains(&(host, GATEWAY)) {
+            tokio::time::sleep(gateways.pause).await;
+        }
         restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
         unconfirmed.push(host);
     }

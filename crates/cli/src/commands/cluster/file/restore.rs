@@ -110,6 +110,12 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     if let Stage::NeedsEdit(edit) = stage {
         return Err(restore.needs_edit(&edit));
     }
+
+    // A practised restore has left its node, or the old nodes were started again. Finishing would
+    // replace a serving region without a question.
+    if stage == Stage::Restored && old.still_leads() {
+        return Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))));
+    }
     let installed: Installed<'_> =
         answers?.into_iter().filter_map(|(host, node)| Some((host, node?))).collect();
 
@@ -150,8 +156,8 @@ impl<'a> Restore<'a> {
     fn needs_edit(&self, edit: &Edit) -> Failure {
         Failure::local(format!(
             "a restored region needs node ids that it has never had, and all earlier ids in `removed`. Nothing \
-             was changed. To only practise, add --drill.\nWrite these lines below [regions.{}] in {}, with the addresses of the machines that \
-             you have today, and repeat the command:\n{edit}",
+             was changed. To only practise, add --drill.\nWrite these lines below [regions.{}] in {}, with the \
+             addresses of the machines that you have today, and repeat the command:\n{edit}",
             self.region.name,
             self.file.path.display()
         ))

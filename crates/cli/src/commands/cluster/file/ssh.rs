@@ -248,7 +248,8 @@ impl Printed {
     /// The error for a login that has succeeded without the output of `command`.
     pub(super) fn instead_of(&self, command: &str) -> Failure {
         Failure::local(format!(
-            "the login printed {:?} instead of the result of `{command}`. Set a user in ~/.ssh/config who may run commands",
+            "the login printed {:?} instead of the result of `{command}`. Set a user in ~/.ssh/config \
+             who may run commands",
             self.all()
         ))
     }

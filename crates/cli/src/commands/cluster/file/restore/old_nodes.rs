@@ -93,6 +93,11 @@ impl<'a> OldNodes<'a> {
         self.status.leader_id != 0 && self.status.voters_missing == 0
     }
 
+    /// Whether the gateways serve a region whose leader is no node of the file.
+    pub(super) fn still_leads(&self) -> bool {
+        self.has_leader() && !self.region.nodes.contains_key(&self.status.leader_id)
+    }
+
     /// Whether the region reports this node as running.
     fn is_running(&self, id: u64) -> bool {
         self.running().any(|status| status.node_id == id)
@@ -204,13 +209,16 @@ impl<'a> OldNodes<'a> {
         cx: &Context,
     ) -> Result {
         let Self { file, region, .. } = *self;
-        if !running.is_empty() && gateways.serve(region.name.as_str()) {
-            // A spare gateway may serve the namesake that an earlier practice has left.
-            let mut direct = cx.clone();
-            direct.global.server =
-                Some(Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address)).join(","));
-            let status = FileRegion::brief_status(file, region, &direct).await.flatten();
+        if running.is_empty() {
+            return Ok(());
+        }
 
+        // Compare the members: a spare gateway may serve a namesake from an earlier practice.
+        let addresses = Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address));
+        let mut direct = cx.clone();
+        direct.global.server = Some(addresses.join(","));
+        let status = FileRegion::brief_status(file, region, &direct).await.flatten();
+        if status.as_ref().is_ok_and(|it| !it.nodes.is_empty()) || gateways.serve(region.name.as_str()) {
             let served =
                 Vec::from_iter(members(status.as_ref().unwrap_or(&self.status)).map(|(_, address)| address));
             running.retain(|(address, _)| !served.is_empty() && !served.contains(address));
@@ -220,11 +228,14 @@ impl<'a> OldNodes<'a> {
         if !join_all(hosts.iter().map(|host| self.may_be_ready(host))).await.contains(&true) {
             return Ok(());
         }
+
+        gateways.warn_of_gaps(cx);
         Err(Failure::local(format!(
             "region {name} still runs on {}, but no gateway of {} serves it. This looks like a drill in a copy of \
              the cluster's directory, and it would stop that region. Nothing was changed.\nTo practise, use the \
              unchanged file: `pi cluster restore -f FILE -r {name} BACKUP --drill`\nTo really replace that region, \
-             run `systemctl disable --now pi-region` on those machines, and repeat the command",
+             keep one of its working gateways in the file. Or take a backup, run `systemctl disable --now \
+             pi-region` on those machines, and repeat the command",
             Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", "),
             file.path.display(),
             name = region.name

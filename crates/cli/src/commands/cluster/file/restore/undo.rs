@@ -29,7 +29,7 @@ pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option
                 file.path.display(),
                 file.word(),
                 shell_path(&path),
-ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
+                ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
                 Edit::with_new_ids(region, &region.removed)
             ));
         }
