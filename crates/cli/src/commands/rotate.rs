@@ -184,7 +184,7 @@ fn print_left(
     // Do not advise another rotation, which would change the row's login in all namespaces.
     let has_new_user =
         old.map_or(args.credential.docker_username.is_some(), |old| old.username != new.username);
-    let user = if has_new_user { " --docker-username=NEW_USER" } else { "" };
+    let user = if has_new_user { " --docker-username=USER" } else { "" };
     cx.warn(&format!(
         "these logins are left unchanged. To give one of them the new password, use the values of its row: \
          `pi secret update NAME --merge --docker-server=REGISTRY{user} --docker-password-stdin -n NAMESPACE \

@@ -63,7 +63,7 @@ impl<'a> Sources<'a> {
         let created_ms = pending.iter().map(|(copy, _)| copy.secret.create_time_ms).min();
         if let Some((rotated, _)) = done.iter().find(|(it, _)| Some(it.stored_ms) < created_ms) {
             let (namespace, server) = (&first.id.namespace, shell_word(&old.shown));
-            let user = if old.username == new.username { "" } else { " --docker-username=NEW_USER" };
+            let user = if old.username == new.username { "" } else { " --docker-username=USER" };
             return Err(Failure::local(format!(
                 "secret \"{name}\" was created in {region} after {} got the new login, so its login may not \
                  be the old one. Nothing was changed. Check who stored it: `pi secret history {name} -n \
