@@ -134,7 +134,7 @@ async fn a_restore_that_fails_early_reports_that_and_then_reads_all_its_input() 
     for (line, cause) in [
         ("restore --config node.toml -", "it holds a node's data"),
         ("restore --config absent.toml -", "absent.toml"),
-        ("restore --config node.toml --dry-run -", "cannot copy standard input"),
+        ("restore --config node.toml --dry-run -", "not a Pi Secrets backup"),
     ] {
         let log = machine.path("errors");
         let mut command = machine.command(line);
