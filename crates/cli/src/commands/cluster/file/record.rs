@@ -42,9 +42,13 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
     let nodes: Vec<_> = unlisted.map(|node| format!("node {} at {}", node.id, node.client_address)).collect();
 
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
+        let start = if file.installs {
+            "If a restore was interrupted, repeat it, and start no old node. Otherwise start"
+        } else {
+            "Start"
+        };
         format!(
-            "{} may still have it. If a restore was interrupted, repeat it, and start no old \
-             node. Otherwise start those nodes, and give the gateways their latest files: `pi cluster \
+            "{} may still have it. {start} those nodes, and give the gateways their latest files: `pi cluster \
              deploy -f {}`",
             nodes.join(", "),
             file.word()
