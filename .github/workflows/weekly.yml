@@ -26,7 +26,7 @@ jobs:
           - name: Fuzzing
             command: cargo xtask fuzz --seconds 180
           - name: Guides with systemd
-            command: cargo xtask setup && cargo xtask package --tuned && deploy/systemd/check.sh target/packages
+            command: cargo xtask setup && cargo xtask package --tuned && tests/machines/check.sh target/packages
           - name: New seeds
             command: cargo xtask search --minutes 60
           - name: README on Debian sid with the latest Rust

@@ -1,5 +1,5 @@
 //! The machines of a [`Generated`] cluster behind a real `sshd`, for `pi cluster deploy`, `restart`
-//! and `restore`. `machine.sh` takes the place of systemd. `deploy/systemd/check.sh` tests the same
+//! and `restore`. `machine.sh` takes the place of systemd. `tests/machines/check.sh` tests the same
 //! commands with systemd, `sudo` and the packages.
 
 use std::fs::{self, Permissions};

@@ -164,11 +164,8 @@ fn tracked(paths: &[&str]) -> Result<Vec<String>> {
 }
 
 fn documents(usr: &Path, paths: &[&str]) -> Result<()> {
-    let is_test = |file: &str| {
-        ["/check.sh", "/emergencies.sh", "/operators.sh", "/validate.py", ".test.yml"]
-            .iter()
-            .any(|end| file.ends_with(end))
-    };
+    let is_test =
+        |file: &str| ["/check.sh", "/validate.py", ".test.yml"].iter().any(|end| file.ends_with(end));
     for file in tracked(paths)?.iter().filter(|file| !is_test(file)) {
         let installed = usr.join(DOCUMENTS).join(file.strip_prefix("docs/").unwrap_or(file));
         copy(file, &installed)?;

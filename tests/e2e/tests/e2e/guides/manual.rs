@@ -26,9 +26,9 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/oidc.md", "an issuer: see `keyless.rs`"),
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
     ("operating/single-sign-on.md", "an identity provider"),
-    ("operating/production.md", "several machines: see `deploy/systemd/check.sh`"),
-    ("operating/emergencies.md", "several machines: see `deploy/systemd/check.sh`"),
-    ("operating/scaling.md", "further machines: see `deploy/systemd/check.sh`"),
+    ("operating/production.md", "several machines: see `tests/machines/check.sh`"),
+    ("operating/emergencies.md", "several machines: see `tests/machines/check.sh`"),
+    ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];
 
 /// The password that the tutorial leaves in `regcred`.

@@ -73,7 +73,7 @@ if [ "$part" = upgrade ]; then
     fi
 fi
 
-# shellcheck source=deploy/systemd/machines.sh
+# shellcheck source=tests/machines/machines.sh
 source "$here/machines.sh"
 
 unset "${!PI_@}"

@@ -61,7 +61,7 @@ interrupt() {
 }
 
 # The machines cannot download Prometheus, so the image has it.
-"$here/../debian/image.sh" "$name" systemd,ca-certificates,prometheus,openssh-server,sudo,ufw,needrestart,libpam-tmpdir
+"$here/../../deploy/debian/image.sh" "$name" systemd,ca-certificates,prometheus,openssh-server,sudo,ufw,needrestart,libpam-tmpdir
 docker network create --internal --subnet 10.0.0.0/24 --gateway 10.0.0.254 "$name" >/dev/null
 
 # The image `empty` is a machine without the packages.
