@@ -1,10 +1,8 @@
 //! A region in Kubernetes: the addresses that the chart `deploy/helm/pi-secrets` gives its servers,
 //! and what such a cluster file cannot have.
 
-use std::path::PathBuf;
-
 use pi_runtime::config::{Problem, Problems};
-use pi_types::{Namespace, RegionName};
+use pi_types::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::ports::GATEWAY_MONITOR_PORT;
@@ -20,11 +18,6 @@ pub struct Kubernetes {
 impl Kubernetes {
     /// The label that has a node's id, on all objects of that node.
     pub const NODE_LABEL: &str = "secrets.pi/node";
-
-    /// The credential of the chart's Jobs, relative to the cluster file's directory.
-    pub fn credential(region: &RegionName) -> PathBuf {
-        format!("keys/regions/{region}/rollout.yaml").into()
-    }
 
     /// The namespace of the Helm release.
     pub fn namespace(&self) -> &str {

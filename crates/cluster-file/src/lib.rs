@@ -17,6 +17,7 @@ pub mod formed;
 pub mod gateways;
 mod host;
 mod kubernetes;
+pub mod layout;
 pub mod phrases;
 pub mod plan;
 mod ports;
@@ -131,7 +132,7 @@ impl Region {
     /// The file in which `pi cluster form` records that the region exists. `file` is the path of
     /// the cluster file.
     pub fn formed_record(&self, file: &Path) -> PathBuf {
-        file.with_file_name("formed").join(self.name.as_str())
+        file.with_file_name(layout::FORMED).join(self.name.as_str())
     }
 
     /// The client addresses with which a gateway finds the region: those of all its nodes.

@@ -7,12 +7,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
 use pi_cluster_file::Cluster;
+use pi_cluster_file::layout::Pair;
 use pi_runtime::{errln, files};
 use pi_types::ClusterName;
 use pi_types::text::paste_hint;
 
 use super::disk;
-use super::keys::{Keys, Pair};
+use super::keys::Keys;
 
 /// Ends each certificate in a PEM text.
 pub(super) const PEM_END: &str = "-----END CERTIFICATE-----";

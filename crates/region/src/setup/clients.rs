@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_client::config::Config;
 use pi_client::{ConfigFile, KeyFile};
+use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::{Cluster, Gateway, Node};
 use serde_json::json;
 
@@ -26,7 +27,7 @@ pub(super) fn write_pi_config(
     keys: &Keys,
     trusted: &str,
 ) -> Result<()> {
-    let path = output.dir.join("config");
+    let path = output.dir.join(CONFIG);
     let existing = disk::read_if_exists(&path)?;
     let mut file = match &existing {
         Some(text) => ConfigFile::parse(text)
@@ -41,7 +42,7 @@ pub(super) fn write_pi_config(
     entry.server = cluster.gateways.iter().map(Gateway::address).collect::<Vec<_>>().join(",");
     entry.certificate_authority_data = Some(BASE64.encode(trusted));
     if existing.is_none() || *entry != before {
-        output.write("config", &file.to_yaml()?, Content::Key)?;
+        output.write(CONFIG, &file.to_yaml()?, Content::Key)?;
     }
     Ok(())
 }

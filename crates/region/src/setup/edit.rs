@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_cluster_file::formed::{Record, Voter};
+use pi_cluster_file::layout::HOSTS;
 use pi_cluster_file::{Cluster, Region};
 use pi_types::RegionName;
 use pi_types::terminal::shell_path;
@@ -69,7 +70,7 @@ impl Formed<'_> {
 
 impl<'a> Edit<'a> {
     pub(super) fn read(file: &'a Path, cluster: &'a Cluster) -> Result<Self> {
-        let hosts = disk::entries(&file.with_file_name("hosts"));
+        let hosts = disk::entries(&file.with_file_name(HOSTS));
         let bundles = hosts.iter().filter_map(|path| Bundle::parse(&disk::read(path).ok()?).ok());
         let configs: Vec<_> = bundles.flat_map(|bundle| bundle.servers).map(|server| server.config).collect();
 

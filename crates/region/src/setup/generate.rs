@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use anyhow::{Result, bail, ensure};
 use pi_auth::pki::{MONITOR_NAME, Subject};
+use pi_cluster_file::layout::{CONFIG, HOSTS, KEYS};
 use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_net::PeerIdentity;
@@ -87,7 +88,7 @@ impl NodeChoice {
 pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let mut directory = Directory::open(file, options)?;
     if let Some(preview) = options.preview {
-        directory.keys = directory.keys.copy_to(preview.join("keys"))?;
+        directory.keys = directory.keys.copy_to(preview.join(KEYS))?;
     }
 
     let mut text = match options.backup {
@@ -132,7 +133,7 @@ impl<'a> Directory<'a> {
     pub(super) fn open(file: &'a Path, options: &Options<'_>) -> Result<Self> {
         let mut cluster = Cluster::load(file)?;
         kubernetes::adapt(&mut cluster);
-        let keys = Keys { dir: file.with_file_name("keys") };
+        let keys = Keys::beside(file);
         let edit = Edit::read(file, &cluster)?;
 
         check_hosts(file, &cluster)?;
@@ -215,7 +216,7 @@ impl<'a> Directory<'a> {
 
         // Use only the generated `config`. The user's own configuration of `pi` may be for another
         // cluster.
-        let config = file.with_file_name("config");
+        let config = file.with_file_name(CONFIG);
         if !config.exists() {
             clients::write_pi_config(output, cluster, keys, trusted)?;
         }
@@ -428,11 +429,11 @@ fn add_if_exists(server: &mut Server, name: &str, path: &Path) -> Result<()> {
 /// Writes each machine's file, and deletes those of machines that left the cluster file. Their keys
 /// stay in the directory `keys`.
 fn write_hosts(output: &mut Output, bundles: Vec<Bundle>) -> Result<()> {
-    let dir = output.dir.join("hosts");
+    let dir = output.dir.join(HOSTS);
     let hosts: Vec<_> = bundles.iter().map(|bundle| bundle.host.clone()).collect();
     for (host, bundle) in hosts.iter().zip(bundles) {
         let old = disk::read(&dir.join(host)).unwrap_or_default();
-        output.write(&format!("hosts/{host}"), &bundle.into_text(&old)?, Content::Key)?;
+        output.write(&format!("{HOSTS}/{host}"), &bundle.into_text(&old)?, Content::Key)?;
     }
 
     for path in disk::entries(&dir) {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use pi_auth::pki::Description;
+use pi_cluster_file::layout::Pair;
 use pi_cluster_file::{Cluster, Gateway, Host, Region};
 use pi_runtime::files;
 use pi_types::RegionName;
@@ -19,7 +20,7 @@ use pi_types::text::paste_hint;
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, SEAL_FILE};
 use super::certificates::is_host;
 use super::disk::entries;
-use super::keys::{Keys, Pair};
+use super::keys::Keys;
 use super::{disk, servers};
 
 pub(super) const EMERGENCIES: &str = "/usr/share/doc/pi-secrets/operating/emergencies.md";

@@ -1,5 +1,7 @@
 //! The directory `keys`: where each key is, and when a missing one may be created.
 
+use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -8,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use pi_auth::{Grant, PublicKey, pki};
 use pi_client::KeyFile;
 use pi_cluster_file::Host;
+use pi_cluster_file::layout::{self, KeyPaths, Pair};
 use pi_seal::kms::key_file;
 use pi_types::terminal::shell_path;
 use pi_types::{ClusterName, RegionName};
@@ -19,67 +22,45 @@ use super::stages::Rotated;
 
 /// How long a new node's directory may be formatted. See adr/0022.
 const FORMAT_WINDOW: SignedDuration = SignedDuration::from_hours(24);
-/// Maximum length of the name in a gateway's certificate identity.
-const GATEWAY_NAME_BYTES_MAX: usize = 128;
 /// The name of the first operator.
 pub(super) const OPERATOR: &str = "root";
 
-/// The directory `keys`.
-pub(super) struct Keys {
-    pub dir: PathBuf,
-}
+/// The directory `keys`. It also has the paths that `pi` knows.
+pub(super) struct Keys(KeyPaths);
 
-/// The files of a certificate and its key.
-pub(super) struct Pair {
-    pub certificate: PathBuf,
-    pub key: PathBuf,
-}
+impl Deref for Keys {
+    type Target = KeyPaths;
 
-impl Pair {
-    pub(super) fn new(dir: &Path, stem: &str) -> Self {
-        Self { certificate: dir.join(format!("{stem}.crt")), key: dir.join(format!("{stem}.key")) }
+    fn deref(&self) -> &KeyPaths {
+        &self.0
     }
 }
 
 impl Keys {
+    /// The directory beside the cluster file at `file`.
+    pub(super) fn beside(file: &Path) -> Self {
+        Self(KeyPaths::beside(file))
+    }
+
     /// Copies the directory, if it exists, with its modes.
     pub(super) fn copy_to(&self, dir: PathBuf) -> Result<Self> {
         disk::copy_dir(&self.dir, &dir)?;
-        Ok(Self { dir })
-    }
-
-    pub(super) fn ca(&self) -> Pair {
-        Pair::new(&self.dir.join("ca"), "ca")
+        Ok(Self(KeyPaths { dir }))
     }
 
     /// The new CA, during its replacement.
     pub(super) fn next_ca(&self) -> Pair {
-        Pair::new(&self.dir.join("ca/next"), "ca")
+        Pair::new(&self.ca_dir().join("next"), "ca")
     }
 
     /// The list of the CAs' steps back.
     pub(super) fn ca_steps_back(&self) -> PathBuf {
-        self.dir.join("ca").join(Rotated::Cas.steps_back())
+        self.ca_dir().join(Rotated::Cas.steps_back())
     }
 
     /// The list of the steps back of a region's seal keys.
     pub(super) fn seal_steps_back(&self, region: &RegionName) -> PathBuf {
         self.region(region).join(Rotated::SealKeys.steps_back())
-    }
-
-    /// The first operator's credential. It may be kept elsewhere.
-    pub(super) fn credential(&self) -> PathBuf {
-        self.dir.join(format!("{OPERATOR}.yaml"))
-    }
-
-    /// The file with the nodes' section `[operator]`. It names the operator of
-    /// [`Self::credential`], until that operator is replaced.
-    pub(super) fn operator(&self) -> PathBuf {
-        self.dir.join("operator.toml")
-    }
-
-    pub(super) fn region(&self, region: &RegionName) -> PathBuf {
-        self.dir.join("regions").join(region.as_str())
     }
 
     pub(super) fn seal(&self, region: &RegionName) -> PathBuf {
@@ -97,10 +78,6 @@ impl Keys {
 
     pub(super) fn node(&self, region: &RegionName, id: u64) -> Pair {
         Pair::new(&self.region(region), &id.to_string())
-    }
-
-    pub(super) fn gateway(&self, host: &Host) -> Pair {
-        Pair::new(&self.dir.join("gateways"), host.as_str())
     }
 
     /// The client certificate of Prometheus.
@@ -121,20 +98,20 @@ impl Keys {
         !pair.key.exists() && !pair.certificate.exists() && !self.format_until_path(region, id).exists()
     }
 
-    /// The name in a gateway's identity. A running gateway refuses a certificate with another name,
-    /// so an imported name stays.
+    /// The names in a gateway's certificate. Empty if it has none yet.
+    pub(super) fn certified_names(&self, host: &Host) -> Result<BTreeSet<String>> {
+        let pem = disk::read_if_exists(&self.gateway(host).certificate)?;
+        Ok(pem.and_then(|pem| pki::Description::first(&pem)).map(|it| it.names).unwrap_or_default())
+    }
+
+    /// The name in a gateway's identity.
     pub(super) fn gateway_name(&self, cluster: &ClusterName, host: &Host) -> Result<String> {
-        let prefix = format!("pi://{cluster}/gateway/");
-        let existing = disk::read_if_exists(&self.gateway(host).certificate)?;
-        let existing = existing.and_then(|pem| pki::Description::first(&pem));
-        let existing = existing.iter().flat_map(|it| &it.names).find_map(|name| name.strip_prefix(&prefix));
-        let by_host = || host.as_str().replace(':', "-").chars().take(GATEWAY_NAME_BYTES_MAX).collect();
-        Ok(existing.map_or_else(by_host, str::to_owned))
+        Ok(layout::gateway_name(cluster, host, &self.certified_names(host)?))
     }
 
     /// The certificates of all servers, also of removed ones, and that of Prometheus.
     pub(super) fn issued(&self) -> Vec<Pair> {
-        let dirs = disk::entries(&self.dir.join("regions")).into_iter().chain([self.dir.join("gateways")]);
+        let dirs = disk::entries(&self.regions_dir()).into_iter().chain([self.gateways_dir()]);
         let files = dirs.flat_map(|dir| disk::entries(&dir));
         let certificates = files.filter(|path| path.extension().is_some_and(|it| it == "crt"));
         let pairs =
@@ -146,7 +123,7 @@ impl Keys {
     pub(super) fn create_cluster(&self, cluster: &ClusterName) -> Result<()> {
         disk::create_dir(&self.dir)?;
         if !self.ca().certificate.exists() {
-            pki::create_ca(&self.dir.join("ca"), cluster, SystemTime::now())?;
+            pki::create_ca(&self.ca_dir(), cluster, SystemTime::now())?;
         }
         if !self.credential().exists() && !self.operator().exists() {
             KeyFile::generate(OPERATOR.parse()?, Grant::Operator)?.write_outside_git(&self.credential())?;

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::Grant;
 use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
+use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Kubernetes, Region};
 use pi_runtime::errln;
@@ -204,7 +205,7 @@ impl<'a> Release<'a> {
 
     /// The Jobs' credential with their connection settings. Creates it if it is missing.
     fn rollout_config(&self, dir: &Path, trusted: &str) -> Result<String> {
-        let path = dir.join(Kubernetes::credential(&self.region.name));
+        let path = KeyPaths { dir: dir.join(KEYS) }.job_credential(&self.region.name);
         if !path.exists() {
             disk::create_dir(pi_runtime::files::parent_dir(&path))?;
             KeyFile::generate(ROLLOUT.parse()?, Grant::Operator)?.write_outside_git(&path)?;

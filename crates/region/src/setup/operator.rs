@@ -15,6 +15,7 @@ use pi_client::admin::credential::Grant;
 use pi_client::admin::{GetCallerRequest, ListCredentialsRequest};
 use pi_client::{Client, reason};
 use pi_cluster_file::Cluster;
+use pi_cluster_file::layout::CONFIG;
 use pi_runtime::errln;
 use pi_types::RegionName;
 use pi_types::terminal::shell_path;
@@ -74,7 +75,7 @@ pub(super) fn review(
             "the operator {configured}, which another region refuses: {cause}\n\
              Put an enabled operator's credential into {config}, and repeat the command: `pi --config {config} \
              config set-credentials root --from-file FILE`. If no operator is left: {GUIDE}",
-            config = shell_path(&file.with_file_name("config"))
+            config = shell_path(&file.with_file_name(CONFIG))
         ),
         (Standing::Unknown, Some(_)) if !is_own => {
             errln!(

@@ -98,7 +98,7 @@ pub(super) fn add_retired_keys(cluster: &Cluster, keys: &Keys, backup: &Path) ->
 /// Checks a backup against the cluster file at `file` and its keys.
 pub(crate) fn describe_backup(file: &Path, backup: &Path) -> Result<Backup> {
     let cluster = Cluster::load(file)?;
-    let keys = Keys { dir: file.with_file_name("keys") };
+    let keys = Keys::beside(file);
     let source = Source::read(&cluster, backup)?;
     let Source { region, contents, .. } = &source;
 
@@ -121,7 +121,7 @@ pub(crate) fn describe_backup(file: &Path, backup: &Path) -> Result<Backup> {
 /// has no certificate, so this needs no CA key and writes no file.
 pub(crate) fn describe_rehearsal(file: &Path, backup: &Path) -> Result<String> {
     let cluster = Cluster::load(file)?;
-    let keys = Keys { dir: file.with_file_name("keys") };
+    let keys = Keys::beside(file);
     let source = Source::read(&cluster, backup)?;
     let region = &cluster.regions[source.region];
 

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pi_client::settings::Side;
+use pi_cluster_file::layout::{CONFIG, KeyPaths};
 use pi_cluster_file::{Cluster, Host, Region};
 use pi_types::terminal::shell_word;
 
@@ -93,6 +94,11 @@ impl<'a> ClusterFile<'a> {
         self.path.with_file_name("").join(name)
     }
 
+    /// The paths in the directory `keys`.
+    fn keys(&self) -> KeyPaths {
+        KeyPaths::beside(self.path)
+    }
+
     /// Whether the files show that the region was formed.
     fn is_formed(&self, region: &Region) -> bool {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
@@ -122,7 +128,7 @@ impl<'a> ClusterFile<'a> {
 
     /// Uses the `config` that `pi-region generate` wrote, unless the user chose a configuration.
     fn operator_context(&self, cx: &Context) -> Context {
-        let generated = self.beside("config");
+        let generated = self.beside(CONFIG);
         let has_chosen = cx.global.config.is_some() || cx.global.context.is_some();
         if has_chosen || cx.var("PI_CONFIG").is_some() || !generated.exists() {
             return cx.clone();
@@ -148,7 +154,7 @@ impl<'a> ClusterFile<'a> {
 
     /// Advice to use the `config` that `pi-region generate` wrote, unless the user chose another.
     fn config_hint(&self, cx: &Context) -> String {
-        let generated = self.path.with_file_name("config");
+        let generated = self.beside(CONFIG);
         if cx.global.config.is_some() || cx.var("PI_CONFIG").is_some() || !generated.exists() {
             return String::new();
         }

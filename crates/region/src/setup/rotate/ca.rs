@@ -9,13 +9,13 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, ensure};
 use pi_auth::pki::{self, Description};
 use pi_client::admin::Loaded;
+use pi_cluster_file::layout::Pair;
 use pi_runtime::files;
 use pi_types::text::paste_hint;
 
 use super::{Rotation, Step, running};
 use crate::setup::certificates::PEM_END;
 use crate::setup::disk;
-use crate::setup::keys::Pair;
 use crate::setup::stages::ca_id;
 use crate::setup::steps_back::{Action, StepsBack};
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, Member, SealingSeed};
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
+use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::{Cluster, Region};
 use pi_runtime::errln;
 use pi_types::RegionName;
@@ -123,7 +124,7 @@ pub(in crate::setup) fn briefly() -> CallOptions {
 /// Without a generated `config`, it also uses the configuration of `pi`.
 pub(in crate::setup) fn settings(file: &Path, region: &RegionName) -> Result<(ConfigFile, Settings)> {
     let var = |name: &str| std::env::var(name).ok();
-    let generated = file.with_file_name("config");
+    let generated = file.with_file_name(CONFIG);
     let path = if generated.exists() { generated } else { pi_client::config::path(&var)? };
 
     let options = Options { region: vec![region.to_string()], ..Options::default() };

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use pi_auth::pki::Description;
 use pi_client::admin::InspectRegionResponse;
-use pi_cluster_file::Gateway;
+use pi_cluster_file::{Gateway, layout};
 use pi_types::terminal::shell_path;
 
 use super::ClusterFile;
@@ -16,12 +16,12 @@ use crate::failure::{Failure, Result};
 impl ClusterFile<'_> {
     /// The CAs that the cluster's servers trust, in PEM.
     pub(super) fn cas(&self) -> String {
-        read(&self.beside("keys/ca/ca.crt"))
+        read(&self.keys().ca().certificate)
     }
 
     /// A gateway's certificate from the cluster's CA, in PEM.
     pub(super) fn own_certificate(&self, gateway: &Gateway) -> String {
-        read(&self.beside(&format!("keys/gateways/{}.crt", gateway.host)))
+        read(&self.keys().gateway(&gateway.host).certificate)
     }
 
     /// The value of a gateway's `tls.user_certificate`.
@@ -38,15 +38,14 @@ impl ClusterFile<'_> {
 
     /// The name under which a gateway reports to the nodes.
     pub(super) fn gateway_name(&self, gateway: &Gateway) -> String {
-        let prefix = format!("pi://{}/gateway/", self.cluster.name);
         let names = Description::first(&self.own_certificate(gateway)).map(|it| it.names).unwrap_or_default();
-        names.iter().find_map(|name| name.strip_prefix(&prefix)).unwrap_or(gateway.host.as_str()).to_owned()
+        layout::gateway_name(&self.cluster.name, &gateway.host, &names)
     }
 
     /// Refuses a region whose nodes trust none of the present or earlier CAs in `keys`. The CA in
     /// the configuration of `pi` proves nothing, because it may be a public one.
     pub(super) fn check_same_cluster(&self, status: &InspectRegionResponse, cx: &Context) -> Result {
-        let paths = self.beside("keys/ca").read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        let paths = self.keys().ca_dir().read_dir().into_iter().flatten().flatten().map(|it| it.path());
         let pem: String =
             paths.filter(|it| it.extension() == Some("crt".as_ref())).map(|it| read(&it) + "\n").collect();
         let known = Vec::from_iter(Description::all(&pem).map(|ca| ca.ca_id()));
@@ -67,8 +66,8 @@ impl ClusterFile<'_> {
             cx.var("PI_SERVER").map(|server| format!(" with PI_SERVER={server}")).unwrap_or_default(),
             self.path.display(),
             status.region,
-            self.beside("keys").display(),
-            shell_path(&std::path::absolute(self.beside("config")).unwrap_or_default())
+            self.keys().dir.display(),
+            shell_path(&std::path::absolute(self.beside(layout::CONFIG)).unwrap_or_default())
         )))
     }
 }

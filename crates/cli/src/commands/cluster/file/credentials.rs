@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use pi_auth::Roles;
-use pi_cluster_file::Kubernetes;
 use pi_types::TenantId;
 use pi_types::terminal::shell_path;
 
@@ -22,7 +21,7 @@ pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx:
     let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
 
     if let Some((region, _)) = file.cluster.in_kubernetes() {
-        let path = file.path.parent().unwrap_or(Path::new("")).join(Kubernetes::credential(&region.name));
+        let path = file.keys().job_credential(&region.name);
         let existing = ApiCredentialCreateArgs { resume: Some(path), ..Default::default() };
         create::run(&existing, cx).await?;
     }

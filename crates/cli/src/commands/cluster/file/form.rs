@@ -167,7 +167,7 @@ fn explain_unknown_operator(failure: Failure, file: &ClusterFile<'_>, region: &R
          was disabled, do not use it: replace the configured operator, and restart these nodes \
          (/usr/share/doc/pi-secrets/operating/api-credentials.md)",
         region.name,
-        file.path.with_file_name("keys").join("operator.toml").display()
+        file.keys().operator().display()
     ))
 }
 

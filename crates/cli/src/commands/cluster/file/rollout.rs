@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use pi_client::admin::DrainNodeRequest;
 use pi_client::{Client, reason};
+use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::{Kubernetes, Region};
 
@@ -217,7 +218,7 @@ fn explain(failure: &Failure, region: &Region) -> String {
          -f cluster.toml`. If it has lost its volumes, restore a backup ({RESTORE_GUIDE}). If it runs: `pi credential \
          create --resume {}`",
         region.name,
-        Kubernetes::credential(&region.name).display()
+        KeyPaths { dir: KEYS.into() }.job_credential(&region.name).display()
     )
 }
 

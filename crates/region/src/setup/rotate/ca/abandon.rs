@@ -9,11 +9,11 @@ use std::time::SystemTime;
 
 use anyhow::{Result, bail, ensure};
 use pi_auth::pki::Description;
+use pi_cluster_file::layout::Pair;
 
 use super::Cas;
 use crate::setup::disk;
 use crate::setup::import::EMERGENCIES;
-use crate::setup::keys::Pair;
 use crate::setup::rotate::running::{self, Outdated};
 use crate::setup::rotate::{NO_ROTATION, Step};
 use crate::setup::stages::{Rotated, ca_id};
