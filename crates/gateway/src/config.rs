@@ -92,6 +92,11 @@ pub struct Region {
     /// The gateway always gets the membership from the region, not from this list. SIGHUP applies a
     /// change.
     pub seeds: Vec<String>,
+    /// For a region in another Kubernetes cluster. It replaces all but the first label of each
+    /// member's DNS name, so `pi-node-1.pi.svc` is dialled as `pi-node-1.DOMAIN`. It does not apply
+    /// to `seeds`. SIGHUP applies a change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<String>,
 }
 
 /// Limits on the gateway resources that clients can use.
@@ -177,6 +182,10 @@ pub struct Nodes {
     /// "every-region": every region must also have been reached once since startup, which stops a
     /// rollout with outdated seed addresses.
     pub ready_needs: ReadyNeeds,
+    /// A region that must have been reached once since startup before the gateway reports ready,
+    /// whatever `ready_needs` says.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_region: Option<RegionName>,
 }
 
 /// See [`Config::reflection`].
@@ -235,6 +244,7 @@ impl Default for Nodes {
             refresh_without_leader_ms: 100,
             keepalive_ms: 5_000,
             ready_needs: ReadyNeeds::AnyRegion,
+            own_region: None,
         }
     }
 }
@@ -270,7 +280,7 @@ impl Settings for Config {
         check_regions(&self.regions, &mut problems);
         problems.within("worker_threads", self.worker_threads as u64, 1..=VALUE_MAX);
         self.limits.check(&mut problems);
-        self.nodes.check(&mut problems);
+        self.nodes.check(&self.regions, &mut problems);
         self.traces.check(&mut problems);
         problems
     }
@@ -321,7 +331,7 @@ fn check_regions(regions: &[Region], problems: &mut Problems) {
         ));
     }
     let mut names = BTreeSet::new();
-    for Region { name, seeds } in regions {
+    for Region { name, seeds, domain } in regions {
         if !names.insert(name) {
             problems.push(Problem::found("regions.name", format!("`{name}` twice"), "unique region names"));
         }
@@ -331,6 +341,9 @@ fn check_regions(regions: &[Region], problems: &mut Problems) {
         }
         for seed in seeds.iter().filter(|seed| !is_host_port(seed)) {
             problems.push(Problem::found("regions.seeds", format!("`{seed}`"), "\"host:port\""));
+        }
+        if let Some(domain) = domain.as_ref().filter(|domain| !is_domain(domain)) {
+            problems.push(Problem::found("regions.domain", format!("`{domain}`"), "a DNS name"));
         }
     }
 }
@@ -365,7 +378,11 @@ impl Limits {
 }
 
 impl Nodes {
-    fn check(&self, problems: &mut Problems) {
+    fn check(&self, regions: &[Region], problems: &mut Problems) {
+        if let Some(own) = self.own_region.as_ref().filter(|own| regions.iter().all(|it| it.name != **own)) {
+            let problem = Problem::found("nodes.own_region", format!("`{own}`"), "a name in `regions`");
+            problems.push(problem.against("regions"));
+        }
         problems.within("nodes.connections", self.connections as u64, 1..=16);
         for (key, value) in [
             ("nodes.connect_timeout_ms", self.connect_timeout_ms),
@@ -382,6 +399,13 @@ impl Nodes {
 
 fn is_host_port(text: &str) -> bool {
     text.parse::<http::uri::Authority>().is_ok_and(|authority| authority.port_u16().is_some())
+}
+
+fn is_domain(text: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    text.split('.').all(is_label)
 }
 
 #[cfg(test)]
@@ -441,6 +465,12 @@ mod tests {
                 r#"[{name="eu", seeds=["host"]}]"#,
                 "key `regions.seeds`: found `host`, expected \"host:port\"",
             ),
+            (
+                "regions",
+                r#"[{name="eu", seeds=["a:1"], domain="a:1"}]"#,
+                "key `regions.domain`: found `a:1`, expected a DNS name",
+            ),
+            ("nodes.own_region", "us", "key `nodes.own_region`: found `us`, expected a name in `regions`"),
             ("nodes.connections", "0", "key `nodes.connections`: found 0, expected 1 to 16"),
             ("limits.deadline_max_ms", "0", "key `limits.deadline_max_ms`: found 0"),
             (

@@ -14,7 +14,6 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::config::ReadyNeeds;
 use crate::region::Region;
 use crate::regions::Regions;
 use crate::route::{IGNORED, State, UNREACHABLE};
@@ -152,14 +151,11 @@ impl Monitored for Page {
             // and the other regions are still served.
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
             let route = region.route();
-            let found = match region.config.nodes.ready_needs {
-                // Not for a region that a reload added: all gateways would turn unready together.
-                ReadyNeeds::EveryRegion if !route.was_found && region.is_initial() => {
-                    CheckResult::Unready(NOT_FOUND)
-                }
+            let found = match route.state {
+                _ if !route.was_found && region.is_needed_for_readiness() => CheckResult::Unready(NOT_FOUND),
                 _ if !route.was_found => CheckResult::Warning(NOT_FOUND),
-                _ if route.state == State::Ignored => CheckResult::Warning(IGNORED),
-                _ if !route.state.is_reachable() => CheckResult::Warning(UNREACHABLE),
+                State::Ignored => CheckResult::Warning(IGNORED),
+                state if !state.is_reachable() => CheckResult::Warning(UNREACHABLE),
                 _ if !route.leader.is_available() => CheckResult::Warning("the region has no leader"),
                 _ if has_outdated_seeds => {
                     CheckResult::Warning("the configured seed addresses are outdated; see the gateway's log")

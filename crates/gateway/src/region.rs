@@ -15,7 +15,7 @@ use pi_types::RegionName;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::body::Refusal;
-use crate::config::{self, Config};
+use crate::config::{self, Config, ReadyNeeds};
 use crate::fair_share::FairShares;
 use crate::headers::Size;
 use crate::node::Node;
@@ -60,11 +60,11 @@ pub(crate) struct Region {
 
 impl Region {
     pub(crate) fn new(
-        config::Region { name, seeds }: &config::Region,
+        configured: &config::Region,
         config: &Arc<Config>,
         certificates: &Certificates,
     ) -> anyhow::Result<Arc<Self>> {
-        let limits = &config.limits;
+        let (name, limits) = (&configured.name, &config.limits);
         let full = |resource, limit| Refusal::new(&refusal::overloaded(name.as_str(), resource, limit));
         let region = Self {
             name: name.clone(),
@@ -72,7 +72,7 @@ impl Region {
             certificates: certificates.clone(),
             gateway_id: rand::random(),
             any_node: certificates.connector(name, None)?,
-            seeds: Mutex::new(Seeds { configured: seeds.clone(), outdated: Vec::new(), reload: None }),
+            seeds: Mutex::new(Seeds::new(configured)),
             route: watch::Sender::default(),
             refresh: Notify::new(),
             leaders: Leaders::default(),
@@ -94,9 +94,13 @@ impl Region {
         self.name.as_str()
     }
 
-    /// Whether the gateway started with this region, and did not add it at a reload.
-    pub(crate) fn is_initial(&self) -> bool {
-        self.config.regions.iter().any(|region| region.name == self.name)
+    /// Whether the gateway is not ready before it has reached this region once.
+    pub(crate) fn is_needed_for_readiness(&self) -> bool {
+        let Config { nodes, regions, .. } = &*self.config;
+        // Not for a region that a reload added: all gateways would turn unready together.
+        let is_initial = regions.iter().any(|region| region.name == self.name);
+        nodes.own_region.as_ref() == Some(&self.name)
+            || (nodes.ready_needs == ReadyNeeds::EveryRegion && is_initial)
     }
 
     pub(crate) fn route(&self) -> Arc<Route> {
@@ -185,8 +189,9 @@ impl Region {
     /// Replaces `nodes` with `members`, keeping the connections of nodes that stay.
     pub(crate) fn set_members(&self, nodes: &mut Vec<Arc<Node>>, members: &[Member]) {
         let region = self.name();
+        let address = |member: &Member| self.seeds.lock().translate(&member.client_address);
         let known = |member: &Member| {
-            nodes.iter().find(|node| node.id == member.id && node.address == member.client_address).cloned()
+            nodes.iter().find(|node| node.id == member.id && node.address == address(member)).cloned()
         };
         let is_same = nodes.len() == members.len() && members.iter().all(|member| known(member).is_some());
         // A region has no members before its bootstrap. Then the seeds stay.
@@ -198,7 +203,7 @@ impl Region {
         let new = |member: &Member| {
             // Not expected to fail: the same certificates made the connector for the seeds.
             let connector = self.certificates.connector(&self.name, Some(member.id)).ok()?;
-            Node::new(member.id, &member.client_address, connector, &self.config.nodes)
+            Node::new(member.id, &address(member), connector, &self.config.nodes)
         };
         let next: Vec<_> =
             members.iter().filter_map(|member| known(member).or_else(|| new(member))).collect();

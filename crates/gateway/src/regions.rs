@@ -45,7 +45,7 @@ impl Regions {
         for new in configured {
             let name = new.name.as_str();
             if let Some(region) = served.get(name) {
-                region.seeds.lock().replace(&new.seeds);
+                region.seeds.lock().replace(new);
                 region.refresh.notify_one();
             } else if let Err(error) = self.add(new) {
                 tracing::error!(region = name, error = format!("{error:#}"), "cannot add the region");

@@ -1,12 +1,17 @@
-//! A region's seeds: the node addresses in the gateway's configuration. `seed_check.rs` finds those
-//! that are outdated.
+//! A region's seeds: the node addresses in the gateway's configuration, and the domain in which the
+//! gateway dials the members. `seed_check.rs` finds the seeds that are outdated.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use crate::config;
 
 /// The addresses at which the gateway looks for a region when it knows no member that answers.
 #[derive(Clone)]
 pub(crate) struct Seeds {
     pub(crate) configured: Vec<String>,
+    /// See [`config::Region::domain`].
+    domain: Option<String>,
     /// The configured seeds at which no member answers.
     pub(crate) outdated: Vec<String>,
     /// A configuration reload that the polling task (`view.rs`) has not acted on yet.
@@ -21,13 +26,55 @@ pub(crate) enum Reload {
 }
 
 impl Seeds {
-    /// Takes the seeds of a reloaded configuration.
-    pub(crate) fn replace(&mut self, seeds: &[String]) {
+    pub(crate) fn new(config::Region { seeds, domain, .. }: &config::Region) -> Self {
+        Self { configured: seeds.clone(), domain: domain.clone(), outdated: Vec::new(), reload: None }
+    }
+
+    /// Takes the seeds and the domain of a reloaded configuration.
+    pub(crate) fn replace(&mut self, config::Region { seeds, domain, .. }: &config::Region) {
         let is_same = BTreeSet::from_iter(seeds) == BTreeSet::from_iter(&self.configured);
         let reload = if is_same { Reload::SameSeeds } else { Reload::OtherSeeds };
 
         self.reload = self.reload.max(Some(reload));
-        self.configured = seeds.to_vec();
+        self.configured.clone_from(seeds);
+        self.domain.clone_from(domain);
         self.outdated.retain(|seed| seeds.contains(seed));
+    }
+
+    /// The `host:port` at which this gateway dials a member with this client address.
+    pub(crate) fn translate(&self, address: &str) -> String {
+        let has_name = address.parse::<SocketAddr>().is_err();
+        match (&self.domain, address.rsplit_once(':')) {
+            (Some(domain), Some((host, port))) if has_name => {
+                let first_label = host.split_once('.').map_or(host, |(first, _)| first);
+                format!("{first_label}.{domain}:{port}")
+            }
+            _ => address.to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn region(domain: Option<&str>) -> config::Region {
+        config::Region { name: "eu".parse().unwrap(), seeds: Vec::new(), domain: domain.map(str::to_owned) }
+    }
+
+    #[test]
+    fn a_domain_replaces_all_but_the_first_label_until_a_reload_removes_it() {
+        let mut seeds = Seeds::new(&region(Some("eu.example.com")));
+        for (address, dialled) in [
+            ("pi-node-12.pi-eu.svc:7101", "pi-node-12.eu.example.com:7101"),
+            ("node:9", "node.eu.example.com:9"),
+            ("192.0.2.1:7101", "192.0.2.1:7101"),
+            ("[2001:db8::1]:7101", "[2001:db8::1]:7101"),
+        ] {
+            assert_eq!(seeds.translate(address), dialled);
+        }
+
+        seeds.replace(&region(None));
+        assert_eq!(seeds.translate("pi-node-12.pi-eu.svc:7101"), "pi-node-12.pi-eu.svc:7101");
     }
 }

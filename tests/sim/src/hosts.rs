@@ -228,7 +228,7 @@ pub fn gateway_config(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>
         reflection: Reflection::Off,
         insecure_plaintext: true,
         tls: None,
-        regions: regions.into_iter().map(|(name, seeds)| Region { name, seeds }).collect(),
+        regions: regions.into_iter().map(|(name, seeds)| Region { name, seeds, domain: None }).collect(),
         // All clients have one address.
         limits: Limits {
             connections_per_address_max: 0,
