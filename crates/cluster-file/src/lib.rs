@@ -57,8 +57,10 @@ pub struct Cluster {
 /// A gateway.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Gateway {
-    /// The machine that runs it.
+    /// The machine that runs it. In Kubernetes, the name at which users reach its Service.
     pub host: Host,
+    /// In Kubernetes, the region whose Helm release runs it. `None` on machines.
+    pub region: Option<RegionName>,
     /// The port for users.
     pub port: u16,
     /// The port for Prometheus.
@@ -80,7 +82,7 @@ pub struct Region {
     pub issuers: Vec<Table>,
     /// Settings of every node, as in `pi-region.toml`. Not validated here.
     pub settings: Table,
-    /// Set if the region runs in Kubernetes. It is then the cluster's only region.
+    /// Set if the region runs in Kubernetes. All other regions then do, too.
     pub kubernetes: Option<Kubernetes>,
 }
 

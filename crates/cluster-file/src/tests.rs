@@ -25,15 +25,65 @@ fn ports_have_defaults_and_each_can_be_changed() {
 fn a_list_of_ids_is_a_region_in_kubernetes() {
     for (section, namespace) in [("", "pi"), ("kubernetes.namespace = 'prod'", "prod")] {
         let cluster = parse(&format!("{START}nodes = [4, 1]\n{section}")).unwrap();
-        let (region, kubernetes) = cluster.in_kubernetes().unwrap();
+        let (region, kubernetes) = cluster.in_kubernetes().next().unwrap();
 
         assert_eq!(kubernetes.namespace(), namespace);
         assert_eq!(region.seeds(), [1, 4].map(|id| format!("pi-node-{id}.{namespace}.svc:7101")));
     }
-    assert!(parse(&format!("{START}nodes = {{ 1 = 'a' }}")).unwrap().in_kubernetes().is_none());
+    assert!(!parse(&format!("{START}nodes = {{ 1 = 'a' }}")).unwrap().is_in_kubernetes());
 
     let error = parse("name = 'pi'\ngateways = ['a', 'b']\nregions.eu.nodes = [1]").unwrap_err();
     assert!(error.contains("key `gateways`: ") && error.contains("`gateway_names`"), "{error}");
+}
+
+const TWO_RELEASES: &str = "
+    name = 'pi'
+    gateways = [{ host = 'us.example.com', region = 'us' }, { host = 'eu.example.com', region = 'eu' }]
+    gateway_names = ['pi.example.com']
+    regions.us = { nodes = [1, 2] }
+    regions.eu = { nodes = [1], kubernetes = { namespace = 'pi-eu', domain = 'eu.nodes.example.com' } }";
+
+#[test]
+fn only_the_gateways_of_other_regions_dial_a_regions_domain() {
+    let cluster = parse(TWO_RELEASES).unwrap();
+    let [in_us, in_eu] = &cluster.gateways[..] else { panic!("{cluster:?}") };
+    let [eu, us] = Vec::from_iter(cluster.regions.values())[..] else { panic!("{cluster:?}") };
+
+    assert_eq!(in_us.seeds_of(eu), ["pi-node-1.eu.nodes.example.com:7101"]);
+    assert_eq!(in_eu.seeds_of(eu), ["pi-node-1.pi-eu.svc:7101"]);
+    assert_eq!(in_eu.seeds_of(us), ["pi-node-1.pi.svc:7101", "pi-node-2.pi.svc:7101"]);
+
+    let names = Vec::from_iter(cluster.names_of(in_eu).iter().map(Host::to_string));
+    assert_eq!(names, ["eu.example.com", "pi.example.com", "pi-gateway.pi-eu.svc", "127.0.0.1"]);
+}
+
+#[test]
+fn each_mistake_with_several_releases_gets_one_error_with_its_cause() {
+    let second = ", { host = 'eu.example.com', region = 'eu' }";
+    let with_domain = "nodes = [1, 2], kubernetes.domain = 'eu.nodes.example.com'";
+    for (right, wrong, expected) in [
+        (second, "", "key `gateways`: region eu has no entry"),
+        (second, ", 'eu.example.com'", "key `gateways[1].region`: found nothing, expected the region that"),
+        (second, &format!("{second}, {{ host = 'b', region = 'eu' }}"), "gateways of region eu share one"),
+        ("region = 'eu'", "region = 'ue'", "found \"ue\", expected the region that runs it, one of eu, us"),
+        ("region = 'eu'", "region = 'EU'", "key `gateways[1].region`: "),
+        ("regions.us = { nodes = [1, 2] }", "", "key `gateways[0].region`: found \"us\""),
+        ("'eu.example.com'", "'us.example.com', port = 8100", "us.example.com is the host of two regions"),
+        ("namespace = 'pi-eu', ", "", "the regions eu and us both have the namespace pi"),
+        ("'pi-eu'", "'pi.eu'", "key `regions.eu.kubernetes.namespace`: "),
+        ("nodes = [1, 2]", with_domain, "region eu already have names in eu.nodes.example.com"),
+        ("eu.nodes.example.com", "pi.svc", "region us already have names in pi.svc"),
+        ("eu.nodes.example.com", "192.0.2.1", "found 192.0.2.1, expected a DNS domain"),
+        ("eu.nodes.example.com", "*.example.com", "key `regions.eu.kubernetes.domain`: "),
+        ("eu.nodes.example.com", "example.com.", "without the final dot"),
+        ("nodes = [1, 2]", "nodes = { 1 = 'a' }", "region eu runs in Kubernetes, and region us on machines"),
+    ] {
+        let error = parse(&TWO_RELEASES.replace(right, wrong)).unwrap_err();
+        assert!(error.lines().count() == 1 && error.contains(expected), "{wrong}: {error}");
+    }
+
+    let on_machines = "name = 'pi'\ngateways = [{ host = 'a', region = 'eu' }]\nregions.eu.nodes.1 = 'b'";
+    assert!(parse(on_machines).unwrap_err().contains("only for regions in Kubernetes"));
 }
 
 #[test]

@@ -39,6 +39,7 @@ pub(crate) struct File {
 #[serde(deny_unknown_fields)]
 struct WrittenGateway {
     host: Host,
+    region: Option<RegionName>,
     port: Option<NonZeroU16>,
     monitor_port: Option<NonZeroU16>,
     #[serde(default)]
@@ -107,7 +108,7 @@ impl File {
         let gateways = self.gateways.into_iter().map(|HostOr(gateway)| gateway.with_defaults()).collect();
         let regions = self.regions.into_iter();
         let regions = regions.map(|(name, region)| (name.clone(), region.check(name, &mut problems)));
-        let cluster = Cluster {
+        let mut cluster = Cluster {
             name: self.name,
             certificate_days,
             gateways,
@@ -115,8 +116,13 @@ impl File {
             gateway_settings: self.gateway_settings,
             regions: regions.collect(),
         };
-        check_addresses(&cluster, &mut problems);
-        kubernetes::check(&cluster, &mut problems);
+        if cluster.is_in_kubernetes() {
+            kubernetes::add_defaults(&mut cluster);
+            kubernetes::check(&cluster, &mut problems);
+        } else {
+            check_addresses(&cluster, &mut problems);
+            check_no_regions(&cluster.gateways, &mut problems);
+        }
         problems.finish().map(|()| cluster)
     }
 }
@@ -125,6 +131,7 @@ impl WrittenGateway {
     fn with_defaults(self) -> Gateway {
         Gateway {
             host: self.host,
+            region: self.region,
             port: self.port.map_or(GATEWAY_PORT, NonZeroU16::get),
             monitor_port: self.monitor_port.map_or(GATEWAY_MONITOR_PORT, NonZeroU16::get),
             settings: self.settings,
@@ -212,6 +219,15 @@ impl WrittenRegion {
 fn node_id(text: &str) -> Option<u64> {
     let id = text.parse::<i64>().ok().filter(|id| *id > 0 && id.to_string() == text)?;
     id.try_into().ok()
+}
+
+/// On machines, a gateway belongs to no region.
+fn check_no_regions(gateways: &[Gateway], problems: &mut Problems) {
+    for (at, _) in gateways.iter().enumerate().filter(|(_, gateway)| gateway.region.is_some()) {
+        let reason =
+            "this key is only for regions in Kubernetes. Remove it: every gateway serves all regions";
+        problems.push(Problem::new(format!("gateways[{at}].region"), reason).against("regions"));
+    }
 }
 
 /// Reports each server with a listen address that an earlier server, or it itself, already uses.

@@ -161,13 +161,18 @@ impl<'a> Edit<'a> {
     /// Refuses to move so many nodes that no majority is left to record their new addresses.
     fn check_addresses(formed: &Formed<'_>) -> Result<()> {
         let Some(moved) = formed.too_many_moved() else { return Ok(()) };
+        let namespace = if formed.region.kubernetes.is_some() {
+            " In Kubernetes, the addresses contain the namespace: if you have changed it, set it back."
+        } else {
+            ""
+        };
         let unconfirmed = if formed.is_confirmed {
             ""
         } else {
             " The region did not answer, so this list may include nodes that have already moved."
         };
         bail!(
-            "the nodes {moved:?} get other addresses, and the other voters are not a majority.{unconfirmed} \
+            "the nodes {moved:?} get other addresses, and the other voters are not a majority.{namespace}{unconfirmed} \
              For new machines, use new ids, and add the old ones to `removed`. To move nodes with their \
              data, change one address in the file, and finish that move before the next. For a region's \
              only node, or if they have moved already, set `raft.moved` \

@@ -116,7 +116,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
             );
         }
     }
-    Ok(text + &directory.next_steps(""))
+    Ok(text + &directory.next_steps("", None))
 }
 
 /// A checked cluster file, and the keys next to it.
@@ -147,6 +147,7 @@ impl<'a> Directory<'a> {
         }
         check_keys(file, &cluster, &sealed_by_file, &keys, options)?;
         edit.check(&keys, &formatted)?;
+        Release::all(&cluster).try_for_each(|release| release.check_keeps_host(file, &keys))?;
         Ok(Self { file, cluster, keys, sealed_by_file })
     }
 
@@ -186,8 +187,10 @@ impl<'a> Directory<'a> {
         let mut certificates = generator.certificates;
         let scraper = certificates.ensure_scraper(&keys.scraper())?;
 
-        if let Some(release) = Release::of(cluster) {
-            release.write(&mut output, &bundles, &certificates.trusted, scraper.as_ref())?;
+        if cluster.is_in_kubernetes() {
+            for release in Release::all(cluster) {
+                release.write(&mut output, &bundles, &certificates.trusted, scraper.as_ref())?;
+            }
         } else {
             if options.preview.is_none() {
                 edit.save_records()?;
@@ -226,11 +229,13 @@ impl<'a> Directory<'a> {
         Ok(())
     }
 
-    /// The line with the command that brings the files to the servers. `options` is appended to
-    /// `pi cluster deploy`, and is not used for a region in Kubernetes.
-    pub(super) fn next_steps(&self, options: &str) -> String {
-        if let Some(release) = Release::of(&self.cluster) {
-            return release.next_steps(self.dir());
+    /// The lines with the commands that bring the files to the servers. On machines, `options` is
+    /// appended to `pi cluster deploy`. In Kubernetes, each region has a line, or `only` that one.
+    pub(super) fn next_steps(&self, options: &str, only: Option<&RegionName>) -> String {
+        if self.cluster.is_in_kubernetes() {
+            let chosen =
+                Release::all(&self.cluster).filter(|it| only.is_none_or(|name| *name == it.region.name));
+            return chosen.map(|release| release.next_steps(self.dir())).collect();
         }
         format!("{NEXT} `pi cluster deploy -f {}{options}`\n", shell_path(self.file))
     }
@@ -396,7 +401,7 @@ impl Generator<'_> {
         let name = self.keys.gateway_name(&self.cluster.name, host)?;
         let identity: PeerIdentity = format!("pi://{}/gateway/{name}", self.cluster.name).parse()?;
 
-        let hosts = [host].into_iter().chain(&self.cluster.gateway_names).map(Host::to_string);
+        let hosts = self.cluster.names_of(gateway).into_iter().map(String::from);
         let names: Vec<_> = hosts.chain([MONITOR_NAME.to_owned()]).collect();
         let pem =
             self.certificates.ensure(&pair, Subject::Peer(&identity, &names), &format!("gateway {host}"))?;

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use pi_auth::pki::Description;
 use pi_cluster_file::layout::Pair;
-use pi_cluster_file::{Cluster, Gateway, Host, Region};
+use pi_cluster_file::{Cluster, Gateway, Region};
 use pi_runtime::files;
 use pi_types::RegionName;
 use pi_types::text::paste_hint;
@@ -181,7 +181,7 @@ fn shared_file(nodes: &[PathBuf], name: &str) -> Result<Option<PathBuf>> {
 
 /// Finds the certificate that names the gateway's host, and checks that a renewal keeps its names.
 fn gateway_copies(machines: &[PathBuf], cluster: &Cluster, gateway: &Gateway, keys: &Keys) -> Result<Copies> {
-    let wanted: BTreeSet<_> = cluster.gateway_names.iter().chain([&gateway.host]).map(Host::as_str).collect();
+    let wanted: BTreeSet<_> = cluster.names_of(gateway).into_iter().map(String::from).collect();
     let paths = machines.iter().flat_map(|machine| entries(&machine.join("pi-gateway")));
     for certificate in paths.filter(|path| path.extension().is_some_and(|it| it == "crt")) {
         let pem = disk::read(&certificate)?;

@@ -1,13 +1,14 @@
-//! What `generate` writes for a region in Kubernetes: `secrets.yaml` for kubectl, and `values.yaml`
+//! What `generate` writes for each region in Kubernetes: `secrets.yaml` for kubectl, and `values.yaml`
 //! for the chart `deploy/helm/pi-secrets`.
 //!
-//! **Invariant:** the values contain no key. Helm stores them in every release, and users in Git.
+//! - **Invariant:** the values contain no key. Helm stores them in every release, and users in Git.
+//! - **Invariant:** a region's Secrets have no key of another region's nodes, gateways or Jobs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::Grant;
@@ -15,13 +16,14 @@ use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
 use pi_cluster_file::layout::{KEYS, KeyPaths};
 use pi_cluster_file::stages::Stages;
-use pi_cluster_file::{Cluster, Kubernetes, Region};
+use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
 use pi_runtime::errln;
 use toml::{Table, toml};
 
 use super::bundle::{Bundle, CA_FILE, Program, SEAL_FILE, Server};
 use super::certificates::Pem;
 use super::disk::Content;
+use super::keys::Keys;
 use super::output::Output;
 use super::pod::FORMAT_UNTIL_FILE;
 use super::stages::{Rotated, is_record};
@@ -33,25 +35,33 @@ const ROLLOUT: &str = "pi-rollout";
 const CA_ANNOTATION: &str = "ca.secrets.pi/";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
 
-/// Adds the settings and names that servers need in pods. The operator's settings win.
+/// Adds the settings that servers need in pods. The operator's settings win.
 ///
 /// A listener on `[::]` serves IPv4 and IPv6, so the values fit every cluster.
 pub(super) fn adapt(cluster: &mut Cluster) {
-    let Some((_, kubernetes)) = cluster.in_kubernetes() else { return };
-    // The loopback address is for `kubectl port-forward`.
-    let names = [kubernetes.gateway_host(), "127.0.0.1".parse().expect("it is an address")];
-    cluster.gateway_names.extend(names);
+    if !cluster.is_in_kubernetes() {
+        return;
+    }
 
     // `stop_delay_ms`: a load balancer keeps sending connections for some seconds after SIGTERM.
-    // `ready_needs`: new gateways that cannot reach the region must not replace working ones.
     let gateway = toml! {
         listen = "[::]:7100"
         monitor_listen = "[::]:7104"
         limits.stop_delay_ms = 10_000
-        nodes.ready_needs = "every-region"
         log.format = "json"
     };
     add_defaults(&mut cluster.gateway_settings, gateway);
+
+    // New gateways that cannot reach their own region must not replace working ones. They do not
+    // wait for another region, which may be gone.
+    if cluster.has_several_releases() {
+        for Gateway { region, settings, .. } in &mut cluster.gateways {
+            let region = region.as_ref().expect("a gateway in Kubernetes has a region");
+            add_defaults(settings, toml! { nodes.own_region = (region.as_str()) });
+        }
+    } else {
+        add_defaults(&mut cluster.gateway_settings, toml! { nodes.ready_needs = "every-region" });
+    }
 
     // A pod has no volume for scheduled backups, unless the operator adds one.
     for region in cluster.regions.values_mut() {
@@ -71,17 +81,43 @@ fn add_defaults(settings: &mut Table, mut defaults: Table) {
     *settings = defaults;
 }
 
-/// The region of a cluster file, as one Helm release.
+/// A region of a cluster file with its gateways, as one Helm release.
 pub(super) struct Release<'a> {
     cluster: &'a Cluster,
-    region: &'a Region,
+    pub region: &'a Region,
     kubernetes: &'a Kubernetes,
+    gateway: &'a Gateway,
 }
 
 impl<'a> Release<'a> {
-    /// `None` if the cluster runs on machines.
-    pub(super) fn of(cluster: &'a Cluster) -> Option<Self> {
-        cluster.in_kubernetes().map(|(region, kubernetes)| Self { cluster, region, kubernetes })
+    /// One for each region. Empty if the cluster runs on machines.
+    pub(super) fn all(cluster: &'a Cluster) -> impl Iterator<Item = Self> {
+        cluster.in_kubernetes().map(move |(region, kubernetes)| {
+            let gateway = cluster.gateways.iter().find(|gateway| gateway.runs_in(region));
+            Self { cluster, region, kubernetes, gateway: gateway.expect("the cluster file is valid") }
+        })
+    }
+
+    /// Refuses to give the `host` of this region, once it is formed, to another one. Clients that
+    /// dial the host would get a certificate without it, and the other region would get its key.
+    pub(super) fn check_keeps_host(&self, file: &Path, keys: &Keys) -> Result<()> {
+        let service = self.kubernetes.gateway_host();
+        if !self.region.formed_record(file).exists() || self.cluster.gateway_names.contains(&service) {
+            return Ok(());
+        }
+
+        for Gateway { host, .. } in self.cluster.gateways.iter().filter(|it| !it.runs_in(self.region)) {
+            ensure!(
+                !keys.certified_names(host)?.contains(service.as_str()),
+                "{}: {host} is the host of region {name}, but `gateways` gives it to another region, so nothing \
+                 was generated. Write {{ host = \"{host}\", region = \"{name}\" }}. If no client of {name} \
+                 uses that host, delete {} and its key instead",
+                file.display(),
+                keys.gateway(host).certificate.display(),
+                name = self.region.name
+            );
+        }
+        Ok(())
     }
 
     /// Writes both files. `trusted` has the CA certificates.
@@ -92,10 +128,11 @@ impl<'a> Release<'a> {
         trusted: &str,
         scraper: Option<&Pem>,
     ) -> Result<()> {
-        let servers = || bundles.iter().flat_map(|bundle| &bundle.servers);
-        let gateway = servers().find(|it| it.program == Program::Gateway).context("no gateway")?;
-        let id = |node: &Server| Some(node.config.get("node_id")?.as_integer()?.cast_unsigned());
-        let nodes: BTreeMap<u64, &Server> = servers().filter_map(|it| Some((id(it)?, it))).collect();
+        let gateway = find_server(bundles, &self.gateway.host, Program::Gateway)?;
+        let mut nodes = BTreeMap::new();
+        for (id, node) in &self.region.nodes {
+            nodes.insert(*id, find_server(bundles, &node.host, Program::Node)?);
+        }
         let seal = nodes.values().find_map(|node| node.files.get(SEAL_FILE)).map(|keys| seal_secret(keys));
         self.warn_if_jobs_are_locked_out(gateway);
 
@@ -177,7 +214,14 @@ impl<'a> Release<'a> {
             let stages = Rotated::SealKeys.in_files(&node.files, Path::new(""))?;
             writeln!(text, "  sealStages: {}", serde_json::to_string(&stages)?)?;
         }
-        writeln!(text, "  gatewayPort: {}", self.cluster.gateways[0].port)?;
+        if let Some(domain) = &self.kubernetes.domain {
+            writeln!(text, "  domain: \"{domain}\"")?;
+        }
+        let others = Vec::from_iter(self.cluster.regions.keys().filter(|name| **name != self.region.name));
+        if !others.is_empty() {
+            writeln!(text, "  otherRegions: {}", serde_json::to_string(&others)?)?;
+        }
+        writeln!(text, "  gatewayPort: {}", self.gateway.port)?;
         text += &text_block("  ", "clusterFile", &self.cluster_file()?);
         text += &text_block("  ", "gatewayConfig", &config(gateway)?);
         text += "  nodes:\n";
@@ -213,13 +257,18 @@ impl<'a> Release<'a> {
 
         let mut credential = KeyFile::read(&path)?;
         credential.connection = Some(Connection {
-            server: self.kubernetes.gateway_host().with_port(self.cluster.gateways[0].port),
+            server: self.kubernetes.gateway_host().with_port(self.gateway.port),
             cluster_name: self.cluster.name.to_string(),
             certificate_authority_data: Some(trusted.to_owned()),
             region: Some(self.region.name.to_string()),
         });
         Ok(credential.to_yaml()?.to_string())
     }
+}
+
+fn find_server<'b>(bundles: &'b [Bundle], host: &Host, program: Program) -> Result<&'b Server> {
+    let mut servers = bundles.iter().filter(|it| it.host == host.as_str()).flat_map(|it| &it.servers);
+    servers.find(|it| it.program == program).with_context(|| format!("{host} has no {}", program.name()))
 }
 
 /// A key of a YAML mapping whose value is a text of several lines.

@@ -110,15 +110,13 @@ impl Rotation<'_> {
 
     /// The line with the commands that bring a step to the servers.
     fn install(&self) -> String {
+        let next_steps = |options| self.directory.next_steps(options, self.options.region);
         match self.options.step {
-            Step::Abandon if self.directory.cluster.in_kubernetes().is_some() => {
-                format!(
-                    "First remove the chart's check: {KUBERNETES_KEYS}\n{}",
-                    self.directory.next_steps("")
-                )
+            Step::Abandon if self.directory.cluster.is_in_kubernetes() => {
+                format!("First remove the chart's check: {KUBERNETES_KEYS}\n{}", next_steps(""))
             }
-            Step::Abandon => self.directory.next_steps(" --step-back"),
-            _ => self.directory.next_steps(""),
+            Step::Abandon => next_steps(" --step-back"),
+            _ => next_steps(""),
         }
     }
 }

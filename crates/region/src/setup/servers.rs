@@ -115,11 +115,16 @@ pub(super) fn gateway(
         Some(IpAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),
         Some(IpAddr::V6(_)) | None => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let regions = seeds.iter().map(|(region, seeds)| {
-        toml! {
-            name = (region.as_str())
-            seeds = (seeds.clone())
-        }
+    let regions = cluster.regions.values().map(|region| match gateway.domain_of(region) {
+        Some(domain) => toml! {
+            name = (region.name.as_str())
+            seeds = (gateway.seeds_of(region))
+            domain = (domain.as_str())
+        },
+        None => toml! {
+            name = (region.name.as_str())
+            seeds = (seeds[&region.name].clone())
+        },
     });
     let tls = tls(Program::Gateway, stem);
     let mut config = toml! {

@@ -72,7 +72,7 @@ impl<'a> ClusterFile<'a> {
     /// Like [`Self::load`], for a command that reaches the servers with `ssh`.
     fn load_for_machines(path: &'a Path, wait: Duration, cx: &Context) -> Result<Self> {
         let file = Self::load(path, wait, cx)?;
-        if file.cluster.in_kubernetes().is_some() {
+        if file.cluster.is_in_kubernetes() {
             return Err(Failure::usage(format!(
                 "{} describes a region in Kubernetes, and this command is for machines. Use the Helm chart's \
                  commands: /usr/share/doc/pi-secrets/operating/kubernetes.md",

@@ -20,10 +20,10 @@ const ADMIN: &str = "admin";
 pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx: &Context) -> Result {
     let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
 
-    if let Some((region, _)) = file.cluster.in_kubernetes() {
+    for (region, _) in file.cluster.in_kubernetes() {
         let path = file.keys().job_credential(&region.name);
         let existing = ApiCredentialCreateArgs { resume: Some(path), ..Default::default() };
-        create::run(&existing, cx).await?;
+        create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await?;
     }
 
     let Some(tenant) = tenant else { return Ok(()) };

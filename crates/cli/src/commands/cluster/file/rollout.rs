@@ -200,7 +200,7 @@ fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>,
 }
 
 fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kubernetes)> {
-    file.cluster.in_kubernetes().ok_or_else(|| {
+    file.cluster.in_kubernetes().next().ok_or_else(|| {
         let file = file.word();
         Failure::usage(format!(
             "{file} has no region in Kubernetes. For machines: `pi cluster apply -f {file}`"
@@ -214,11 +214,11 @@ fn explain(failure: &Failure, region: &Region) -> String {
         return cause_of(failure);
     }
     format!(
-        "region {} has no data, or does not know this Job's credential. If the region is new: `pi cluster form \
+        "region {name} has no data, or does not know this Job's credential. If the region is new: `pi cluster form \
          -f cluster.toml`. If it has lost its volumes, restore a backup ({RESTORE_GUIDE}). If it runs: `pi credential \
-         create --resume {}`",
-        region.name,
-        KeyPaths { dir: KEYS.into() }.job_credential(&region.name).display()
+         create --resume {} -r {name}`",
+        KeyPaths { dir: KEYS.into() }.job_credential(&region.name).display(),
+        name = region.name
     )
 }
 
@@ -240,7 +240,7 @@ mod tests {
         let members = (1..=voters).map(|id| (id, Member { is_up: !down.contains(&id), ..voter.clone() }));
 
         let seen = Observed { members: members.collect(), ..Observed::default() };
-        let smaller = without_new_nodes(cluster.in_kubernetes().unwrap().0, &seen)?;
+        let smaller = without_new_nodes(cluster.in_kubernetes().next().unwrap().0, &seen)?;
         Ok(smaller.map(|region| region.nodes.into_keys().collect()))
     }
 
