@@ -107,6 +107,11 @@ impl Context {
         Context { global: GlobalArgs { config: Some(path), ..self.global.clone() }, typed, ..self.clone() }
     }
 
+    /// A copy that connects only to this gateway.
+    pub(crate) fn with_server(&self, address: String) -> Context {
+        Context { global: GlobalArgs { server: Some(address), ..self.global.clone() }, ..self.clone() }
+    }
+
     /// Whether the user chose the regions of this run, so that they do not come from the context.
     pub(crate) fn has_chosen_regions(&self) -> bool {
         !self.global.region.is_empty() || self.global.all_regions || self.var("PI_REGION").is_some()

@@ -297,9 +297,7 @@ pub(super) async fn run(command: ClusterCommand, cx: &Context) -> Result {
         ClusterCommand::Restore(args) => file::restore::run(&args, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
-            let file = ClusterFile::load(&path, wait, cx)?;
-            file::form::run(&file, forming, cx).await?;
-            file::credentials::create(&file, tenant, cx).await
+            file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await
         }
         ClusterCommand::Apply { file: path, wait, .. } => {
             file::apply::run(&ClusterFile::load(&path, wait, cx)?, cx).await

@@ -4,7 +4,7 @@
 mod accepted;
 pub(super) mod apply;
 mod certificates;
-pub(super) mod credentials;
+mod credentials;
 pub(super) mod deploy;
 mod dial;
 pub(super) mod form;
@@ -15,6 +15,7 @@ mod record;
 pub(super) mod restart;
 pub(super) mod restore;
 pub(super) mod rollout;
+mod routes;
 mod ssh;
 
 use std::collections::BTreeSet;

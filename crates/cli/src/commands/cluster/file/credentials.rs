@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use pi_auth::Roles;
+use pi_cluster_file::Region;
 use pi_types::TenantId;
 use pi_types::terminal::shell_path;
 
@@ -16,17 +17,16 @@ use crate::failure::{Failure, Result};
 /// The name and the role of a tenant's first credential.
 const ADMIN: &str = "admin";
 
-/// Registers the credential of the Helm chart's Jobs, and creates the administrator of `tenant`.
-pub(crate) async fn create(file: &ClusterFile<'_>, tenant: Option<TenantId>, cx: &Context) -> Result {
+/// Registers the credential of a region's Jobs. Its namespace has it, so no other region may.
+pub(super) async fn register_jobs(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result {
+    let resume = Some(file.keys().job_credential(&region.name));
+    let existing = ApiCredentialCreateArgs { resume, ..Default::default() };
+    create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await
+}
+
+/// Creates the administrator of `tenant` in the chosen regions.
+pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &Context) -> Result {
     let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
-
-    for (region, _) in file.cluster.in_kubernetes() {
-        let path = file.keys().job_credential(&region.name);
-        let existing = ApiCredentialCreateArgs { resume: Some(path), ..Default::default() };
-        create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await?;
-    }
-
-    let Some(tenant) = tenant else { return Ok(()) };
     let path = PathBuf::from(format!("{tenant}.yaml"));
     if path.exists() {
         check_registered(file, &tenant, &path, cx).await?;

@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 use pi_client::admin::{BootstrapRequest, InspectRegionResponse, Member};
 use pi_client::{Client, Error, reason};
 use pi_cluster_file::Region;
+use pi_types::TenantId;
 
-use super::{ClusterFile, RESTORE, record};
+use super::routes::{self, Need};
+use super::{ClusterFile, RESTORE, credentials, record};
 use crate::commands::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
@@ -38,13 +40,42 @@ enum Outcome {
     AlreadyFormed,
 }
 
-/// Forms each region that is new. A region that fails does not stop the others.
-pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) -> Result {
+/// Forms each region that is new, and creates the first credentials.
+pub(crate) async fn run(
+    file: &ClusterFile<'_>,
+    forming: Forming,
+    tenant: Option<TenantId>,
+    cx: &Context,
+) -> Result {
     if forming == Forming::Again && cx.global.region.len() != 1 {
         return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
     }
+    routes::wait_until(Need::Knows, file, cx).await?;
 
+    // A region that fails does not stop the others, nor their Jobs.
     let mut tally = Tally::default();
+    let formed = form_each(file, forming, &mut tally, cx).await?;
+    let mut registered = Ok(());
+    for region in formed.into_iter().filter(|region| region.kubernetes.is_some()) {
+        registered = registered.and(credentials::register_jobs(file, region, cx).await);
+    }
+    registered.and(tally.outcome())?;
+
+    routes::wait_until(Need::Reaches, file, cx).await?;
+    match tenant {
+        Some(tenant) => credentials::create_admin(file, tenant, cx).await,
+        None => Ok(()),
+    }
+}
+
+/// Returns the regions that are formed afterwards. `tally` counts the failures of the others.
+async fn form_each<'f>(
+    file: &'f ClusterFile<'_>,
+    forming: Forming,
+    tally: &mut Tally,
+    cx: &Context,
+) -> Result<Vec<&'f Region>> {
+    let mut formed = Vec::new();
     for region in file.cluster.regions.values() {
         let session = file.open(region, cx).await?;
         let outcome = match evidence_of_forming(file, region) {
@@ -68,8 +99,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, forming: Forming, cx: &Context) 
                 cx.line(format!("region/{} is already formed", region.name));
             }
         }
+        formed.push(region);
     }
-    tally.outcome()
+    Ok(formed)
 }
 
 /// Describes the evidence that the region was formed before, if there is any.

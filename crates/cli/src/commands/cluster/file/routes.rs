@@ -1,0 +1,92 @@
+//! Checks that every gateway routes to the chosen regions, for `pi cluster form` with several Helm
+//! releases. The operator upgrades each release by itself, and clients take the regions of
+//! whichever gateway they reach for all regions. A gateway that reaches no node of a region cannot
+//! report that to the region, so no alarm shows it.
+
+use futures::future::join_all;
+use pi_client::regions::ListRegionsResponse;
+use pi_client::settings::Side;
+use pi_cluster_file::{Gateway, Region};
+
+use super::ClusterFile;
+use crate::commands::cluster::wait::{RetryDeadline, cause_of};
+use crate::config;
+use crate::context::Context;
+use crate::failure::Result;
+use crate::session::Session;
+
+const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes.md";
+
+/// What each gateway must show for each region.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Its configuration has the region.
+    Knows,
+    /// It also reaches the region's leader.
+    Reaches,
+}
+
+/// Waits until every gateway that answers meets `need`. A region must not depend on another, so a
+/// gateway that does not answer is no error.
+pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context) -> Result {
+    if !file.cluster.has_several_releases() {
+        return Ok(());
+    }
+
+    let mut retry = RetryDeadline::new(file.wait);
+    loop {
+        let gateways = &file.cluster.gateways;
+        let answers = join_all(gateways.iter().map(|gateway| ask(gateway, cx))).await;
+
+        let mut faults = Vec::new();
+        for (gateway, answer) in gateways.iter().zip(answers) {
+            match answer {
+                Ok(listed) => {
+                    let regions = file.cluster.regions.values();
+                    faults.extend(regions.filter_map(|region| fault(need, gateway, &listed, region)));
+                }
+                Err(failure) if need == Need::Reaches => cx.warn_once(&format!(
+                    "cannot check whether gateway {} serves the regions. Repeat the command when it answers. \
+                     The cause: {}",
+                    gateway.host,
+                    cause_of(&failure)
+                )),
+                Err(_) => {}
+            }
+        }
+        if faults.is_empty() {
+            return Ok(());
+        }
+
+        let cause = faults.join("\n");
+        retry.pause(&cause).await?;
+        retry.note(format!("waiting: {cause}"), cx);
+    }
+}
+
+/// Asks this gateway, whatever servers the configuration of `pi` lists.
+async fn ask(gateway: &Gateway, cx: &Context) -> Result<ListRegionsResponse> {
+    let cx = &cx.with_server(gateway.address());
+    let session = Session::anonymous(config::settings(Side::Operator, cx)?, cx)?;
+    Ok(session.describe_cluster().await?)
+}
+
+/// The cause and the remedy, unless the gateway's answer meets `need` for this region.
+fn fault(need: Need, gateway: &Gateway, listed: &ListRegionsResponse, region: &Region) -> Option<String> {
+    let (host, name) = (&gateway.host, &region.name);
+    let own = gateway.region.as_ref()?;
+    let roll_out = format!("upgrade the release of {own} with the latest {own}/values.yaml ({GUIDE})");
+
+    match listed.regions.iter().find(|listed| listed.name == name.as_str()) {
+        None => Some(format!(
+            "gateway {host} does not know region {name}, so its clients would leave that region out. To fix \
+             that, {roll_out}"
+        )),
+        Some(listed) if need == Need::Reaches && !listed.available => Some(format!(
+            "gateway {host} does not reach the leader of region {name}. It must be able to connect to {}. Check \
+             those DNS records, their load balancers and source ranges. If the names have changed, {roll_out}",
+            gateway.seeds_of(region).join(", ")
+        )),
+        Some(_) => None,
+    }
+}
