@@ -82,8 +82,13 @@ impl Namespace {
         self.send(&format!("delete {}/{name}", kind.plural), Method::DELETE, &path, options).await.map(drop)
     }
 
-    /// The objects of a kind that belong to nodes, by id.
+    /// The objects of a kind of which a node has only one, by the node's id.
     pub(super) async fn list(&self, kind: Kind) -> Result<BTreeMap<u64, Value>> {
+        Ok(self.of_nodes(kind).await?.into_iter().collect())
+    }
+
+    /// The objects of a kind that belong to nodes, each with the node's id.
+    pub(super) async fn of_nodes(&self, kind: Kind) -> Result<Vec<(u64, Value)>> {
         let label = Kubernetes::NODE_LABEL;
         let with_id = |item: Value| {
             let id: u64 = item["metadata"]["labels"][label].as_str()?.parse().ok()?;

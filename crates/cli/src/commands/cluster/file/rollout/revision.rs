@@ -56,7 +56,7 @@ impl<'a> Revision<'a> {
     /// Deletes the StatefulSets and Services of earlier revisions whose ids are not `needed`.
     pub(super) async fn delete_other_nodes(&self, needed: &BTreeSet<u64>, cx: &Context) -> Result {
         for kind in [SERVICES, STATEFUL_SETS] {
-            for (id, object) in self.namespace.list(kind).await? {
+            for (id, object) in self.namespace.of_nodes(kind).await? {
                 if !needed.contains(&id) && is_left_before(&object, &self.job) {
                     self.namespace.delete_object(kind, &object).await?;
                     cx.line(format!("{}/{} of an earlier revision deleted", kind.plural, name_of(&object)));
