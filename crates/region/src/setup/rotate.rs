@@ -72,6 +72,11 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     let generating = generate::Options { ca_key: options.ca_key, ..generate::Options::default() };
     let rotation = Rotation { directory: Directory::open(file, &generating)?, options };
 
+    // Each Helm release gets the last step by itself, so a repeated step shows that all have it.
+    let needs_final_check = (options.kind, options.step) == (Kind::Ca, Step::Retire)
+        && rotation.directory.cluster.has_several_releases();
+    let is_final_check = needs_final_check && options.wait.is_some() && ca::is_retired(&rotation)?;
+
     let (mut advice, reached) = match options.kind {
         Kind::SealKey => (seal::take_step(&rotation)?, options.step),
         Kind::Ca => ca::take_step(&rotation)?,
@@ -79,11 +84,21 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
     if reached == Step::Abandon {
         advice += &format!("Save a new copy of {}.\n", rotation.directory.keys.dir.display());
     }
-    let text = rotation.directory.generate(&generating)? + &advice + &rotation.install();
+    let generated = rotation.directory.generate(&generating)?;
+    if is_final_check {
+        return Ok(generated + &ca::check_retired(&rotation)?);
+    }
 
+    let text = generated + &advice + &rotation.install();
     let next = match reached {
         Step::Add => Step::Activate,
         Step::Activate => Step::Retire,
+        Step::Retire if needs_final_check => {
+            let repeat = rotation.command(Step::Retire);
+            return Ok(format!(
+                "{text}Then repeat {repeat}, which fails while a server trusts the old CA.\n"
+            ));
+        }
         Step::Retire | Step::Abandon => return Ok(text),
     };
     Ok(format!(

@@ -6,16 +6,18 @@ mod abandon;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use pi_auth::pki::{self, Description};
 use pi_client::admin::Loaded;
 use pi_cluster_file::layout::Pair;
 use pi_runtime::files;
 use pi_types::text::paste_hint;
 
-use super::{Rotation, Step, running};
+use super::running::{self, Running};
+use super::{Rotation, Step};
 use crate::setup::certificates::PEM_END;
 use crate::setup::disk;
+use crate::setup::generate::Directory;
 use crate::setup::stages::ca_id;
 use crate::setup::steps_back::{Action, StepsBack};
 
@@ -55,6 +57,26 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<(String, Step)> {
         ),
     };
     Ok((advice, if is_active { Step::Activate } else { step }))
+}
+
+/// Whether the directory `keys` has only one CA, as after `retire`.
+pub(super) fn is_retired(rotation: &Rotation<'_>) -> Result<bool> {
+    Ok(Cas::read(rotation)?.trusted.len() == 1)
+}
+
+/// Waits until no server of any region trusts another CA than the one in `keys`.
+pub(super) fn check_retired(rotation: &Rotation<'_>) -> Result<String> {
+    let cas = Cas::read(rotation)?;
+    let id = cas.trusted[0].about.ca_id();
+    let check =
+        |running: &Running| cas.check(running, "trusts an old CA", |server| server.trusted_cas == [id]);
+
+    for region in rotation.directory.cluster.regions.keys() {
+        if let Err(unready) = running::poll(rotation, region, check)? {
+            bail!("the rotation is not finished: {unready}\n{}Then repeat the command", rotation.install());
+        }
+    }
+    Ok("No server trusts an old CA.\n".to_owned())
 }
 
 struct Certificate {
@@ -212,21 +234,22 @@ impl<'a> Cas<'a> {
 
     /// Waits for the servers of all regions. `otherwise` describes a server that is not ready.
     fn wait_until(&self, otherwise: &str, is_ready: impl Fn(&Loaded) -> bool) -> Result<()> {
-        let directory = &self.rotation.directory;
-        let cluster = &directory.cluster;
-        let gateways = cluster.gateways.iter().map(|it| directory.keys.gateway_name(&cluster.name, &it.host));
-        let gateways: Vec<_> = gateways.collect::<Result<_>>()?;
+        for region in self.rotation.directory.cluster.regions.keys() {
+            running::wait_until(self.rotation, region, |running| self.check(running, otherwise, &is_ready))?;
+        }
+        Ok(())
+    }
 
-        for region in cluster.regions.keys() {
-            running::wait_until(self.rotation, region, |running| {
-                for (id, loaded) in &running.nodes {
-                    ensure!(is_ready(loaded), "node {id} {otherwise}");
-                }
-                for name in &gateways {
-                    ensure!(running.gateway(name)?.iter().all(&is_ready), "gateway {name} {otherwise}");
-                }
-                Ok(())
-            })?;
+    /// Fails unless each node of a region, and each gateway of the file, is ready.
+    fn check(&self, running: &Running, otherwise: &str, is_ready: impl Fn(&Loaded) -> bool) -> Result<()> {
+        for (id, loaded) in &running.nodes {
+            ensure!(is_ready(loaded), "node {id} {otherwise}");
+        }
+
+        let Directory { cluster, keys, .. } = &self.rotation.directory;
+        for gateway in &cluster.gateways {
+            let name = keys.gateway_name(&cluster.name, &gateway.host)?;
+            ensure!(running.gateway(&name)?.iter().all(&is_ready), "gateway {name} {otherwise}");
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, Member, SealingSeed};
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
@@ -53,14 +53,41 @@ impl Running {
     }
 }
 
-/// Asks a region until `check` passes, or the time of `--wait` is up. Returns the last answer,
-/// which is empty with `--force`.
+/// Why a region has not passed a check in the time of `--wait`.
+#[derive(Debug, thiserror::Error)]
+#[error("region {region}: {cause}")]
+pub(super) struct Unready {
+    region: RegionName,
+    cause: anyhow::Error,
+    has_answered: bool,
+}
+
+/// Like [`poll`], before a step. Its error says how to continue.
 pub(super) fn wait_until(
     rotation: &Rotation<'_>,
     name: &RegionName,
     check: impl Fn(&Running) -> Result<()>,
 ) -> Result<Running> {
-    let Some(limit) = rotation.options.wait else { return Ok(Running::default()) };
+    poll(rotation, name, check)?.map_err(|unready| {
+        let advice = if unready.cause.is::<Outdated>() {
+            format!("{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node")
+        } else if unready.has_answered {
+            format!("{}Then repeat the command. {FORCE}", rotation.install())
+        } else {
+            format!("{IF_OUTDATED}. Otherwise repeat the command when all servers answer. {FORCE}")
+        };
+        anyhow!("this step is not safe yet, so nothing was changed: {unready}\n{advice}")
+    })
+}
+
+/// Asks a region until `check` passes, or the time of `--wait` is up. Returns the last answer,
+/// which is empty with `--force`.
+pub(super) fn poll(
+    rotation: &Rotation<'_>,
+    name: &RegionName,
+    check: impl Fn(&Running) -> Result<()>,
+) -> Result<Result<Running, Unready>> {
+    let Some(limit) = rotation.options.wait else { return Ok(Ok(Running::default())) };
     let region = &rotation.directory.cluster.regions[name];
 
     pi_runtime::build(Some(1))?.block_on(async {
@@ -71,26 +98,17 @@ pub(super) fn wait_until(
         loop {
             let answer = ask(&client, region).await;
             let has_answered = answer.is_ok();
-            let cause = match answer.and_then(|running| check(&running).map(|()| running)) {
-                Ok(running) => return Ok(running),
-                Err(cause) => cause,
+            let unready = match answer.and_then(|running| check(&running).map(|()| running)) {
+                Ok(running) => return Ok(Ok(running)),
+                Err(cause) => Unready { region: name.clone(), cause, has_answered },
             };
-            let advice = if cause.is::<Outdated>() {
-                format!("{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node")
-            } else if has_answered {
-                format!("{}Then repeat the command. {FORCE}", rotation.install())
-            } else {
-                format!("{IF_OUTDATED}. Otherwise repeat the command when all servers answer. {FORCE}")
-            };
-
-            let cause = format!("region {name}: {cause}");
             if started.elapsed() >= limit {
-                bail!("this step is not safe yet, so nothing was changed: {cause}\n{advice}");
+                return Ok(Err(unready));
             }
 
-            if cause != noted {
-                errln!("waiting: {cause}");
-                noted = cause;
+            if unready.to_string() != noted {
+                noted = unready.to_string();
+                errln!("waiting: {noted}");
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
