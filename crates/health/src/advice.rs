@@ -28,6 +28,16 @@ impl Setup {
         }
     }
 
+    /// A sentence to append to the remedy for a node that gateways do not reach, if there is one.
+    pub(crate) const fn if_out_of_reach(self) -> &'static str {
+        match self {
+            Self::Chart => {
+                ". For the gateways of other regions, check the node's DNS record and load balancer"
+            }
+            Self::SingleCommands | Self::ClusterFile => "",
+        }
+    }
+
     /// The command that starts or restarts a node. `verb` is that of `systemctl`.
     pub(crate) fn service(self, verb: &str, id: NodeId) -> String {
         match self {

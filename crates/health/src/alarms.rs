@@ -229,8 +229,9 @@ fn check_seeds(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
                 "set `seeds = {members:?}` in the gateway's configuration, and run `systemctl reload pi-gateway`"
             ),
             setup => format!(
-                "check that the cluster file lists the nodes of region {region}, then {}",
-                setup.deliver()
+                "check that the cluster file lists the nodes of region {region}, then {}{}",
+                setup.deliver(),
+                if setup == Setup::Chart { " for that gateway's release" } else { "" }
             ),
         };
         alarm(Name::SeedsOutdated, 0, text, remedy)
@@ -348,7 +349,10 @@ fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alar
     } else {
         format!("node {id} is unhealthy: {why}. Other nodes are preferred as leader")
     };
-    let remedy = format!("fix the reported problem on node {id}, or {}", region.replace(id));
+    let mut remedy = format!("fix the reported problem on node {id}, or {}", region.replace(id));
+    if health.nodes[&id].gateways.missing > 0 {
+        remedy += region.setup.if_out_of_reach();
+    }
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn alarms(health: &Health, id: NodeId, region: Region<'_>) -> Vec<Ala
     let mut all: Vec<_> = disks.filter_map(|(name, disk)| check_disk(node, id, name, disk, region)).collect();
     all.extend(check_dead_links(health, id));
     all.extend(check_slow_links(health, id, region));
-    all.extend(check_gateways(node, id));
+    all.extend(check_gateways(node, id, region));
     all.extend(check_processor(node, id, region));
     all
 }
@@ -132,7 +132,7 @@ fn check_slow_links(health: &Health, id: NodeId, region: Region<'_>) -> Option<A
 }
 
 /// Raises an alarm if up to half of the gateways miss the node. More cause `UNFIT_TO_LEAD`.
-fn check_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
+fn check_gateways(node: &NodeHealth, id: NodeId, region: Region<'_>) -> Option<Alarm> {
     let Gateways { reaching, missing, .. } = node.gateways;
     if missing == 0 || missing > reaching || node.is_starved() {
         return None;
@@ -142,7 +142,8 @@ fn check_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     let text = format!("{missing} of {all} gateways get timeouts when calling node {id}");
     let remedy = format!(
         "check the network of the affected gateways. On those gateways, the metric \
-         pi_gateway_region_nodes_out_of_reach is above 0, or requests take seconds ({GUIDE})"
+         pi_gateway_region_nodes_out_of_reach is above 0, or requests take seconds ({GUIDE}){}",
+        region.setup.if_out_of_reach()
     );
     Some(alarm(Name::SlowLink, id, text, remedy))
 }
