@@ -1,7 +1,7 @@
 //! Fixtures for tests with real binaries, sockets and RocksDB. The tests are in `tests/e2e`.
 //!
-//! - Clusters: [`TestCluster`], [`shared`], [`Generated`] from a cluster file, and those of
-//!   [`kubelet`], [`tokens`] and [`released`].
+//! - Clusters: [`TestCluster`], [`shared`], [`Generated`] and [`Releases`] from a cluster file, and
+//!   those of [`kubelet`], [`tokens`] and [`released`].
 //! - Clients: [`Load`], [`Pi`], [`shell`], [`request`], and [`raw`] for malformed requests.
 //! - Observing servers: [`status`], [`monitoring`], [`process`].
 //! - Environment: [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
@@ -32,6 +32,7 @@ mod prometheus;
 pub mod python;
 pub mod raw;
 pub mod released;
+pub mod releases;
 mod replicas;
 pub mod request;
 pub mod shell;
@@ -61,6 +62,7 @@ pub use load::{History, Load, raise_quota};
 pub use pi::{Pi, pi_region};
 pub use pi_dev::{PATIENCE, Registry, eventually};
 pub use prometheus::{Prometheus, Series};
+pub use releases::Releases;
 pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small, patient_status};
 pub use supervised::Supervised;
 pub use wiretap::{Traffic, Wiretap};

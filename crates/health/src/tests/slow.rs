@@ -5,9 +5,9 @@ use pi_raft::NodeId;
 
 use super::speeds::*;
 use super::{names, stop, successor, three};
-use crate::Inspection;
 use crate::alarms::alarms;
 use crate::plan::{self, Next, Refusal};
+use crate::{Inspection, Setup};
 
 /// Three nodes, polled by gateways that each miss the given nodes.
 fn gateways(all: &[&[NodeId]]) -> Inspection {
@@ -135,6 +135,18 @@ fn leadership_follows_most_gateways() {
     let mut mixed = gateways(&[&[], &[], &[1]]);
     status(&mut mixed, 1).gateway_reach = None;
     assert_eq!(fitter(&mixed), None);
+}
+
+#[test]
+fn only_with_the_chart_the_remedy_for_a_missed_node_names_its_dns_record() {
+    let (by_half, by_most): (&[&[NodeId]], &[&[NodeId]]) = (&[&[], &[2]], &[&[], &[2], &[2]]);
+    for (missed, name) in [(by_half, "SLOW_LINK"), (by_most, "UNFIT_TO_LEAD")] {
+        for setup in [Setup::Chart, Setup::ClusterFile] {
+            let alarm = alarms(&Inspection { setup, ..gateways(missed) }, "eu").remove(0);
+            assert_eq!((alarm.name.as_str(), alarm.node_id), (name, 2));
+            assert_eq!(alarm.remedy.contains("DNS record and load balancer"), setup == Setup::Chart);
+        }
+    }
 }
 
 #[test]

@@ -59,6 +59,7 @@ mod rotation;
 mod scale;
 mod sealing;
 mod settings;
+mod several_regions;
 mod sign_on;
 mod signals;
 mod size;
