@@ -25,6 +25,10 @@ use crate::quorum::QuorumState;
 const MIB: u64 = 1 << 20;
 /// Each part of the reserve grows in steps of this size.
 const RESERVE_STEP: u64 = 4 * MIB;
+/// Deleting needs this multiple of the stored bytes: to rewrite all data, and to log its deletion.
+const DELETION_COPIES: u64 = 2;
+/// One step makes up for rounding down, and the other is a margin.
+const EXTRA_STEPS: u64 = 2;
 /// RocksDB allocates 22 MiB for a new write-ahead log and manifest at a start.
 const START_BYTES: u64 = 24 * MIB;
 
@@ -61,24 +65,29 @@ impl Levels {
     /// The reserve for deletions in a store of `stored` bytes. Releasing it must lift the disk
     /// above [`Self::critical`], with space to rewrite all data and to log its deletion.
     fn for_deletions(self, stored: u64) -> u64 {
-        let work = (stored.saturating_mul(2) / RESERVE_STEP + 2).saturating_mul(RESERVE_STEP);
+        let steps = stored.saturating_mul(DELETION_COPIES) / RESERVE_STEP + EXTRA_STEPS;
+        let work = steps.saturating_mul(RESERVE_STEP);
         self.critical().saturating_add(work).min(self.configured / 4)
     }
 
     /// The reserve to hold for a store of `stored` bytes. `held` is the current reserve, which
     /// `free` does not include.
+    ///
+    /// A node holds nothing, the part for a start, or both parts. It allocates a part only if well
+    /// over the critical level stays free. Otherwise the next writes would release it again.
     pub fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
         let for_deletions = self.for_deletions(stored);
         let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
         let whole = for_deletions + for_start;
 
-        // `releases`: the disk is critical, so free the part for deletions. `takes`: there is space
-        // again, so allocate the part for the next start first.
         let all = free.saturating_add(held);
+        let stays_free = 2 * self.critical();
+        // From both parts to one: the disk is critical, so free the part for deletions.
         let releases = free < self.critical() && held > for_start;
-        let takes = held < for_start && all >= for_start.saturating_add(2 * self.critical());
-        // A follower below the floor still accepts entries, so its reserve must keep growing.
-        let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.critical());
+        // From nothing to one part. The second one follows when the disk has recovered.
+        let takes = held < for_start && all >= for_start.saturating_add(stays_free);
+        // Both parts grow with the store, even below the floor, where a follower accepts entries.
+        let keeps_up = held > for_start && all >= whole.saturating_add(stays_free);
 
         if keeps_up || all >= whole.saturating_add(self.recovered()) {
             whole

@@ -14,6 +14,11 @@ use serde_json::Value;
 
 use crate::harness::*;
 
+/// The default capacity of the writer's queue.
+const QUEUE: usize = 16_384;
+/// The most records that one step of the writer takes from the queue.
+const BATCH: usize = 4_096;
+/// More requests than the queue holds.
 const FLOOD: usize = 20_000;
 /// The numbers in the records of each kind of request.
 const FLOODING: usize = 1;
@@ -38,7 +43,7 @@ fn reject(audit: &Audit, caller: &str, number: usize) {
 
 /// Lets the writer catch up. Checks that nothing is lost, and that the limit has ended.
 async fn check_trail(dir: &Path, audit: &Audit, mut writer: Stepper<Faulty>) {
-    for _ in 0..4 {
+    for _ in 0..QUEUE / BATCH {
         writer = writer.step().unwrap();
     }
     (0..100).for_each(|_| reject(audit, "acme/dev", LATER));
@@ -51,7 +56,8 @@ async fn check_trail(dir: &Path, audit: &Audit, mut writer: Stepper<Faulty>) {
     let counted: u64 = counts.filter_map(|count| count["detail"]["outcomes"]["NOT_FOUND"].as_u64()).sum();
     assert_eq!([REJECTION_OF_OTHERS, CHANGE, LATER].map(recorded), [2, 1, 100]);
     assert_eq!(recorded(FLOODING) as u64 + counted, FLOOD as u64);
-    assert!(recorded(FLOODING) >= 8_192);
+    // Rejections are limited only while half a queue of records is unwritten.
+    assert!(recorded(FLOODING) >= QUEUE / 2);
 }
 
 #[tokio::test]
@@ -95,10 +101,13 @@ async fn abandoned_accesses_leave_space_for_a_committed_change() {
 
     (0..FLOOD).for_each(|_| reject(&audit, "acme/dev", FLOODING));
     let accesses = (0..FLOOD).filter(|_| is_queued()).count();
+    // Rejections fill half the queue, and its last quarter is for changes. Accesses get the quarter
+    // between them, except the few records that the limit on rejections allows.
     assert!(accesses >= 4_000, "the rejections left space for {accesses} accesses");
     audit.record(body(CHANGE));
 
-    for _ in 0..8 {
+    // Twice the steps that empty a full queue.
+    for _ in 0..2 * QUEUE / BATCH {
         writer = writer.step().unwrap();
     }
     assert!(lines(dir.path()).iter().any(|line| number(line) == Some(CHANGE)));

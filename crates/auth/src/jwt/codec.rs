@@ -114,7 +114,9 @@ impl Unverified<'_> {
         if audience != *here {
             return Err(Error::WrongAudience { token: Box::new(audience), here: Box::new(here.clone()) });
         }
-        // A client with a slow clock adds this node's signed time, which shifts the token's times.
+        // If a client's clock is behind, this node refuses its token as expired, and returns a
+        // stamp: its own time, signed. The client's next token has that stamp, and counts as issued
+        // at that time. `stamp.rs` explains why this is safe.
         let stamp = claims.get("stamp").and_then(Value::as_str);
         let behind_s = stamp.and_then(|stamp| super::stamp::behind_s(stamp, times.issued_s));
         Ok(times.later_by(behind_s.unwrap_or(0)))

@@ -1,16 +1,15 @@
 //! Connects the election state machine to openraft, the clock and the transport.
 //!
-//! Every workaround for openraft's elections is here. The numbers refer to
-//! `docs/internals/raft-pitfalls.md`.
+//! Every workaround for openraft's elections is here. `docs/internals/raft-pitfalls.md` has the
+//! details under the numbers.
 //!
-//! | openraft | workaround |
-//! |---|---|
-//! | uses its timers as deadlines too (P15) | `configure` makes them long, and `run` has its own |
-//! | cannot end a follower's lease on its leader (P22) | `campaign`, `pre_vote`
-//! and `vote` |
-//! | reports its old role while it saves a vote (P23) | `leader` and `leads` |
-//! | pauses entries too if it pauses heartbeats (P27) | `pauses_heartbeats` |
-//! | abandons an election for a later pre-vote | `PendingVotes` |
+//! - openraft's timers are also its deadlines for requests, which a slow disk would miss (P15).
+//!   `configure` makes them long, and `run` has short timers of its own.
+//! - A follower refuses votes during a *lease*, the time after it has last heard its leader. With
+//!   long timers, that delays each failover (P22). `campaign`, `pre_vote` and `vote` bypass it.
+//! - openraft reports its old role while it saves a vote (P23). `leader` and `leads` correct that.
+//! - A pause of openraft's heartbeats also pauses its entries (P27). See `pauses_heartbeats`.
+//! - openraft abandons an election if a later pre-vote succeeds. `PendingVotes` prevents that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
