@@ -56,11 +56,12 @@ pub enum Error {
     /// An earlier write failed, so nothing more is written.
     #[error("storage is read-only because an earlier write failed. Restart this node")]
     Poisoned,
-    /// The marker file, which names the owner, is missing: never formatted, wiped, or a wrong path.
+    /// The marker file, which names the owner, is missing: never formatted, wiped, not mounted, or
+    /// a wrong path.
     #[error(
-        "the data directory has no node data: {path} is missing. If this is a new node, run `pi-region init \
-         --config FILE`. If node {node_id} has run before, its data is lost and its id must not be reused. \
-         In that case, run `pi cluster replace-node {node_id} -r {region}`"
+        "the data directory has no node data: {path} is missing. Check that its disk is mounted. If this is \
+         a new node, run `pi-region init --config FILE`. If node {node_id} has run before and its data is \
+         lost, its id must not be reused. In that case, run `pi cluster replace-node {node_id} -r {region}`"
     )]
     NoMarker { path: PathBuf, node_id: u64, region: RegionName },
     /// The marker cannot be read.

@@ -19,7 +19,7 @@ const SYNONYMS: [(&[&str], &[&str]); 6] = [
 ];
 
 /// Things that users try to create or manage although they have no command, each with its advice.
-const WITHOUT_COMMAND: [(&[&str], &str); 2] = [
+const WITHOUT_COMMAND: [(&[&str], &str); 3] = [
     (
         &["tenant", "tenants"],
         "a tenant exists as soon as a credential names it. An operator creates that credential with `pi \
@@ -31,6 +31,8 @@ const WITHOUT_COMMAND: [(&[&str], &str); 2] = [
         "a namespace exists as soon as it has a secret. To create a secret in one, add -n NAMESPACE to `pi \
          secret create`. To list the secrets of all namespaces: `pi secret list -A`",
     ),
+    // kubectl's `rollout undo` is unrelated to `pi cluster rollout`, which restarts nodes.
+    (&["rollout"], "to undo a change of a secret, use `pi secret rollback NAME`"),
 ];
 
 /// The error for an unknown command, if the command line shows which one was meant. It quotes only
