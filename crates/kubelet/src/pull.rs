@@ -168,6 +168,7 @@ impl Puller {
         }
 
         // The message goes into the pod's status, whose size is limited.
+        failures.dedup();
         if failures.len() > LISTED_MAX {
             let more = failures.split_off(LISTED_MAX).len();
             failures.push(format!("and {more} more"));

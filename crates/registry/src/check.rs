@@ -1,7 +1,6 @@
 //! Checks a login against its registry, for `pi secret verify`.
 
 use pi_types::docker_config::Entry;
-use reqwest::header::HeaderMap;
 use reqwest::{Method, Request};
 
 use crate::{Cause, Connections, MANIFESTS, Peer, Refused, Session};
@@ -16,12 +15,16 @@ pub struct Wanted<'a> {
 }
 
 /// The result of a check that did not fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Checked {
     /// The registry accepted the login.
     Accepted,
     /// The registry allows anonymous access, so the login was not tested.
     NotNeeded,
+    /// The registry redirects to another server, so the login was not tested. Has the message.
+    Redirected(String),
+    /// The registry accepted a token, but from a server that got no login. Has the message.
+    Unproven(String),
 }
 
 /// Checks that `registry`, written as in image names, accepts `login` and lets it pull `wanted`.
@@ -39,7 +42,7 @@ pub async fn check(
 
     // Harbor answers a wrong password with an anonymous token, which can pull public images. So the
     // pull proves the login only if it fails without one. Otherwise test the API's root.
-    if pulled == Checked::Accepted {
+    if matches!(pulled, Checked::Accepted | Checked::Unproven(_)) {
         let anonymous = request(connections, registry, wanted, None).await;
         if matches!(anonymous, Err(Refused::Status(401 | 403 | 404))) {
             return Ok(Checked::Accepted);
@@ -68,7 +71,7 @@ pub async fn lacks_tls(connections: &Connections, registry: &str) -> bool {
 /// Whether `registry` serves its API in plain HTTP, which `connections` must allow. Sends no login.
 pub async fn uses_plain_http(connections: &Connections, registry: &str) -> bool {
     let Ok(session) = Session::new(connections, registry, None, None) else { return false };
-    let root = session.send(Peer::Registry, Method::GET, session.base.clone(), HeaderMap::new()).await;
+    let root = session.root().await;
     root.is_ok_and(|root| root.url().scheme() == "http" && matches!(root.status().as_u16(), 200 | 401))
 }
 
@@ -93,6 +96,13 @@ async fn request(
     {
         result = session.request(Method::GET, &url, accept, 0).await;
     }
-    result.map_err(|failure| failure.refused)?;
-    Ok(if session.auth.into_inner().header.is_some() { Checked::Accepted } else { Checked::NotNeeded })
+    let responder = session.peer(result.map_err(|failure| failure.refused)?.url());
+
+    let auth = session.auth.lock().await;
+    Ok(match (&auth.header, auth.redirected_by) {
+        (Some(_), None) => Checked::Accepted,
+        (Some(_), Some(peer)) => Checked::Unproven(session.redirect(peer, "so the login may be untested")),
+        (None, _) if responder == Peer::Registry => Checked::NotNeeded,
+        (None, _) => Checked::Redirected(session.redirect(Peer::Registry, "so the login was not tested")),
+    })
 }

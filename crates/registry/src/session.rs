@@ -45,8 +45,10 @@ pub enum Peer {
     Registry,
     /// The server that issues the registry's tokens.
     TokenServer,
-    /// The server that the registry redirects downloads to.
+    /// The server that the registry redirects downloads of blobs to.
     Storage,
+    /// The server that the registry redirects other requests to, for example after it has moved.
+    RedirectTarget,
 }
 
 impl<'a> Session<'a> {
@@ -93,12 +95,22 @@ impl<'a> Session<'a> {
         if url.origin() == self.base.origin() { Peer::Registry } else { Peer::Storage }
     }
 
+    /// Which server responds from `url` to a request for `requested`.
+    fn responder(&self, requested: &Url, url: &Url) -> Peer {
+        let is_blob = requested.path().rsplit('/').nth(1) == Some("blobs");
+        match (self.peer(requested), self.peer(url)) {
+            (Peer::Registry, Peer::Storage) if !is_blob => Peer::RedirectTarget,
+            (_, peer) => peer,
+        }
+    }
+
     /// Names a server in a message. Other hosts' names come from the registry, so they are omitted.
     pub(crate) fn name(&self, peer: Peer) -> String {
         match peer {
             Peer::Registry => self.registry.to_owned(),
             Peer::TokenServer => format!("the token server of {}", self.registry),
             Peer::Storage => format!("the storage server of registry {}", self.registry),
+            Peer::RedirectTarget => format!("the redirect target of {}", self.registry),
         }
     }
 
@@ -124,16 +136,20 @@ impl<'a> Session<'a> {
             self.is_reached.store(true, Ordering::Relaxed);
 
             // After a redirect to another registry, answer its challenge without our login.
-            if let Some(token) = self.anonymous_token(&response).await? {
+            let peer = self.responder(url, response.url());
+            if let Some(token) = self.anonymous_token(&response, peer).await? {
                 headers.insert(AUTHORIZATION, token);
-                response = self.send(Peer::Storage, method.clone(), response.url().clone(), headers).await?;
+                response = self.send(peer, method.clone(), response.url().clone(), headers).await?;
             }
             if response.status().is_success() {
                 return Ok(response);
             }
-            let peer = self.peer(response.url());
+            let peer = self.responder(url, response.url());
+            if peer == Peer::Registry && response.status() == 400 && self.base.scheme() == "http" {
+                return Err(Refused::Failed(self.plain_bad_request().await).into());
+            }
             if peer != Peer::Registry || is_repeated || !self.log_in(&response, sent).await? {
-                return Err(self.refusal(&response, peer));
+                return Err(self.refusal(&response, peer, &*self.auth.lock().await));
             }
             is_repeated = true;
         }
@@ -146,10 +162,13 @@ impl<'a> Session<'a> {
             // Some registries hide private images from anonymous requests. They send a challenge
             // only for the root of the API, which docker requests first.
             401 | 403 | 404 if sent.is_none() => {
-                let root =
-                    self.send(Peer::Registry, Method::GET, self.base.clone(), HeaderMap::new()).await?;
+                let root = self.root().await?;
+                if root.status() != StatusCode::UNAUTHORIZED {
+                    return Ok(false);
+                }
                 // A redirect's target must not choose the server that receives the login.
-                if root.status() != StatusCode::UNAUTHORIZED || self.peer(root.url()) != Peer::Registry {
+                if self.peer(root.url()) != Peer::Registry {
+                    self.auth.lock().await.redirected_by = Some(Peer::Registry);
                     return Ok(false);
                 }
                 challenge::of(root.headers())
@@ -157,6 +176,11 @@ impl<'a> Session<'a> {
             _ => return Ok(false),
         };
         self.answer(challenges, sent).await
+    }
+
+    /// Requests the root of the API without a login. The response may have any status.
+    pub(crate) async fn root(&self) -> Result<Response, RequestError> {
+        self.send(Peer::Registry, Method::GET, self.base.clone(), HeaderMap::new()).await
     }
 
     /// Sends a request and follows redirects. The response may have any status.
@@ -198,7 +222,7 @@ impl<'a> Session<'a> {
             if next.origin() != url.origin() {
                 headers.remove(AUTHORIZATION);
                 if peer == Peer::Registry {
-                    peer = Peer::Storage;
+                    peer = self.responder(&url, &next);
                 }
             }
             url = next;

@@ -264,7 +264,9 @@ impl Verifier {
             Failure::local(format!("{shown}: {}", explain(&refused, expired_for, image, subject, &shown)))
         })?;
 
+        let was_tried = matches!(checked, Checked::Accepted | Checked::Unproven(_));
         let works = match (checked, image.map(Image::qualified_repository)) {
+            (Checked::Redirected(remark) | Checked::Unproven(remark), _) => remark,
             (Checked::Accepted, Some(repository)) => format!("the login can pull {repository}"),
             (Checked::Accepted, None) => "the login works".to_owned(),
             (Checked::NotNeeded, Some(repository)) => {
@@ -280,7 +282,7 @@ impl Verifier {
         let end_ms = login.expire_time_ms().filter(|end_ms| *end_ms > now_ms);
         let end =
             end_ms.map_or(String::new(), |end_ms| format!("; it expires {}", output::end(end_ms, now_ms)));
-        Ok(Verified { line: format!("{shown}: {works}{end}"), was_tried: checked == Checked::Accepted })
+        Ok(Verified { line: format!("{shown}: {works}{end}"), was_tried })
     }
 
     async fn check(&self, login: &Entry, image: Option<&Image>) -> Result<Checked, Refused> {
@@ -290,13 +292,37 @@ impl Verifier {
             }
             None => (registry_of(login, self.image_option)?, None),
         };
-        let checked = check(&self.connections, &registry, wanted, login);
+        let checked = async {
+            match (check(&self.connections, &registry, wanted, login).await, image) {
+                (Err(Refused::Status(code)), Some(image)) => Err(self.refusal_of(image, code, login).await),
+                (checked, _) => checked,
+            }
+        };
         pi_net::dns::timeout(self.timeout, checked).await.unwrap_or_else(|| {
             let seconds = self.timeout.as_secs_f64();
             Err(Refused::Failed(format!(
                 "{registry} did not respond within {seconds} s. To wait longer, use --request-timeout"
             )))
         })
+    }
+
+    /// Blames the image for the status `code`, if a check without it shows that the address, or the
+    /// login, is right.
+    async fn refusal_of(&self, image: &Image, code: u16, login: &Entry) -> Refused {
+        let without_image = || check(&self.connections, &image.registry, None, login);
+        let remedy = match code {
+            401 | 403 if without_image().await == Ok(Checked::Accepted) => {
+                "It accepts the login, so check the image's name, the user's permissions and the registry's \
+                 policies"
+            }
+            401 | 403 | 404 | 429 | 500.. => return Refused::Status(code),
+            _ if matches!(without_image().await, Ok(_) | Err(Refused::Status(401 | 403))) => {
+                "Check its policies, such as those for vulnerable or unsigned images"
+            }
+            _ => return Refused::Status(code),
+        };
+        let (status, repository) = (status(code), image.qualified_repository());
+        Refused::Unclear(format!("{status}: the registry refused the request for {repository}. {remedy}"))
     }
 }
 
@@ -316,6 +342,7 @@ fn explain(
     let code = match refused {
         Refused::Status(code) => *code,
         Refused::Unclear(why) | Refused::Failed(why) => return why.clone(),
+        Refused::Redirected(why) | Refused::LoginWithheld(why) => return why.clone(),
     };
 
     let remedy = |purpose: &str| match subject {

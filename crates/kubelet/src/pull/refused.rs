@@ -40,6 +40,8 @@ impl Login {
             (Refused::Failed(why), _) => why.clone(),
             (Refused::Unclear(why), Self::Of(login)) => format!("{why} (tried with {login})"),
             (Refused::Unclear(why), Self::Anonymous(why_none)) => format!("{why}; {why_none}"),
+            // No secret would help, so none is named.
+            (Refused::Redirected(why) | Refused::LoginWithheld(why), _) => why.clone(),
             (Refused::Status(code), _) => format!("{}: {}", status(*code), self.explain(*code, reference)),
         }
     }

@@ -37,6 +37,8 @@ const RENEW_BEFORE: Duration = Duration::from_secs(10);
 pub(crate) struct State {
     /// `None` until the registry demands a login or a token.
     pub header: Option<HeaderValue>,
+    /// The server whose redirect has kept the login from being used for `header`.
+    pub redirected_by: Option<Peer>,
     /// Where tokens come from, with scope and service in the query.
     token_url: Option<Url>,
     renew_at: Option<Instant>,
@@ -106,8 +108,9 @@ impl Session<'_> {
     pub(crate) async fn anonymous_token(
         &self,
         response: &Response,
+        peer: Peer,
     ) -> Result<Option<HeaderValue>, RequestError> {
-        if response.status() != StatusCode::UNAUTHORIZED || self.peer(response.url()) == Peer::Registry {
+        if response.status() != StatusCode::UNAUTHORIZED || peer == Peer::Registry {
             return Ok(None);
         }
 
@@ -119,7 +122,7 @@ impl Session<'_> {
                 Some(self.token_url(realm, challenge))
             });
         let mut state = State { token_url, ..State::default() };
-        self.fetch_token(&mut state, None, Peer::Storage).await?;
+        self.fetch_token(&mut state, None, peer).await?;
         Ok(state.header)
     }
 
@@ -179,9 +182,11 @@ impl Session<'_> {
         let login = login.map(basic).transpose()?;
         let headers = HeaderMap::from_iter(login.map(|value| (AUTHORIZATION, value)));
         let requested_at = Instant::now();
-        let response = self.send(peer, Method::GET, url, headers).await?;
+        let response = self.send(peer, Method::GET, url.clone(), headers).await?;
+        state.redirected_by =
+            (self.credential.is_some() && response.url().origin() != url.origin()).then_some(peer);
         if !response.status().is_success() {
-            return Err(self.refusal(&response, peer));
+            return Err(self.refusal(&response, peer, state));
         }
         let now = time::now(response.headers());
         let no_token = || Refused::Unclear(format!("{} did not return a token", self.name(peer)));

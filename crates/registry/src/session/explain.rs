@@ -10,12 +10,13 @@ use pi_runtime::proxy::Chosen;
 use reqwest::Response;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 
+use super::auth::State;
 use super::{Peer, Session};
 use crate::{Cause, Refused, RequestError, Retry, status, time};
 
 impl Session<'_> {
     /// Explains a response whose status is not a success.
-    pub(crate) fn refusal(&self, response: &Response, peer: Peer) -> RequestError {
+    pub(crate) fn refusal(&self, response: &Response, peer: Peer, auth: &State) -> RequestError {
         let code = response.status().as_u16();
         let retry = match code {
             408 | 429 | 500 | 502..=504 => retry_after(response.headers()).map_or(Retry::Soon, Retry::After),
@@ -23,18 +24,47 @@ impl Session<'_> {
         };
         let (server, status) = (self.name(peer), status(code));
         let refused = match (code, peer) {
-            (400, Peer::Registry) if self.base.scheme() == "http" => {
-                let option = self.connections.settings.options.insecure;
-                Refused::Failed(format!(
-                    "{server} returned {status} to a plain HTTP request. If the registry uses TLS, remove \
-                     its address from {option}"
-                ))
+            (401 | 403, Peer::Registry | Peer::TokenServer) if let Some(by) = auth.redirected_by => {
+                Refused::LoginWithheld(self.redirect(by, &format!("and the result was {status}")))
             }
             // The token server checks logins on behalf of the registry.
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
+            (401 | 403 | 404, Peer::RedirectTarget) => {
+                Refused::Redirected(self.redirect(Peer::Registry, &format!("and the result was {status}")))
+            }
+            (_, Peer::RedirectTarget) => Refused::Redirected(format!("{server} returned {status}")),
             _ => Refused::Unclear(format!("{server} returned {status}")),
         };
         RequestError { refused, retry }
+    }
+
+    /// Explains the status 400 in plain HTTP. A server that uses TLS returns it for every request.
+    pub(super) async fn plain_bad_request(&self) -> String {
+        let (server, status) = (self.registry, status(400));
+        let option = self.connections.settings.options.insecure;
+        match self.repository {
+            Some(repository)
+                if self.root().await.is_ok_and(|root| matches!(root.status().as_u16(), 200 | 401)) =>
+            {
+                format!("{status}: {server} refused the request for {repository}")
+            }
+            _ => format!(
+                "{server} returned {status} to a plain HTTP request. If the registry uses TLS, remove its \
+                 address from {option}"
+            ),
+        }
+    }
+
+    /// Explains that `peer` redirects to another server, with the `result` and the remedy.
+    pub(crate) fn redirect(&self, peer: Peer, result: &str) -> String {
+        let moved = "If the registry has moved, use its new address in the image and the secret";
+        let option = self.connections.settings.options.insecure;
+        let remedy = match (peer, self.base.scheme()) {
+            (Peer::TokenServer, _) => "Configure the registry with the token server's final URL",
+            (_, "http") => &format!("{moved}. If it uses TLS, remove its address from {option}"),
+            _ => moved,
+        };
+        format!("{} redirects to another server, which gets no login, {result}. {remedy}", self.name(peer))
     }
 
     /// Explains a request that got no complete response.

@@ -6,7 +6,7 @@ use pi_dev::Role;
 use pi_e2e::command::with_input;
 use pi_e2e::monitoring::scrape;
 use pi_e2e::{Pi, Registry, US, canary, eventually, shared, tenant};
-use pi_test_support::http::{Answer, Server};
+use pi_test_support::http::{Answer, Request, Server};
 use serde_json::{Value, json};
 
 async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
@@ -165,6 +165,117 @@ async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named
     let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
     with_input(pi.command(&["secret", "create", "token", "--from-file=-"]).unwrap(), &token).await;
     assert!(secret("verify token".to_owned(), 1).await.contains("the login was not tested"));
+}
+
+/// Answers as a registry whose only login is `bob:right`, and whose only image is private.
+fn private_registry(address: &str, request: &Request) -> Answer {
+    let is_bob = request.header("authorization") == format!("Basic {}", STANDARD.encode("bob:right"));
+    match (request.path.as_str(), request.header("authorization")) {
+        (path, _) if path.starts_with("/token") => {
+            Answer::body(json!({ "token": if is_bob { "bob" } else { "anonymous" } }).to_string())
+        }
+        (_, "Bearer bob") => Answer::status(200),
+        (path, "Bearer anonymous") if !path.contains("/app/") => Answer::status(200),
+        _ => Answer::token_from(address),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_image_is_not_blamed_on_the_address_or_the_password() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("refused")).await.unwrap();
+    // An image's tag is the status that it gets.
+    let status_of =
+        |request: &Request| request.path.split_once("/manifests/").map(|(_, tag)| tag.parse().unwrap());
+    let registry = Server::start(move |address, request| match status_of(request) {
+        Some(status) if request.header("authorization") == "Bearer bob" => Answer::status(status),
+        _ => private_registry(address, request),
+    });
+    let address = registry.await.address;
+    let other = Server::start(|_, _| Answer::status(410)).await.address;
+    store(&pi, "db", &[(&address, "right"), (&other, "right")]).await;
+    let fails = async |line: String| {
+        pi.line(&format!("secret {line} --insecure-registries={address},{other} -r {US}"), 1).await
+    };
+
+    let new_login = format!("db --docker-server={address} --docker-password=right --verify-image");
+    for status in [400, 401, 403, 405, 412, 451] {
+        for command in
+            ["verify db --image".to_owned(), format!("update {new_login}"), format!("rotate {new_login}")]
+        {
+            let printed = fails(format!("{command}={address}/app:{status}")).await;
+            assert!(
+                printed.contains(&format!(": {status} ")) && printed.contains("refused the request for"),
+                "{printed}"
+            );
+            assert!(!printed.contains("address") && !printed.contains("username"), "{printed}");
+        }
+    }
+
+    let printed = fails(format!("verify db --image={other}/app:1")).await;
+    assert!(printed.contains("does not appear to be a container registry"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redirect_that_drops_the_login_is_named() {
+    const NAMED: &str = "redirects to another server, which gets no login";
+
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("redirect")).await.unwrap();
+    let new = Server::start(private_registry).await;
+
+    // Which paths are redirected. Then the exit code and the text, without an image and with one.
+    type Row = (fn(&str) -> bool, [(i32, &'static str); 2]);
+    let table: [Row; 4] = [
+        (|_| true, [(1, NAMED), (1, NAMED)]),
+        (|path| path == "/v2/", [(1, NAMED), (0, "the login can pull")]),
+        (|path| path.contains("/manifests/"), [(0, "the login works"), (1, NAMED)]),
+        (|path| path.starts_with("/token"), [(0, NAMED), (1, NAMED)]),
+    ];
+    for (row, (is_redirected, expected)) in table.into_iter().enumerate() {
+        for stays in [false, true] {
+            let target = new.address.clone();
+            let old = Server::start(move |address, request| {
+                let path = &request.path;
+                if !is_redirected(path) || path.contains("moved=1") {
+                    return private_registry(address, request);
+                }
+                let host = if stays { address } else { &target };
+                let separator = if path.contains('?') { '&' } else { '?' };
+                Answer::status(308).with("location", format!("http://{host}{path}{separator}moved=1"))
+            });
+            let old = old.await.address;
+            let name = format!("s{row}-{stays}");
+            store(&pi, &name, &[(&old, "right")]).await;
+
+            // A redirect within one server keeps the login.
+            let expected = if stays { [(0, "the login works"), (0, "the login can pull")] } else { expected };
+            for (image, (code, text)) in [String::new(), format!(" --image={old}/app:1")].iter().zip(expected)
+            {
+                let printed =
+                    pi.line(&format!("secret verify {name} --insecure-registries={old}{image}"), code).await;
+                assert!(printed.contains(text) && !printed.contains(&new.address), "row {row}: {printed}");
+            }
+        }
+    }
+    assert!(new.requests().iter().all(|it| ["", "Bearer anonymous"].contains(&it.header("authorization"))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registry_whose_only_challenge_is_on_another_server_does_not_reject_the_login() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("challenge")).await.unwrap();
+    let location = format!("http://{}/v2/", Server::start(private_registry).await.address);
+    let old = Server::start(move |_, request| match request.path.as_str() {
+        "/v2/" => Answer::status(308).with("location", location.as_str()),
+        _ => Answer::status(401),
+    });
+    let old = old.await.address;
+
+    store(&pi, "db", &[(&old, "right")]).await;
+    let printed =
+        pi.line(&format!("secret verify db --insecure-registries={old} --image={old}/app:1"), 1).await;
+    assert!(printed.contains("redirects to another server") && !printed.contains("rejects"), "{printed}");
 }
 
 /// A registry JWT with a fake signature that expires in `seconds`.

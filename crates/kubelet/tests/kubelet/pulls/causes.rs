@@ -5,7 +5,7 @@ use pi_test_support::http::{Answer, Server};
 use pi_test_support::proxy::closed_address;
 
 use super::mock::Image;
-use super::{Machine, PASSWORD, secret};
+use super::{Machine, PASSWORD, secret, secret_with};
 
 async fn over_tls(identity: &Identity) -> Server {
     let image = Image::new(&[b"layer"]);
@@ -30,6 +30,39 @@ async fn a_wrong_scheme_is_reported_with_the_setting_to_change() {
     let server = Server::start(|_, _| Answer::status(400)).await;
     let message = Machine::of(&server.address).fails(&server.address).await;
     assert!(message.contains("remove its address from pull.insecure_registries"), "{message}");
+}
+
+#[tokio::test]
+async fn a_plain_registry_that_refuses_an_image_is_not_taken_for_one_with_tls() {
+    let server =
+        Server::start(|_, request| Answer::status(if request.path == "/v2/" { 200 } else { 400 })).await;
+    let message = Machine::of(&server.address).fails(&server.address).await;
+    assert_eq!(message, format!("400 Bad Request: {} refused the request for app", server.address));
+}
+
+#[tokio::test]
+async fn a_redirect_that_drops_the_login_is_named_and_each_login_is_tried() {
+    for (redirected, status, expected) in [
+        ("/manifests/", 401, "redirects to another server, which gets no login"),
+        ("/manifests/", 403, "redirects to another server, which gets no login"),
+        ("/manifests/", 404, "redirects to another server, which gets no login"),
+        ("/manifests/", 412, "the redirect target of"),
+        ("/blobs/", 403, "the storage server of registry"),
+    ] {
+        let target = Server::start(move |_, _| Answer::status(status)).await;
+        let (image, location) = (Image::new(&[]), format!("http://{}/", target.address));
+        let old = Server::start(move |_, request| match request.path.contains(redirected) {
+            true => Answer::status(308).with("location", location.as_str()),
+            false => image.answer(request),
+        })
+        .await;
+
+        let secrets = vec![secret("one", &old.address), secret_with("two", &old.address, "other")];
+        let message = Machine::of(&old.address).pull_with(&old.address, secrets).await.unwrap_err().message;
+        assert!(message.contains(expected) && !message.contains(&target.address), "{message}");
+        assert_eq!(message.contains("tried with"), redirected == "/blobs/", "{message}");
+        assert_eq!(target.seen().len(), 2, "one request for each login");
+    }
 }
 
 #[tokio::test]

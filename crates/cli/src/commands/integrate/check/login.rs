@@ -114,6 +114,8 @@ impl Login {
         match outcome {
             Ok(Checked::Accepted) => Ok("the registry accepts the login".to_owned()),
             Ok(Checked::NotNeeded) => Ok("the image is public".to_owned()),
+            Ok(Checked::Redirected(remark) | Checked::Unproven(remark)) => Ok(remark),
+            Err(Refused::LoginWithheld(why)) => Err(why),
             Err(Refused::Status(code @ (401 | 403))) => Err(format!(
                 "the registry rejects the login ({}). {}",
                 status(code),
@@ -128,12 +130,14 @@ impl Login {
                 Err("the registry has no such image, or the login has no access to the image".to_owned())
             }
             Err(Refused::Status(code)) => Err(format!("the registry returned {}", status(code))),
-            Err(Refused::Failed(why) | Refused::Unclear(why)) if is_image => Err(format!(
-                "cannot test the login against the registry: {why}. If the registry is reachable only \
+            Err(Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why)) if is_image => {
+                Err(format!(
+                    "cannot test the login against the registry: {why}. If the registry is reachable only \
                  through a proxy or mirror, skip this test by specifying only the host: --check {}",
-                target.host
-            )),
-            Err(Refused::Failed(why) | Refused::Unclear(why)) => {
+                    target.host
+                ))
+            }
+            Err(Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why)) => {
                 Ok(format!("the login was not tested against the registry: {why}"))
             }
         }
