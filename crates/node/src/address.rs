@@ -21,9 +21,33 @@ pub(crate) fn is_reachable(address: &str) -> bool {
     host_fits && port_fits && address.len() <= BYTES_MAX
 }
 
+/// Whether two addresses differ at most in spelling: case, a final dot, or the form of a number.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    let parts = |address: &str| {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']', '.']);
+        let host = host.parse::<IpAddr>().map_or_else(|_| host.to_ascii_lowercase(), |ip| ip.to_string());
+        Some((host, port.parse::<u16>().ok()))
+    };
+    parts(one) == parts(other)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_spelling_of_an_address_may_differ() {
+        for (one, other, expected) in [
+            ("node4.example.com:7102", "Node4.Example.COM.:7102", true),
+            ("[2001:db8::4]:7102", "[2001:DB8:0:0:0:0:0:4]:07102", true),
+            ("10.0.0.4:7102", "10.0.0.4:7101", false),
+            ("10.0.0.4:7102", "10.0.0.5:7102", false),
+            ("node4:7102", "node4.example.com:7102", false),
+        ] {
+            assert_eq!(is_same(one, other), expected, "{one} {other}");
+        }
+    }
 
     #[test]
     fn only_a_host_with_a_valid_port_is_reachable() {

@@ -175,6 +175,36 @@ async fn a_new_node_becomes_a_voter_and_its_id_is_never_reused() {
 }
 
 #[tokio::test]
+async fn a_member_is_added_again_only_at_its_own_address() {
+    let nodes = three_steady().await;
+    let new = Harness::pristine_with(reserve(&nodes).await, now_ms, steady).await;
+    let own = add_request(&new);
+    let at = |address: &str| AddNodeRequest { raft_address: address.into(), ..own.clone() };
+    let other = free_address();
+    let is_refused_elsewhere = async || {
+        for validate_only in [true, false] {
+            let refused = add_step(&nodes, &AddNodeRequest { validate_only, ..at(&other) }).await;
+            // `pi cluster apply` takes INVALID_ARGUMENT to mean that the id has left the region.
+            let message = assert_refused(refused, Code::FailedPrecondition, "NODE_NOT_READY").message;
+            assert!(message.contains(&format!("at {}, not at {other}", own.raft_address)), "{message}");
+            assert!(message.contains(&format!("move-node 4 --address {other} -r {REGION}`")), "{message}");
+        }
+    };
+
+    // First as a learner, then as a voter.
+    assert!(!add_step(&nodes, &own).await.unwrap().done);
+    is_refused_elsewhere().await;
+    add(&nodes, at("")).await;
+    is_refused_elsewhere().await;
+
+    new.stop().await.unwrap();
+    let replacing = AddNodeRequest { replaces: 9, ..at(&other) };
+    for request in [own.clone(), at(""), at(&own.raft_address.replace(':', ":0")), replacing] {
+        assert!(add_step(&nodes, &request).await.unwrap().done, "{request:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_invalid_or_unready_node_is_not_added() {
     let nodes = three_steady().await;
     let id = reserve(&nodes).await;

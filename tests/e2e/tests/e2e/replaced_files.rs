@@ -53,6 +53,8 @@ async fn a_reverted_follower_is_reported_and_is_no_redundancy_until_its_disk_is_
     let (region, raised) = status_with_alarm(&operator, "DATA_LOST", node).await;
     assert!(raised["remedy"].as_str().unwrap().contains(&format!("replace-node {node} -r {US}")), "{raised}");
     assert_eq!(region["failureTolerance"], 0);
+    let refused = operator.line(&format!("cluster add-node {node} -r {US}"), 1).await;
+    assert!(refused.contains(&format!("replace-node {node} -r {US}")), "{refused}");
     for verb in ["drain", "remove-node"] {
         operator.ends(&["cluster", verb, &other.to_string(), "-r", US], 1).await;
     }

@@ -5,6 +5,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Instant;
 
+use pi_client::{CallOptions, admin};
 use pi_dev::{Role, Spec, bin_dir};
 use pi_e2e::process::{await_exit, log_of};
 use pi_e2e::request::store;
@@ -75,6 +76,11 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     };
     let remedy = eventually("the region reports that the node lost its data", lost).await.unwrap();
     assert!(remedy.contains(&format!("pi cluster replace-node {dead} -r {US}")), "{remedy}");
+    let own = &cluster.process(Role::Region, US, dead).raft_address;
+    for options in [format!("--address={own}"), "--dry-run".to_owned()] {
+        let refused = pi.line(&format!("cluster add-node {dead} -r {US} {options}"), 1).await;
+        assert!(refused.contains(&format!("pi cluster replace-node {dead} -r {US}")), "{refused}");
+    }
 
     let new = cluster.new_node(US).await.unwrap();
     let address = cluster.process(Role::Region, US, new).raft_address.clone();
@@ -87,6 +93,30 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     healthy(&pi, &voters).await;
     load.progress(100).await.unwrap();
     load.verified(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_lost_its_data_is_refused_instead_of_awaited() {
+    let mut cluster = TestCluster::start("wiped-learner", one_region).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let node_id = cluster.new_node(US).await.unwrap();
+    let raft_address = cluster.process(Role::Region, US, node_id).raft_address.clone();
+    let join = admin::AddNodeRequest { node_id, raft_address, ..Default::default() };
+    cluster.operator(US).unwrap().add_node(join, CallOptions::default()).await.unwrap();
+
+    cluster.kill(Role::Region, US, node_id).await.unwrap();
+    let process = cluster.process(Role::Region, US, node_id);
+    std::fs::remove_dir_all(process.dir.join("data")).unwrap();
+    assert_eq!(pi_region(process, &["init"]).code, 0);
+    cluster.start(Role::Region, US, node_id).unwrap();
+
+    let refused = pi.line(&format!("cluster add-node {node_id} -r {US}"), 1).await;
+    assert!(refused.contains(&format!("pi cluster replace-node {node_id} -r {US}")), "{refused}");
+
+    // The advice works for a learner too.
+    let new = cluster.new_node(US).await.unwrap();
+    let address = &cluster.process(Role::Region, US, new).raft_address;
+    pi.line(&format!("cluster replace-node {node_id} --with {new} --address {address} -r {US}"), 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,13 @@
 //! The checks that a node must pass before it joins the region.
 
+use pi_health::Inspection;
+use pi_health::alarm::Name;
+use pi_health::alarms::alarms;
 use pi_health::plan::Refusal;
 use pi_raft::{Member, NodeId};
 use pi_state::query;
 
-use crate::address::is_reachable;
+use crate::address::{is_reachable, is_same};
 use crate::core::Call;
 use crate::operations::Operations;
 use crate::{Failure, Result};
@@ -21,6 +24,30 @@ pub(super) struct JoiningNode<'a> {
 }
 
 impl Operations {
+    /// Refuses to add a member again if it has lost its data, or is at another address. A member
+    /// that is only down passes, so that a request can be repeated.
+    pub(super) fn check_repeated(&self, seen: &Inspection, new: JoiningNode<'_>) -> Result<(), Refusal> {
+        let JoiningNode { id, address, replaces } = new;
+        let (Some(member), None) = (seen.members.nodes.get(&id), replaces) else { return Ok(()) };
+        let region = self.core.region();
+
+        let mut raised = alarms(seen, region.as_str()).into_iter();
+        if let Some(lost) = raised.find(|alarm| alarm.node_id == id && alarm.name == Name::DataLost.as_str())
+        {
+            return Err(Refusal::NotReady(format!("{}. Remedy: {}", lost.text, lost.remedy)));
+        }
+
+        if !address.is_empty() && !is_same(address, &member.raft_address) {
+            return Err(Refusal::NotReady(format!(
+                "node {id} is already a member at {}, not at {address}. If it has moved with its data: `pi \
+                 cluster move-node {id} --address {address} -r {region}`. Another node needs a new id: `pi \
+                 cluster add-node -r {region}`",
+                member.raft_address
+            )));
+        }
+        Ok(())
+    }
+
     /// Checks that the node's id was reserved, that it answers with its own certificate, and that
     /// its data directory is empty.
     pub(super) async fn check_newcomer(&self, call: &Call, new: JoiningNode<'_>) -> Result<Member> {

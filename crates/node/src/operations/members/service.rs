@@ -167,8 +167,11 @@ impl Operations {
         }
         call.detail(json!({ "node": id, "address": request.raft_address, "replaces": replaces }));
 
-        let plan = |seen: &Inspection| plan::add(seen, id, replaces);
         let new = JoiningNode { id, address: &request.raft_address, replaces };
+        let plan = |seen: &Inspection| {
+            self.check_repeated(seen, new)?;
+            plan::add(seen, id, replaces)
+        };
         let change = self.step(call, request.validate_only, plan, new).await?;
         Ok(AddNodeResponse { change: Some(change) })
     }
