@@ -26,6 +26,10 @@ use crate::{Client, Credential, Unavailable};
 const RESENDS_MAX: u32 = 3;
 /// How long a caller with a fallback region waits for a connection to the next gateway.
 const NEXT_GATEWAY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The least time that a change's last retry gets in a region that is down. It covers a late timer.
+const LAST_RETRY_MIN: Duration = Duration::from_millis(100);
+/// The most such time. A gateway's first report is slow, because it still looks for a node.
+const LAST_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// An attempt that was neither answered nor refused, and may be retried.
 #[derive(Default)]
@@ -46,6 +50,8 @@ pub(crate) struct Undecided {
     pub is_cut_short: bool,
     /// The gateway that the request was sent to.
     pub target: Option<GatewayAddress>,
+    /// How long that gateway took to answer, without the time to connect.
+    pub took: Duration,
     /// Set if the client and the server disagree on TLS.
     pub mismatch: Option<Mismatch>,
 }
@@ -73,8 +79,12 @@ pub(crate) struct Attempts {
     pub tls_refused: BTreeSet<usize>,
     /// The failure that errors report.
     pub reported: Undecided,
+    /// Whether the call is a change, and one of its attempts may have made it.
+    pub may_have_happened: bool,
     /// The gateways that have failed since the last back-off. Another one is tried without a delay.
     tried: Vec<GatewayAddress>,
+    /// How long those gateways took to answer, in total.
+    round_took: Duration,
     /// Whether the last gateway that answered reaches no node of the region.
     is_reported_down: bool,
 }
@@ -88,7 +98,9 @@ impl Attempts {
             count: 0,
             tls_refused: BTreeSet::new(),
             reported: Undecided::because("timed out before the request could be sent"),
+            may_have_happened: false,
             tried: Vec::new(),
+            round_took: Duration::ZERO,
             is_reported_down: false,
         }
     }
@@ -100,7 +112,9 @@ impl Attempts {
 
     /// Records a failure. It becomes the reported one, unless an earlier answer explains more.
     pub(crate) fn record(&mut self, failure: Undecided) {
+        self.may_have_happened |= self.operation.mutates() && failure.may_have_happened;
         self.tried.extend(failure.target);
+        self.round_took += failure.took;
         if failure.reason.is_some() {
             self.is_reported_down = failure.is_region_down;
         }
@@ -117,7 +131,7 @@ impl Attempts {
     }
 
     /// Waits for `delay`, or until a gateway that has not failed yet is connected. Returns `false`
-    /// as soon as it is clear that no further attempt can begin before the deadline.
+    /// as soon as it is clear that no further attempt can begin in time.
     ///
     /// If a gateway reports the region as down and `waits_for_regions` is false, the call only
     /// tries the other gateways, because that one gateway may be cut off from the region.
@@ -130,13 +144,24 @@ impl Attempts {
                 return true;
             }
         }
-        if gives_up || retry_at >= deadline {
+        if gives_up || retry_at + self.time_for_retry() >= deadline {
             return false;
         }
 
         sleep_until(retry_at.into()).await;
         self.tried.clear();
+        self.round_took = Duration::ZERO;
         true
+    }
+
+    /// The time that must be left for asking the gateways again. In a region that is down, a retry
+    /// that the deadline cuts off would only turn "nothing changed" into an unknown outcome.
+    fn time_for_retry(&self) -> Duration {
+        if self.operation.mutates() && self.is_reported_down && !self.may_have_happened {
+            (2 * self.round_took).clamp(LAST_RETRY_MIN, LAST_RETRY_MAX)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Whether no retry can help, because the handshake is refused with every endpoint.
@@ -188,6 +213,7 @@ impl Client {
             let target = Some(connection.target);
             let lost = |failure| Failed::Undecided(Undecided { may_have_happened: true, target, ..failure });
 
+            let sent = Instant::now();
             let status = tokio::select! {
                 biased;
                 answer = send(connection.channel.clone()) => match answer {
@@ -215,7 +241,7 @@ impl Client {
             if mismatch.is_some() {
                 attempts.tls_refused.insert(connection.target.server);
             }
-            return Err(Failed::Undecided(Undecided { target, ..failure }));
+            return Err(Failed::Undecided(Undecided { target, took: sent.elapsed(), ..failure }));
         }
     }
 
@@ -319,6 +345,7 @@ impl Client {
             is_region_down,
             is_cut_short: false,
             target: None,
+            took: Duration::ZERO,
             mismatch,
         })
     }

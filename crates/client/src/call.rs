@@ -44,16 +44,15 @@ impl Client {
         check_size(&request)?;
         let mut attempts = Attempts::new(operation, region);
         let deadline = attempts.started + self.deadline(&options);
-        let mutates = matches!(operation, Operation::Mutation(_));
+        let mutates = operation.mutates();
         let mut request_id =
             mutates.then(|| options.request_id.unwrap_or_else(|| self.new_request_id(&attempts.region)));
         let mut may_replace_id = options.request_id.is_none();
-        let mut may_have_happened = false;
         let mut delays = Backoff::default().iter(pi_runtime::random::generator());
         while Instant::now() < deadline {
             let holder = match self.with_issued_token(audience.as_ref(), deadline).await {
                 Ok(holder) => holder,
-                Err(failure) if may_have_happened => {
+                Err(failure) if attempts.may_have_happened => {
                     attempts.reported = Undecided::because(failure.to_string());
                     break;
                 }
@@ -72,7 +71,7 @@ impl Client {
                     let is_corrected = request_id
                         .is_some_and(|id| clocks.learn_from_request(&attempts.region, id, &refusal));
                     // This refusal does not show that an earlier attempt changed nothing.
-                    if may_have_happened && !settles_earlier_attempts(refusal.reason.as_deref()) {
+                    if attempts.may_have_happened && !settles_earlier_attempts(refusal.reason.as_deref()) {
                         let neutral_cause = neutral_cause(&refusal);
                         attempts.reported =
                             Undecided { neutral_cause, ..Undecided::because(message(&refusal)) };
@@ -87,7 +86,6 @@ impl Client {
                 }
             };
 
-            may_have_happened |= mutates && failure.may_have_happened;
             let delay = delays.next_delay().max(failure.retry_after);
             tracing::debug!(operation = operation.title(), cause = %failure.cause, ?delay, "request attempt failed");
 
@@ -100,7 +98,7 @@ impl Client {
             }
         }
         Err(match request_id {
-            Some(request_id) if may_have_happened => {
+            Some(request_id) if attempts.may_have_happened => {
                 let Undecided { cause, neutral_cause, .. } = attempts.reported;
                 let cause = neutral_cause.map_or(cause, str::to_owned);
                 Error::Unknown { request_id, operation: operation.title(), region: attempts.region, cause }

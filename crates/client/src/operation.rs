@@ -14,4 +14,8 @@ impl Operation {
         let (Self::Lookup(title) | Self::Read(title) | Self::Mutation(title)) = self;
         title
     }
+
+    pub(crate) fn mutates(self) -> bool {
+        matches!(self, Self::Mutation(_))
+    }
 }

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod deadline;
+mod down;
 mod kubelet;
 mod revocation;
 mod slow;
@@ -43,6 +44,8 @@ pub enum Scenario {
     RevokedCredential,
     /// How long a gateway with `limits.deadline_max_ms = 300` waits for a watch's first message.
     UnansweredWatch,
+    /// How long before their deadlines changes end in a region that is down and 100 ms away.
+    DownRegion,
     /// The time until another node serves when the leader's disks hang or are very slow.
     HangingLeader,
     /// How long requests take while a follower's disks hang.
@@ -83,6 +86,7 @@ impl Scenario {
             Self::SyncedSecret => sync::update_secret(stage).await,
             Self::RevokedCredential => revocation::revoke_credentials(stage).await,
             Self::UnansweredWatch => deadline::watch_frozen_region(stage).await,
+            Self::DownRegion => down::change_until_deadline(stage).await,
             Self::HangingLeader => slow::stall_leaders(stage).await,
             Self::HangingFollower => slow::stall_follower(stage).await,
             Self::SlowDisks => slow::kill_leaders_on_slow_disks(stage).await,
@@ -109,6 +113,7 @@ impl Scenario {
                 | StarvedNodes
                 | FarGateway
                 | BadGateway
+                | DownRegion
         )
     }
 }

@@ -217,4 +217,10 @@ mod promised_times {
     fn the_gateway_ends_an_unanswered_watch_at_its_maximum_deadline() {
         check("unanswered-watch", 1, 300..320);
     }
+
+    /// A change gives up at most a retry delay and two rounds of its gateways before its deadline.
+    #[test]
+    fn a_change_in_a_region_that_is_down_ends_with_nothing_changed() {
+        check("down-region", 2, ..=1_200);
+    }
 }

@@ -32,9 +32,10 @@ use crate::{operator, seeded, world};
 pub const REGION: &str = "us-central1";
 pub const TENANT: &str = "acme";
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(127, 0, 9, 1);
-/// The further gateways of [`Scenario::BadGateway`]. No client uses them.
+/// The further gateways of [`Scenario::BadGateway`] and [`Scenario::DownRegion`].
 pub const OTHER_GATEWAYS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 9, 2), Ipv4Addr::new(127, 0, 9, 3)];
-const SCRIPT: Ipv4Addr = Ipv4Addr::new(127, 0, 8, 1);
+/// The machine of the script and its clients.
+pub const SCRIPT: Ipv4Addr = Ipv4Addr::new(127, 0, 8, 1);
 /// The number of initial nodes. Further machines are spares.
 const NODES: u8 = 3;
 /// A script that takes longer than this is stuck.
@@ -89,7 +90,7 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
 
     let mut sim = simulation(scenario, seed);
     let hosts: Vec<_> = machines.into_iter().map(|machine| Host::add(&mut sim, machine)).collect();
-    if scenario == Scenario::BadGateway {
+    if matches!(scenario, Scenario::BadGateway | Scenario::DownRegion) {
         for address in OTHER_GATEWAYS {
             let mut other = gateway.clone();
             other.listen.set_ip(address.into());
