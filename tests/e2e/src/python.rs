@@ -10,7 +10,7 @@ use pi_dev::bin_dir;
 use crate::command::run;
 
 /// The client's PyPI dependencies.
-const PACKAGES: [&str; 4] = ["grpcio", "grpcio-tools", "PyJWT", "cryptography"];
+const PACKAGES: [&str; 6] = ["grpcio", "grpcio-status", "grpcio-tools", "PyJWT", "PyYAML", "cryptography"];
 
 /// Creates a virtual environment with `PACKAGES` in the target directory, once. Returns its
 /// `python`.

@@ -65,9 +65,6 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                 registry.set_password("bob", "rotated").unwrap();
                 reader.must_run("echo rotated >new-password");
 
-                // The tutorial has changed the password in one region only.
-                let update = "pi secret update regcred --docker-server=registry.example.com --all-regions";
-                reader.must_run(&format!("echo {PASSWORD} | {update} --docker-password-stdin"));
                 let revision = reader.must_run("pi secret history regcred | awk '/ current / {printf $1}'");
                 reader.substitute("--to-revision REVISION", &format!("--to-revision {revision}"));
                 // The rotation and its undo are two procedures. `rotation.rs` has the searches.
