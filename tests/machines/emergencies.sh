@@ -55,7 +55,8 @@ kill_machines 3
 start_machines packages 4
 follow emergencies.md '1. '
 is_trusted
-for step in 2 3; do follow emergencies.md "$step. "; done
+follow keys-and-certificates.md 'Replacing the CA'
+follow sealing.md 'Rotate the key'
 shows 'Save a new copy of keys now' 'keeps only the seal key'
 for step in 4 5; do follow emergencies.md "$step. "; done
 shows 'all secrets are encrypted'
