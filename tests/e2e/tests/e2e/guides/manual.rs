@@ -65,7 +65,9 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
                 registry.set_password("bob", "rotated").unwrap();
                 reader.must_run("echo rotated >new-password");
 
-                let revision = reader.must_run("pi secret history regcred | awk '/ current / {printf $1}'");
+                // On a slow machine, `pi` also prints that it waits.
+                let current = "pi secret history regcred 2>&1 | awk '/ current / {printf $1}'";
+                let revision = reader.must_run(current);
                 reader.substitute("--to-revision REVISION", &format!("--to-revision {revision}"));
                 // The rotation and its undo are two procedures. `rotation.rs` has the searches.
                 for is_undo in [false, true] {
