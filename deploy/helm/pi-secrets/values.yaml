@@ -49,6 +49,14 @@ node:
     create: false
     name: ""
     annotations: {}
+  # Only with `kubernetes.domain` in the cluster file: the Service pi-node-ID-external of each node,
+  # which the gateways of other regions dial as pi-node-ID.DOMAIN:7101.
+  externalService:
+    type: LoadBalancer
+    # Such as your cloud's annotation for an internal load balancer.
+    annotations: {}
+    # Required for the type LoadBalancer: the addresses from which those gateways connect.
+    loadBalancerSourceRanges: []
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 4Gi}

@@ -13,6 +13,10 @@ spec:
   ingress:
     - from: [{podSelector: {matchLabels: {app: pi-gateway}}}]
       ports: [{port: 7101}]
+    {{- if .Values.generated.otherRegions }}
+    # The gateways of other regions. Behind a load balancer, no selector identifies them.
+    - ports: [{port: 7101}]
+    {{- end }}
     # Nodes also probe each other's client port when a region is formed or a node is added.
     - from: [{podSelector: {matchLabels: {app: pi-region}}}]
       ports: [{port: 7101}, {port: 7102}]
@@ -50,6 +54,10 @@ spec:
   egress:
     - to: [{podSelector: {matchLabels: {app: pi-region}}}]
       ports: [{port: 7101}]
+    {{- if .Values.generated.otherRegions }}
+    # The nodes of other regions.
+    - ports: [{port: 7101}]
+    {{- end }}
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
     # OpenShift's DNS pods.
     - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]

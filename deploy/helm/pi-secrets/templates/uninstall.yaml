@@ -1,7 +1,8 @@
 {{- /*
 `helm uninstall` deletes only the objects of the last revision, even if that one failed. So an
-upgrade records the nodes and unfinished Jobs that it finds, but does not have, as empty hooks of the
-same names. Helm deletes an object before it creates such a hook, and the hook afterwards.
+upgrade records the nodes, Services and unfinished Jobs that it finds, but does not have, as empty
+hooks of the same names. Helm deletes an object before it creates such a hook, and the hook
+afterwards.
 
 These hooks start no pod, so they also work if a wrong image was the cause of the failure.
 */}}
@@ -33,6 +34,15 @@ spec:
   template:
     metadata: {labels: {app: pi-unused}}
     spec: {{ toJson $pod }}
+{{- end }}
+{{- end }}
+
+{{- range (lookup "v1" "Service" .Release.Namespace "").items }}
+{{- $id := dig "labels" "secrets.pi/node" "" .metadata }}
+{{- $isInternal := eq .metadata.name (print "pi-node-" $id) }}
+{{- $isExternal := eq .metadata.name (print "pi-node-" $id "-external") }}
+{{- $isWanted := and (hasKey $.Values.generated.nodes $id) (or $isInternal $.Values.generated.domain) }}
+{{- if and (or $isInternal $isExternal) (not $isWanted) }}
 ---
 apiVersion: v1
 kind: Service

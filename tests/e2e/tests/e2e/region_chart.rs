@@ -2,6 +2,7 @@
 //! `cargo xtask chart` runs it on a cluster with a kubelet.
 
 mod outdated;
+mod regions;
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -312,6 +313,7 @@ async fn the_regions_chart_refuses_bad_values() {
         ("--set=node.storage=20", "/node/storage"),
         ("--set=gateway.replicas=0", "/gateway/replicas"),
         ("--set=gateway.service.type=Ingress", "/gateway/service/type"),
+        ("--set=node.externalService.loadBalancerSourceRanges={all}", "/node/externalService"),
         ("--set=networkPolicy.egressPorts={70000}", "/networkPolicy/egressPorts"),
         ("--set=hold={3}", "cannot hold node 3"),
         ("--namespace=default", "Add `--namespace region-"),
