@@ -142,7 +142,7 @@ tests:
           - exp_labels: { instance: "gw", job: "pi-gateway", region: "us", severity: "page" }
             exp_annotations:
               summary: "the gateway on gw finds no leader of us"
-              action: "run `pi cluster status -r us`; if the region is healthy, check the network between the gateway and the nodes"
+              action: "run `pi cluster status -r us`; if the region is healthy, check the network between the gateway and the nodes. With Helm, also check the nodes' DNS records and load balancers, and roll out the gateway's region"
   - interval: 1m
     input_series:
       - { series: 'pi_gateway_requests_total{region="us",instance="gw",code="OK"}', values: "0+95x20" }
@@ -471,14 +471,14 @@ tests:
           - exp_labels: { region: "us", instance: "b", severity: "ticket" }
             exp_annotations:
               summary: "1 seed address(es) of the gateway on b belong to no member of us"
-              action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi cluster deploy -f FILE` with the current cluster file, roll out the gateway's region with Helm, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
       - eval_time: 16m
         alertname: PiGatewaySeedsAllOutdated
         exp_alerts:
           - exp_labels: { region: "us", instance: "c", severity: "page" }
             exp_annotations:
               summary: "no seed address of the gateway on c leads to us: after a restart, the gateway cannot find the region"
-              action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi cluster deploy -f FILE` with the current cluster file, roll out the gateway's region with Helm, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
   - name: one sync has lost its region, one cannot write, and one is healthy
     interval: 1m
     input_series:

@@ -208,21 +208,21 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the gateway on {{ $labels.instance }} finds no leader of {{ $labels.region }}"
-          action: "run `pi cluster status -r {{ $labels.region }}`; if the region is healthy, check the network between the gateway and the nodes"
+          action: "run `pi cluster status -r {{ $labels.region }}`; if the region is healthy, check the network between the gateway and the nodes. With Helm, also check the nodes' DNS records and load balancers, and roll out the gateway's region"
       - alert: PiGatewaySeedsOutdated
         expr: (pi_gateway_region_seeds_outdated > 0) < pi_gateway_region_seeds
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} seed address(es) of the gateway on {{ $labels.instance }} belong to no member of {{ $labels.region }}"
-          action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
+          action: "run `pi cluster deploy -f FILE` with the current cluster file, roll out the gateway's region with Helm, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
       - alert: PiGatewaySeedsAllOutdated
         expr: (pi_gateway_region_seeds_outdated > 0) >= pi_gateway_region_seeds
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "no seed address of the gateway on {{ $labels.instance }} leads to {{ $labels.region }}: after a restart, the gateway cannot find the region"
-          action: "run `pi cluster deploy -f FILE` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
+          action: "run `pi cluster deploy -f FILE` with the current cluster file, roll out the gateway's region with Helm, or set the gateway's seeds to the client addresses in `pi cluster status -r {{ $labels.region }}`"
       - alert: PiRequestsFail
         expr: >-
           sum by (region) (rate(pi_gateway_requests_total{code=~"UNAVAILABLE|DEADLINE_EXCEEDED|INTERNAL|UNKNOWN|DATA_LOSS"}[5m]))
