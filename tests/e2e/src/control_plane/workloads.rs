@@ -32,7 +32,7 @@ const WORKLOAD_CONTROLLERS: &str = "deployment,replicaset,statefulset,job,ttl-af
 const CNI_PLUGINS: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 
 /// The number of volume claims that the cluster can satisfy. A volume is never reused.
-const VOLUMES: usize = 24;
+const VOLUMES: usize = 28;
 
 /// A running cluster. Its pods end with the sandbox.
 pub struct KubeCluster {
@@ -44,8 +44,9 @@ pub struct KubeCluster {
 }
 
 impl KubeCluster {
-    /// Starts the cluster. Each of `aliases` is a host name and the `SERVICE.NAMESPACE` that it
-    /// resolves to, in place of a load balancer.
+    /// Starts the cluster. Each of `aliases` is a regular expression for host names, and the
+    /// `SERVICE.NAMESPACE` that they resolve to, in place of a load balancer. `{1}` is its first
+    /// group.
     ///
     /// # Errors
     /// A program is missing or does not become ready.
@@ -117,8 +118,9 @@ fn start_proxy(dir: &Path) -> Result<Supervised> {
 
 /// Starts CoreDNS with kubeadm's 30 s of caching, and makes it the sandbox's name server.
 fn start_dns(dir: &Path, aliases: &[(&str, &str)]) -> Result<Supervised> {
-    let rewrite =
-        |(name, service): &(&str, &str)| format!("rewrite name exact {name} {service}.svc.cluster.local\n");
+    let rewrite = |(name, service): &(&str, &str)| {
+        format!("rewrite stop name regex ^{name}[.]$ {service}.svc.cluster.local. answer auto\n")
+    };
     let rewrites: String = aliases.iter().map(rewrite).collect();
     let kubernetes =
         format!("kubernetes cluster.local {{\nkubeconfig {}/kubeconfig\nttl 30\n}}", dir.display());

@@ -8,6 +8,20 @@ const PAGES: [&str; 3] = [
     include_str!("../../../../../docs/operating/kubernetes-keys.md"),
 ];
 
+/// The heading of the section that adds a second region.
+pub const REGIONS: &str = "Several regions";
+
+/// The variables and functions that the other blocks use. The first line, which has the paths of a
+/// reader's machine, is left out.
+pub fn definitions() -> Result<String> {
+    let first = commands("Install", 0)?;
+    let (_, definitions) = first.split_once('\n').unwrap_or_default();
+
+    // Both regions run in one Kubernetes cluster.
+    let switches = commands(REGIONS, 0)?.replace("us-cluster", "$CONTEXT").replace("eu-cluster", "$CONTEXT");
+    Ok(format!("{definitions}{switches}"))
+}
+
 /// The command block with this index, below a heading.
 pub fn commands(heading: &str, index: usize) -> Result<String> {
     block(heading, "sh skip", index)

@@ -8,6 +8,7 @@
 mod failures;
 mod guide;
 mod pulls;
+mod regions;
 mod site;
 mod stages;
 
@@ -22,6 +23,14 @@ use self::stages::{INSTALLATIONS, STAGES};
 
 /// Keeps the cluster after the last stage or a failure.
 const KEEP: &str = "--keep";
+
+/// The records that the guide asks for: patterns of host names, and their Services.
+const DNS_RECORDS: [(&str, &str); 4] = [
+    ("pi.example.com", "pi-gateway.pi"),
+    ("eu.pi.example.com", "pi-gateway.pi-eu"),
+    ("(pi-node-[0-9]+).us.nodes.example.com", "{1}-external.pi"),
+    ("(pi-node-[0-9]+).eu.nodes.example.com", "{1}-external.pi-eu"),
+];
 
 fn main() -> ExitCode {
     match run() {
@@ -48,7 +57,7 @@ fn run() -> Result<bool> {
         chosen.into_iter().partition(|name| INSTALLATIONS.contains(name));
     let names = [first.first().copied().unwrap_or(STAGES[0])].into_iter().chain(rest);
     tokio::runtime::Runtime::new()?.block_on(async {
-        let cluster = KubeCluster::start(&sandbox, &[("pi.example.com", "pi-gateway.pi")]).await?;
+        let cluster = KubeCluster::start(&sandbox, &DNS_RECORDS).await?;
         let mut site = Site::new(&cluster).await?;
         let passed = run_stages(&mut site, names).await;
 

@@ -29,6 +29,8 @@ pub struct Site<'a> {
     dir: tempfile::TempDir,
     pub nodes: Vec<u64>,
     pub removed: Vec<u64>,
+    /// The lines with the node ids of a second region, while the cluster file has one.
+    pub second_region: Option<&'static str>,
     /// Further sections of the cluster file.
     pub sections: String,
     /// The content of `values.yaml`.
@@ -49,9 +51,10 @@ impl<'a> Site<'a> {
             "gateway": {"replicas": 1, "service": {"type": "ClusterIP"}, "resources": small},
         });
         let dir = tempfile::Builder::new().prefix("pi-chart-").tempdir()?;
-        let (removed, sections, histories) = Default::default();
+        let (removed, second_region, sections, histories) = Default::default();
         let (nodes, trusted) = (vec![1, 2, 3], "keys/ca/ca.crt");
-        let mut this = Self { cluster, dir, nodes, removed, sections, values, trusted, histories };
+        let mut this =
+            Self { cluster, dir, nodes, removed, second_region, sections, values, trusted, histories };
 
         let (script, programs) = (deploy()?.join("image/pack.sh"), pi_dev::bin_dir()?);
         this.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
@@ -77,11 +80,32 @@ impl<'a> Site<'a> {
         next
     }
 
+    /// Creates a namespace that refuses pods above the PodSecurity level `restricted`.
+    pub async fn create_namespace(&self, name: &str) -> Result<()> {
+        let labels = [("pod-security.kubernetes.io/enforce", "restricted")];
+        self.cluster.control_plane.create_namespace(name, &labels).await
+    }
+
     /// Saves the cluster file and the values.
     pub fn save(&self) -> Result<()> {
-        let Self { nodes, removed, sections, .. } = self;
-        let nodes = format!("{nodes:?}\nremoved = {removed:?}");
-        let file = guide::block("Install", "toml", 0)?.replace("[1, 2, 3]", &nodes) + SLOW_RAFT + sections;
+        let Self { nodes, removed, second_region, sections, .. } = self;
+        let heading = if second_region.is_some() { guide::REGIONS } else { "Install" };
+        let example = guide::block(heading, "toml", 0)?;
+
+        let first_region = format!("nodes = {nodes:?}\nremoved = {removed:?}");
+        let mut ids = [first_region.as_str()].into_iter().chain(*second_region);
+        let mut file = String::new();
+        for line in example.lines() {
+            if line.starts_with("nodes = ") {
+                file += SLOW_RAFT;
+                file += ids.next().context("the guide's cluster file has too many regions")?;
+            } else {
+                file += line;
+            }
+            file.push('\n');
+        }
+        file += sections;
+
         fs::write(self.dir.path().join("cluster.toml"), file)?;
         Ok(fs::write(self.dir.path().join("values.yaml"), self.values.to_string())?)
     }
@@ -131,7 +155,8 @@ impl<'a> Site<'a> {
 
     fn shell(&self, commands: &str) -> Result<Command> {
         let mut bash = Command::new("bash");
-        bash.args(["-e", "-o", "pipefail", "-c", &format!("exec 2>&1\n{commands}")]);
+        let script = format!("exec 2>&1\n{}{commands}", guide::definitions()?);
+        bash.args(["-e", "-o", "pipefail", "-c", &script]);
         bash.current_dir(self.dir.path()).env_clear().envs(self.environment()?).stdin(Stdio::null());
         Ok(bash)
     }
@@ -167,6 +192,11 @@ impl<'a> Site<'a> {
         let log = self.await_output(&format!("kubectl logs -n pi $({job} | tail -1)"), text).await?;
         print!("{log}");
         Ok(log)
+    }
+
+    /// Waits until the gateway of an earlier revision has stopped.
+    pub async fn await_one_gateway(&self) -> Result<()> {
+        self.await_output("kubectl get pods -n pi -l app=pi-gateway -o name | wc -l", "1").await.map(drop)
     }
 
     /// The value at a JSON pointer in each node's pod, by the pod's name.
@@ -225,8 +255,9 @@ impl<'a> Site<'a> {
 
     /// The state of the pods, for a failure.
     pub async fn describe(&self) -> String {
-        let commands = "set +e; kubectl get pods,jobs,pvc -n pi; kubectl events -n pi --types=Warning | tail -20
-                        kubectl logs -n pi -l app --all-containers --prefix --tail=4; pi cluster status; true";
+        let commands = "set +e; kubectl get pods,jobs,pvc -A; kubectl events -A --types=Warning | tail -20
+            for NS in pi pi-eu; do pi_kubectl logs -l app --all-containers --prefix --tail=4; done
+            pi cluster status --all-regions; true";
         self.output(commands).await.unwrap_or_else(|error| error.to_string())
     }
 
@@ -234,7 +265,7 @@ impl<'a> Site<'a> {
     pub async fn hand_over(&self) -> Result<()> {
         let file = self.dir.path().join("env");
         let exports = self.environment()?.map(|(name, value)| format!("export {name}={value:?}\n"));
-        fs::write(&file, exports.concat() + "cd\n")?;
+        fs::write(&file, exports.concat() + &guide::definitions()? + "cd\n")?;
         println!(
             "The cluster runs until you delete {file:?}. For a shell:\n  \
              nsenter --all --target $(pgrep --newest --exact pi-chart) bash --rcfile {file:?}"

@@ -7,16 +7,17 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::site::Site;
-use crate::{failures, guide};
+use crate::{failures, guide, regions};
 
 /// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 17] = [
+pub const STAGES: [&str; 18] = [
     "install",
     "trial",
     "upgrade",
     "public",
     "broken",
     "scale",
+    "regions",
     "abandoned",
     "atomic",
     "refused",
@@ -74,6 +75,7 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
         "public" => upgrade_with_a_public_certificate(site).await,
         "broken" => roll_back_a_broken_release(site).await,
         "scale" => grow_and_shrink(site).await,
+        "regions" => regions::add_and_remove_a_region(site).await,
         "abandoned" => failures::abandon_a_new_node(site).await,
         "atomic" => failures::roll_back_automatically(site).await,
         "refused" => failures::refuse_upgrades(site).await,
@@ -96,10 +98,7 @@ async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
 }
 
 async fn install(name: &str, site: &mut Site<'_>) -> Result<()> {
-    site.cluster
-        .control_plane
-        .create_namespace("pi", &[("pod-security.kubernetes.io/enforce", "restricted")])
-        .await?;
+    site.create_namespace("pi").await?;
     let is_trial = name == "trial";
     site.values["node"]["ownMachine"] = is_trial.into();
     site.follow("Install", 1).await?;
@@ -168,7 +167,7 @@ async fn upgrade_with_a_public_certificate(site: &mut Site<'_>) -> Result<()> {
 /// Changes the region, and waits until the earlier gateway has stopped.
 async fn change_gateways(site: &Site<'_>) -> Result<()> {
     site.follow(CHANGE, 0).await?;
-    site.await_output("kubectl get pods -n pi -l app=pi-gateway -o name | wc -l", "1").await.map(drop)
+    site.await_one_gateway().await
 }
 
 async fn current_revision(site: &Site<'_>) -> Result<String> {
@@ -197,7 +196,7 @@ async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
 async fn roll_back_a_broken_release(site: &mut Site<'_>) -> Result<()> {
     let (before, revision) = (site.pods(UID).await?, current_revision(site).await?);
     site.values["node"]["env"] = json!([{"name": "PI_REGION_RAFT__HEARTBEAT_MS", "value": "never"}]);
-    change_without_waiting(site).await?;
+    follow_without_waiting(site, CHANGE, 0).await?;
     site.await_output("kubectl get pods -n pi -l app=pi-region", "CrashLoopBackOff").await?;
     tokio::time::sleep(OBSERVE_FOR).await;
 
@@ -247,7 +246,7 @@ async fn replace_a_lost_volume(site: &mut Site<'_>) -> Result<()> {
     // The node is less than a day old, so it formats its new volume. Its peers refuse that.
     site.await_output("pi cluster status || true", "DATA_LOST").await?;
     site.use_new_image()?;
-    change_without_waiting(site).await?;
+    follow_without_waiting(site, CHANGE, 0).await?;
     site.await_rollout(&format!("node {lost} has the alarm")).await?;
     tokio::time::sleep(OBSERVE_FOR).await;
     ensure!(restarted(site, &before).await? == [pod], "an upgrade stopped a second node");
@@ -284,8 +283,8 @@ async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
 
 async fn renew_certificates(site: &Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
-    site.run(&guide::commands(CHANGE, 0)?.replace("generate cluster.toml", "generate cluster.toml --renew"))
-        .await?;
+    site.run("pi-region generate cluster.toml --renew").await?;
+    site.follow(CHANGE, 0).await?;
 
     let servers = site.output("kubectl get pods -n pi -l 'app in (pi-region, pi-gateway)' -o name").await?;
     ensure!(servers.lines().count() == 4, "expected three nodes and a gateway: {servers}");
@@ -298,7 +297,7 @@ async fn renew_certificates(site: &Site<'_>) -> Result<()> {
 
 async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
     for step in ["add", "activate", "retire"] {
-        site.run(&format!("pi-region rotate seal-key {step} cluster.toml")).await?;
+        site.run(&format!("pi-region rotate seal-key {step} cluster.toml -r $REGION")).await?;
         site.follow(CHANGE, 0).await?;
     }
 
@@ -321,36 +320,38 @@ async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     site.run("kubectl delete pvc -n pi --all").await?;
 
     // The nodes are new enough to be formatted again, but nothing forms the region.
-    site.run(&without_waiting(&guide::commands("Uninstall", 1)?)).await?;
+    follow_without_waiting(site, "Uninstall", 1).await?;
     site.await_rollout("restore a backup").await?;
     let refusal = site.run("! pi cluster form -f cluster.toml").await?;
     ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
 
-    for block in 0..3 {
-        site.follow(RESTORE, block).await?;
-    }
+    site.follow(RESTORE, 0).await?;
     let first = site.change_nodes(&site.nodes.clone(), 3);
-    hold(site, &guide::commands(RESTORE, 3)?, 4, first).await?;
-    let restore = guide::commands(RESTORE, 4)?.replace("pi-node-4", &format!("pi-node-{first}"));
-    site.run(&restore).await?;
-    site.follow(RESTORE, 5).await?;
-    site.await_rollout(ROLLED_OUT).await?;
+    let restore = for_node(&guide::commands(RESTORE, 2)?, first);
+    start_again(site, first, &restore).await?;
     check_repetition_is_refused(site, &restore, "it holds a node's data").await
 }
 
 async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
-    site.follow(RECOVER, 0).await?;
-    site.follow(RECOVER, 1).await?;
     let (survivor, lost) = (site.nodes[0], site.nodes[1..].to_vec());
     site.change_nodes(&lost, 2);
-    hold(site, &guide::commands(RECOVER, 2)?, 1, survivor).await?;
-
-    let recover = guide::commands(RECOVER, 3)?;
-    let recover = recover.replace("pi-node-1", &format!("pi-node-{survivor}"));
-    site.run(&recover).await?;
-    site.follow(RECOVER, 4).await?;
-    site.await_rollout(ROLLED_OUT).await?;
+    let recover = for_node(&guide::commands(RECOVER, 0)?, survivor);
+    start_again(site, survivor, &recover).await?;
     check_repetition_is_refused(site, &recover, "is locked").await
+}
+
+/// Follows the four steps of a restore with the node `id` held. `commands` are the third step.
+async fn start_again(site: &Site<'_>, id: u64, commands: &str) -> Result<()> {
+    uninstall(site).await?;
+    site.follow("Uninstall", 2).await?;
+    site.run(&for_node(&guide::commands(RESTORE, 1)?, id)).await?;
+    site.run(commands).await?;
+    site.follow(RESTORE, 3).await?;
+    site.await_rollout(ROLLED_OUT).await.map(drop)
+}
+
+fn for_node(commands: &str, id: u64) -> String {
+    commands.replace("$NODE", &id.to_string())
 }
 
 /// Runs each command again, after its procedure has finished.
@@ -381,13 +382,6 @@ async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
     site.stop_load(load).await
 }
 
-/// Installs the release with the node `id` held. The guide's `commands` hold the node `example`.
-async fn hold(site: &Site<'_>, commands: &str, example: u64, id: u64) -> Result<()> {
-    site.save()?;
-    let commands = commands.replace(&format!("{{{example}}}"), &format!("{{{id}}}"));
-    site.run(&commands.replace(&format!("pi-node-{example}"), &format!("pi-node-{id}"))).await.map(drop)
-}
-
 async fn uninstall(site: &Site<'_>) -> Result<()> {
     site.follow("Uninstall", 0).await?;
     let pods = site.pods(UID).await?;
@@ -395,13 +389,11 @@ async fn uninstall(site: &Site<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn change_without_waiting(site: &Site<'_>) -> Result<()> {
+/// Runs a block of the guides with a `roll_out` that does not wait for pods and Jobs.
+async fn follow_without_waiting(site: &Site<'_>, heading: &str, index: usize) -> Result<()> {
     site.save()?;
-    site.run(&without_waiting(&guide::commands(CHANGE, 0)?)).await.map(drop)
-}
-
-fn without_waiting(commands: &str) -> String {
-    commands.replace(" --wait --wait-for-jobs", "")
+    let definitions = guide::definitions()?.replace(" --wait --wait-for-jobs", "");
+    site.run(&(definitions + &guide::commands(heading, index)?)).await.map(drop)
 }
 
 /// The pods that are not those of `before`.
