@@ -12,6 +12,7 @@ mod gateways;
 mod installer;
 mod order;
 mod record;
+mod region;
 pub(super) mod restart;
 pub(super) mod restore;
 pub(super) mod rollout;

@@ -9,7 +9,7 @@ use pi_client::admin::InspectRegionResponse;
 use pi_cluster_file::{Gateway, Host, Region};
 
 use super::ClusterFile;
-use super::apply::FileRegion;
+use super::region::FileRegion;
 use crate::commands::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -60,7 +60,7 @@ async fn lasting_refusals<'a>(
     region: &'a Region,
     cx: &Context,
 ) -> Result<Refusals<'a>> {
-    let target = FileRegion { file, region, session: file.open(region, cx).await? };
+    let target = FileRegion::open(file, region, cx).await?;
     let (begun, mut retry) = (Instant::now(), RetryDeadline::new(file.wait));
     tokio::time::sleep(REPORTED_AFTER).await;
 

@@ -21,10 +21,10 @@ use pi_cluster_file::restore::InstalledNode;
 use pi_cluster_file::{Host, Node, Region};
 use pi_types::RegionName;
 
-use super::apply::{self, FileRegion};
 use super::gateways::Gateways;
 use super::installer::{self, DESCRIBE_NODE, Install, Installer};
-use super::{ClusterFile, accepted, dial};
+use super::region::FileRegion;
+use super::{ClusterFile, accepted, apply, dial};
 use crate::args;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;

@@ -15,9 +15,9 @@ use pi_client::Client;
 use pi_client::admin::{DrainNodeRequest, InspectRegionResponse};
 use pi_cluster_file::{Host, Region, plan};
 
-use super::apply::FileRegion;
 use super::gateways::Gateways;
 use super::order::{self, Next, Process, Processes};
+use super::region::FileRegion;
 use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
 use super::{ClusterFile, accepted, dial};
 use crate::args;
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     }
 
     for region in chosen.cluster.regions.values() {
-        let target = FileRegion { file, region, session: file.open(region, cx).await? };
+        let target = FileRegion::open(file, region, cx).await?;
         restart_region(&target, &stopped, cx).await?;
     }
 

@@ -27,11 +27,11 @@ use pi_types::terminal::shell_path;
 
 use self::old_nodes::OldNodes;
 use self::rehearsal::{Replaced, Source};
-use super::ClusterFile;
-use super::apply::{self, FileRegion};
 use super::gateways::Gateways;
 use super::installer::{self, Install, Installer};
+use super::region::FileRegion;
 use super::ssh::{self, Machine, NODE};
+use super::{ClusterFile, apply};
 use crate::args;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
@@ -308,7 +308,7 @@ impl<'a> Restore<'a> {
     /// Retries every error: until the gateways find the restored node, the empty ones answer.
     async fn wait_for_leader(&self, cx: &Context) -> Result {
         let Self { file, region, .. } = *self;
-        let target = FileRegion { file, region, session: file.open(region, cx).await? };
+        let target = FileRegion::open(file, region, cx).await?;
         let (begun, mut retry) = (Instant::now(), RetryDeadline::new(file.wait));
         loop {
             let cause = match target.leader_status().await {

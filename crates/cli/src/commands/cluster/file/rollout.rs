@@ -21,8 +21,8 @@ use pi_cluster_file::{Kubernetes, Region};
 use self::pods::{Namespace, Pod, Pods, pod_name};
 use self::revision::Revision;
 use super::ClusterFile;
-use super::apply::FileRegion;
 use super::order::{self, Next, Process, Processes};
+use super::region::FileRegion;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -48,7 +48,7 @@ enum Step {
 pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
-    let target = FileRegion { file, region, session: file.open(region, cx).await? };
+    let target = FileRegion::open(file, region, cx).await?;
 
     let mut retry = RetryDeadline::new(file.wait);
     loop {
@@ -149,7 +149,7 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         return Ok(());
     }
 
-    let target = FileRegion { file, region, session: file.open(region, cx).await? };
+    let target = FileRegion::open(file, region, cx).await?;
     let seen = match target.observe(&mut RetryDeadline::new(file.wait), cx).await {
         Ok(seen) => seen,
         // The region may be down because pods are missing, which this release may bring back.

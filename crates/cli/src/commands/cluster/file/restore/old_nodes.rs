@@ -16,10 +16,10 @@ use pi_net::{Security, ServerAuth};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::super::apply::FileRegion;
 use super::super::dial::{self, Connection};
 use super::super::gateways::Gateways;
 use super::super::gateways::trust::Trust;
+use super::super::region::FileRegion;
 use super::super::{ClusterFile, installer, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
