@@ -5,6 +5,8 @@
 pub const NEXT: &str = "Next:";
 /// Starts the output of a `generate` that has written nothing.
 pub const NOTHING_CHANGED: &str = "Nothing changed";
+/// From `install`: names a gateway, directly before [`NEEDS_RESTART`].
+pub const GATEWAY_NAME: &str = "gateway";
 /// From `install`: a setting takes effect only at the server's next start.
 pub const NEEDS_RESTART: &str = "needs a restart";
 /// From `install`: a gateway still serves a region that has left its file.

@@ -17,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use pi_cluster_file::phrases::{NEEDS_RESTART, NOT_STARTED};
+use pi_cluster_file::phrases::{GATEWAY_NAME, NEEDS_RESTART, NOT_STARTED};
 use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
 use toml::{Table, Value};
@@ -191,7 +191,7 @@ impl<'a> Plan<'a> {
     /// The server, as messages name it.
     fn name(&self) -> String {
         let identity = self.node.as_ref().map(|(config, _)| &config.identity);
-        identity.map_or("gateway".to_owned(), |it| format!("node {} of {}", it.node_id, it.region))
+        identity.map_or(GATEWAY_NAME.to_owned(), |it| format!("node {} of {}", it.node_id, it.region))
     }
 
     fn reloaded_settings(&self) -> &'static [&'static str] {

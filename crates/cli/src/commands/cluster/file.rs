@@ -11,6 +11,7 @@ pub(super) mod form;
 mod gateways;
 mod installer;
 mod order;
+mod pi_region;
 mod record;
 mod region;
 pub(super) mod restart;

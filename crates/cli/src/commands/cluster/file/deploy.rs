@@ -22,7 +22,8 @@ use pi_cluster_file::{Host, Node, Region};
 use pi_types::RegionName;
 
 use super::gateways::Gateways;
-use super::installer::{self, DESCRIBE_NODE, Install, Installer};
+use super::installer::{self, Install, Installer};
+use super::pi_region::{self, DESCRIBE_NODE};
 use super::region::FileRegion;
 use super::{ClusterFile, accepted, apply, dial};
 use crate::args;
@@ -207,7 +208,7 @@ async fn present_node<'a>(
 
     match file.machine(host).run_if_known(&DESCRIBE_NODE, "", None).await {
         Ok(Some(printed)) => {
-            let described = installer::description::<Option<_>>(&printed);
+            let described = pi_region::description::<Option<_>>(&printed);
             Ok(described
                 .map_err(|failure| Failure::local(format!("{host}: {failure}")))?
                 .map(|node| (host, node)))

@@ -6,23 +6,18 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use pi_cluster_file::Host;
-use pi_cluster_file::phrases::{NEEDS_RESTART, NEXT, NOTHING_CHANGED, UNTIL_RESTART};
-use pi_cluster_file::restore::InstalledNode;
-use serde::de::DeserializeOwned;
-use tokio::process::Command;
+use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
 
 use super::ClusterFile;
 use super::gateways::Gateways;
+use super::pi_region::{self, Installed};
 use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Printed, Unit};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// The configuration of an installed node.
-pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
 /// Where a dry run generates, beside the cluster file. Git ignores `hosts`, which has keys too.
 const PREVIEW_DIR: &str = "hosts/.dry-run";
 
@@ -33,8 +28,6 @@ pub(super) struct Installer<'a> {
     keys_before: Versions,
     formed_before: Versions,
     needs_restart: Cell<bool>,
-    /// Whether the gateway that was installed last needs a restart.
-    gateway_waits: Cell<bool>,
     /// Whether a gateway serves a region that has left the file.
     drops_region: Cell<bool>,
 }
@@ -65,7 +58,6 @@ impl<'a> Installer<'a> {
             keys_before,
             formed_before,
             needs_restart: Cell::new(false),
-            gateway_waits: Cell::new(false),
             drops_region: Cell::new(false),
         }
     }
@@ -94,7 +86,7 @@ impl<'a> Installer<'a> {
         words.extend(options.iter().map(OsString::as_os_str));
         words.extend(self.ca_key.iter().flat_map(|path| [OsStr::new("--ca-key"), path.as_os_str()]));
         words.extend([OsStr::new("--"), self.file.path.as_os_str()]);
-        pi_region(&words).await
+        pi_region::run(&words).await
     }
 
     /// Generates without options. Returns whether a machine's file has changed.
@@ -120,7 +112,7 @@ impl<'a> Installer<'a> {
                 Err(failure) => return Err(self.with_skipped_nodes(failure, &outcomes)),
             };
             let outcome = work(file.machine(host)).await;
-            if outcome.is_ok() && self.gateway_waits.get() {
+            if outcome.as_ref().is_ok_and(|installed| installed.gateway_waits) {
                 gateways.excuse_until_restart();
             }
 
@@ -131,7 +123,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Adds the nodes that share a machine with an unchanged gateway, and so lack their new files.
-    fn with_skipped_nodes(&self, failure: Failure, outcomes: &Outcomes<'_, ()>) -> Failure {
+    fn with_skipped_nodes(&self, failure: Failure, outcomes: &Outcomes<'_, Installed>) -> Failure {
         let skipped = self.file.servers().filter(|(host, unit)| *unit == NODE && !outcomes.has(host));
         match Vec::from_iter(skipped.map(|(host, _)| host.as_str())).join(", ") {
             hosts if hosts.is_empty() => failure,
@@ -147,8 +139,8 @@ impl<'a> Installer<'a> {
         machine: Machine<'_>,
         install: &Install<'_>,
         cx: &Context,
-    ) -> Result {
-        self.install(machine, install, cx).await?;
+    ) -> Result<Installed> {
+        let installed = self.install(machine, install, cx).await?;
         for unit in self.file.units(machine.host) {
             match machine.unit(unit).await? {
                 Unit::Running => {}
@@ -161,21 +153,26 @@ impl<'a> Installer<'a> {
                 }
             }
         }
-        Ok(())
+        Ok(installed)
     }
 
     /// Installs a machine's generated file, and prints the result.
-    pub(super) async fn install(&self, machine: Machine<'_>, install: &Install<'_>, cx: &Context) -> Result {
+    pub(super) async fn install(
+        &self,
+        machine: Machine<'_>,
+        install: &Install<'_>,
+        cx: &Context,
+    ) -> Result<Installed> {
         cx.changes.record_setup();
         let mut printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
         let is_expected = |line: &str| install.expected_warnings.iter().any(|words| line.contains(words));
         printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
-        self.needs_restart.update(|needs| needs || printed.all().contains(NEEDS_RESTART));
-        self.gateway_waits.set(printed.out.contains(&format!("gateway {NEEDS_RESTART}")));
-        self.drops_region.update(|drops| drops || printed.all().contains(UNTIL_RESTART));
+        let installed = Installed::parse(&printed);
+        self.needs_restart.update(|needs| needs || installed.needs_restart);
+        self.drops_region.update(|drops| drops || installed.drops_region);
         show(machine.host, &printed, cx);
-        Ok(())
+        Ok(installed)
     }
 
     /// Generates with a copy of `keys`, and lets every machine check its file. Changes nothing.
@@ -262,39 +259,6 @@ pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
     if !tasks.is_empty() {
         cx.note(&format!("Next steps:\n- {}", tasks.join("\n- ")));
     }
-}
-
-/// The command that prints a machine's [`InstalledNode`].
-pub(super) const DESCRIBE_NODE: [&str; 5] = [NODE, "describe", "node", "--config", NODE_CONFIG];
-
-/// Asks a machine which node it has.
-pub(super) async fn installed_node(machine: Machine<'_>) -> Result<Option<InstalledNode>> {
-    description(&machine.run(&DESCRIBE_NODE, None).await?)
-}
-
-/// Parses the JSON that `pi-region` has printed. A login script may have printed other lines.
-pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
-    let json = printed.out.lines().rfind(|line| line.starts_with('{') || *line == "null");
-    serde_json::from_str(json.ok_or_else(|| printed.instead_of(NODE))?).map_err(|cause| {
-        Failure::local(format!(
-            "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
-        ))
-    })
-}
-
-/// Runs `pi-region` on this machine: the one beside `pi`, or else the one on `PATH`.
-pub(super) async fn pi_region(words: &[&OsStr]) -> Result<Printed> {
-    let beside = std::env::current_exe().ok().map(|pi| pi.with_file_name(NODE)).filter(|path| path.exists());
-    let mut command = Command::new(beside.unwrap_or_else(|| NODE.into()));
-    let output = command.args(words).stdin(Stdio::null()).output().await.map_err(|cause| {
-        Failure::local(format!(
-            "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
-            pi_client::plain(&cause)
-        ))
-    })?;
-
-    let printed = Printed::from(&output);
-    if output.status.success() { Ok(printed) } else { Err(Failure::local(printed.err.trim())) }
 }
 
 fn versions(dir: &Path) -> Versions {

@@ -31,7 +31,7 @@ use super::gateways::Gateways;
 use super::installer::{self, Install, Installer};
 use super::region::FileRegion;
 use super::ssh::{self, Machine, NODE};
-use super::{ClusterFile, apply};
+use super::{ClusterFile, apply, pi_region};
 use crate::args;
 use crate::commands::cluster::wait::{RetryDeadline, cause_of};
 use crate::context::Context;
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     let restore =
         Restore { args, file, region, source, installer: Installer::new(file, args.ca_key.as_deref()) };
     let old = OldNodes::find(file, region, &restore.source.backup, &file.operator_context(cx)).await?;
-    let answers = ssh::on_each(restore.source.machines(), cx, installer::installed_node).await;
+    let answers = ssh::on_each(restore.source.machines(), cx, pi_region::installed_node).await;
 
     // Check the ids before reporting unreachable machines: an operator whose machines are lost
     // still needs the new lines for the cluster file.

@@ -20,7 +20,7 @@ use super::super::dial::{self, Connection};
 use super::super::gateways::Gateways;
 use super::super::gateways::trust::Trust;
 use super::super::region::FileRegion;
-use super::super::{ClusterFile, installer, record};
+use super::super::{ClusterFile, pi_region, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -164,7 +164,7 @@ impl<'a> OldNodes<'a> {
     }
 
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
-        let answer = installer::installed_node(self.file.machine(host)).await;
+        let answer = pi_region::installed_node(self.file.machine(host)).await;
         let is_reported = self.is_running(id);
 
         let node = answer.as_ref().ok().and_then(Option::as_ref);

@@ -5,17 +5,15 @@
 //! keeps a region that is down from being restored.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Instant;
 
-use pi_cluster_file::phrases::KEY_NOT_CHECKED;
 use pi_cluster_file::restore::{Backup, Opened, Rehearsal};
 use pi_cluster_file::{Host, Region};
 use pi_types::duration::span;
 
 use super::super::ClusterFile;
-use super::super::installer::{self, NODE_CONFIG};
+use super::super::pi_region::{self, NODE_CONFIG};
 use super::super::ssh::{self, Machine, NODE, Printed};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -42,7 +40,7 @@ pub(super) struct Replaced {
 
 impl<'a> Source<'a> {
     pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
-        let backup: Backup = installer::description(&describe("backup", file, path).await?)?;
+        let backup: Backup = pi_region::description(&pi_region::describe("backup", file.path, path).await?)?;
         if backup.region != region.name.as_str() {
             return Err(Failure::local(format!(
                 "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
@@ -150,8 +148,8 @@ impl<'a> Source<'a> {
     /// Whether the KMS decrypts the backup for an old node. Fails if it lacks the key.
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
-            if !self.restore_on(self.file.machine(host), &["--dry-run"]).await?.err.contains(KEY_NOT_CHECKED)
-            {
+            let printed = self.restore_on(self.file.machine(host), &["--dry-run"]).await?;
+            if pi_region::has_checked_key(&printed) {
                 return Ok(true);
             }
         }
@@ -160,7 +158,7 @@ impl<'a> Source<'a> {
 
     /// The first line of each machine's input: its node's configuration and seal keys.
     async fn requests(&self) -> Result<BTreeMap<&'a Host, String>> {
-        let printed = describe("rehearsal", self.file, self.path).await?;
+        let printed = pi_region::describe("rehearsal", self.file.path, self.path).await?;
         let hosts = self.region.nodes.values().map(|node| &node.host);
         Ok(hosts.zip(printed.out.split_inclusive('\n').map(str::to_owned)).collect())
     }
@@ -174,13 +172,8 @@ impl<'a> Source<'a> {
         let words = [NODE, "install", "--dry-run", "--rehearse", "-"];
         let request = requests.get(machine.host).map_or("", String::as_str);
         let printed = patient(machine).run_if_known(&words, request, Some(self.path)).await?;
-        printed.as_ref().map(installer::description).transpose()
+        printed.as_ref().map(pi_region::description).transpose()
     }
-}
-
-async fn describe(what: &str, file: &ClusterFile<'_>, backup: &Path) -> Result<Printed> {
-    let command = ["describe", what, "--"].map(OsStr::new);
-    installer::pi_region(&[&command[..], &[file.path.as_os_str(), backup.as_os_str()]].concat()).await
 }
 
 fn patient(machine: Machine<'_>) -> Machine<'_> {

@@ -56,7 +56,7 @@ impl Restore<'_> {
             if old.is_serving {
                 self.try_out(machine, cx).await
             } else {
-                self.installer.install(machine, &self.install_options(), cx).await
+                self.installer.install(machine, &self.install_options(), cx).await.map(drop)
             }
         };
         if !old.is_serving || old.hosts.contains(first.host) {

@@ -1,0 +1,113 @@
+//! Calls `pi-region`, on this machine and on the cluster's, and parses what it prints.
+//!
+//! The machines may have other releases than `pi`, so the parsers look only for JSON and for
+//! [`pi_cluster_file::phrases`].
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::Stdio;
+
+use pi_cluster_file::phrases::{GATEWAY_NAME, KEY_NOT_CHECKED, NEEDS_RESTART, UNTIL_RESTART};
+use pi_cluster_file::restore::InstalledNode;
+use serde::de::DeserializeOwned;
+use tokio::process::Command;
+
+use super::ssh::{Machine, NODE, Printed};
+use crate::failure::{Failure, Result};
+
+/// The configuration of an installed node.
+pub(super) const NODE_CONFIG: &str = "/etc/pi-region.toml";
+/// The command that prints a machine's [`InstalledNode`].
+pub(super) const DESCRIBE_NODE: [&str; 5] = [NODE, "describe", "node", "--config", NODE_CONFIG];
+
+/// What `pi-region install` has left for a restart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Installed {
+    /// Whether a server of the machine needs a restart for a new setting.
+    pub needs_restart: bool,
+    /// Whether its gateway does.
+    pub gateway_waits: bool,
+    /// Whether its gateway serves a region that has left the file.
+    pub drops_region: bool,
+}
+
+impl Installed {
+    pub(super) fn parse(printed: &Printed) -> Self {
+        Self {
+            needs_restart: printed.all().contains(NEEDS_RESTART),
+            gateway_waits: printed.out.contains(&format!("{GATEWAY_NAME} {NEEDS_RESTART}")),
+            drops_region: printed.all().contains(UNTIL_RESTART),
+        }
+    }
+}
+
+/// Whether a successful `pi-region restore` has tried the backup's key.
+pub(super) fn has_checked_key(printed: &Printed) -> bool {
+    !printed.err.contains(KEY_NOT_CHECKED)
+}
+
+/// Asks a machine which node it has.
+pub(super) async fn installed_node(machine: Machine<'_>) -> Result<Option<InstalledNode>> {
+    description(&machine.run(&DESCRIBE_NODE, None).await?)
+}
+
+/// Parses the JSON that `pi-region` has printed. A login script may have printed other lines.
+pub(super) fn description<T: DeserializeOwned>(printed: &Printed) -> Result<T> {
+    let json = printed.out.lines().rfind(|line| line.starts_with('{') || *line == "null");
+    serde_json::from_str(json.ok_or_else(|| printed.instead_of(NODE))?).map_err(|cause| {
+        Failure::local(format!(
+            "cannot read the output of `pi-region describe`: {cause}. Install the same version of pi and pi-region"
+        ))
+    })
+}
+
+/// Runs `pi-region describe WHAT` for a cluster file and a backup.
+pub(super) async fn describe(what: &str, file: &Path, backup: &Path) -> Result<Printed> {
+    let command = ["describe", what, "--"].map(OsStr::new);
+    run(&[&command[..], &[file.as_os_str(), backup.as_os_str()]].concat()).await
+}
+
+/// Runs `pi-region` on this machine: the one beside `pi`, or else the one on `PATH`.
+pub(super) async fn run(words: &[&OsStr]) -> Result<Printed> {
+    let beside = std::env::current_exe().ok().map(|pi| pi.with_file_name(NODE)).filter(|path| path.exists());
+    let mut command = Command::new(beside.unwrap_or_else(|| NODE.into()));
+    let output = command.args(words).stdin(Stdio::null()).output().await.map_err(|cause| {
+        Failure::local(format!(
+            "cannot run pi-region: {}. Install the package pi-secrets on this machine, too. It starts no server",
+            pi_client::plain(&cause)
+        ))
+    })?;
+
+    let printed = Printed::from(&output);
+    if output.status.success() { Ok(printed) } else { Err(Failure::local(printed.err.trim())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn printed(out: &str, err: &str) -> Printed {
+        Printed { out: out.to_owned(), err: err.to_owned() }
+    }
+
+    #[test]
+    fn only_the_gateways_own_line_shows_that_it_waits_for_a_restart() {
+        let parse = |out, err| Installed::parse(&printed(out, err));
+        let restarts = Installed { needs_restart: true, ..Installed::default() };
+
+        assert_eq!(parse("a: gateway: installed, reloaded\n", ""), Installed::default());
+        assert_eq!(parse("a: gateway: unchanged\na: node 1 of eu needs a restart for x.\n", ""), restarts);
+        assert_eq!(
+            parse("a: gateway needs a restart for listen.\n", ""),
+            Installed { gateway_waits: true, ..restarts }
+        );
+        assert!(parse("", "warning: it serves eu until its next restart\n").drops_region);
+    }
+
+    #[test]
+    fn a_description_is_found_among_the_lines_of_a_login_script() {
+        let parse = |out| description::<Option<InstalledNode>>(&printed(out, ""));
+        assert_eq!(parse("Welcome\nnull\nGoodbye\n").unwrap(), None);
+        assert!(parse("Please log in as admin\n").unwrap_err().to_string().contains("as admin"));
+    }
+}
