@@ -12,6 +12,7 @@
 mod old_nodes;
 mod rehearsal;
 mod replace;
+mod source;
 mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use pi_cluster_file::{Host, Region};
 use pi_types::terminal::shell_path;
 
 use self::old_nodes::OldNodes;
-use self::rehearsal::{Replaced, Source};
+use self::source::{Replaced, Source};
 use super::gateways::Gateways;
 use super::installer::{self, Install, Installer};
 use super::region::FileRegion;

@@ -5,65 +5,19 @@
 //! keeps a region that is down from being restored.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Instant;
 
-use pi_cluster_file::restore::{Backup, Opened, Rehearsal};
-use pi_cluster_file::{Host, Region};
+use pi_cluster_file::Host;
+use pi_cluster_file::restore::{Opened, Rehearsal};
 use pi_types::duration::span;
 
-use super::super::ClusterFile;
-use super::super::pi_region::{self, NODE_CONFIG};
-use super::super::ssh::{self, Machine, NODE, Printed};
+use super::super::pi_region;
+use super::super::ssh::{self, Machine, NODE};
+use super::source::{Replaced, Source, patient};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// How many times longer than `--wait` a machine may take to receive and restore the backup.
-const RESTORE_FACTOR: u32 = 10;
-
-/// A checked backup, and the region that it is for.
-pub(super) struct Source<'a> {
-    pub file: &'a ClusterFile<'a>,
-    pub region: &'a Region,
-    pub path: &'a Path,
-    pub backup: Backup,
-}
-
-/// What the checks have found out about the region that a restore replaces.
-pub(super) struct Replaced {
-    pub is_serving: bool,
-    /// The machines that have one of its nodes.
-    pub hosts: Vec<Host>,
-    /// Whether a server of another cluster or region has taken an address from the backup.
-    pub has_foreign: bool,
-}
-
 impl<'a> Source<'a> {
-    pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
-        let backup: Backup = pi_region::description(&pi_region::describe("backup", file.path, path).await?)?;
-        if backup.region != region.name.as_str() {
-            return Err(Failure::local(format!(
-                "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
-                path.display(),
-                backup.region,
-                region.name
-            )));
-        }
-        Ok(Self { file, region, path, backup })
-    }
-
-    /// The machines of the file's nodes. The first one gets the backup, because only higher ids can
-    /// join a restored node.
-    pub(super) fn machines(&self) -> Vec<Machine<'a>> {
-        self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
-    }
-
-    /// Runs `pi-region restore` with the machine's installed configuration.
-    pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
-        let command = ["runuser", "-u", NODE, "--", NODE, "restore", "--config", NODE_CONFIG, "--alone"];
-        patient(machine).run(&[&command, options, &["-"]].concat(), Some(self.path)).await
-    }
-
     /// `--drill`: succeeds only if every payload opens.
     pub(super) async fn drill(&self, begun: Instant, cx: &Context) -> Result {
         let (machine, name) = (self.machines()[0], &self.region.name);
@@ -174,10 +128,6 @@ impl<'a> Source<'a> {
         let printed = patient(machine).run_if_known(&words, request, Some(self.path)).await?;
         printed.as_ref().map(pi_region::description).transpose()
     }
-}
-
-fn patient(machine: Machine<'_>) -> Machine<'_> {
-    Machine { wait: machine.wait.saturating_mul(RESTORE_FACTOR), ..machine }
 }
 
 fn counted(Opened { secrets, earlier, unreadable }: Opened) -> String {

@@ -9,14 +9,14 @@ use pi_cluster_file::Host;
 
 use super::super::ssh::{self, Machine, NODE};
 use super::super::{dial, record};
-use super::rehearsal::Replaced;
+use super::source::Replaced;
 use super::{Installed, Restore, start};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
     /// While the old region serves, installs the machines that it does not need, and starts their
-    /// empty nodes. That finds what a rehearsal cannot, such as a used port or a broken unit.
+    /// empty nodes. That finds what a rehearsal cannot, such as a broken unit or a closed port.
     pub(super) async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
         if !old.is_serving {
             return Ok(());

@@ -1,0 +1,63 @@
+//! The backup that a restore or a drill reads, and the call that restores it on a machine.
+
+use std::path::Path;
+
+use pi_cluster_file::restore::Backup;
+use pi_cluster_file::{Host, Region};
+
+use super::super::ClusterFile;
+use super::super::pi_region::{self, NODE_CONFIG};
+use super::super::ssh::{Machine, NODE, Printed};
+use crate::failure::{Failure, Result};
+
+/// How many times longer than `--wait` a machine may take to receive and restore the backup.
+const RESTORE_FACTOR: u32 = 10;
+
+/// A checked backup, and the region that it is for.
+pub(super) struct Source<'a> {
+    pub file: &'a ClusterFile<'a>,
+    pub region: &'a Region,
+    pub path: &'a Path,
+    pub backup: Backup,
+}
+
+/// What the checks have found out about the region that a restore replaces.
+pub(super) struct Replaced {
+    pub is_serving: bool,
+    /// The machines that have one of its nodes.
+    pub hosts: Vec<Host>,
+    /// Whether a server of another cluster or region has taken an address from the backup.
+    pub has_foreign: bool,
+}
+
+impl<'a> Source<'a> {
+    pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
+        let backup: Backup = pi_region::description(&pi_region::describe("backup", file.path, path).await?)?;
+        if backup.region != region.name.as_str() {
+            return Err(Failure::local(format!(
+                "{} is a backup of region {}, not of {}. Choose another backup, or another region with -r",
+                path.display(),
+                backup.region,
+                region.name
+            )));
+        }
+        Ok(Self { file, region, path, backup })
+    }
+
+    /// The machines of the file's nodes. The first one gets the backup, because only higher ids can
+    /// join a restored node.
+    pub(super) fn machines(&self) -> Vec<Machine<'a>> {
+        self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
+    }
+
+    /// Runs `pi-region restore` with the machine's installed configuration.
+    pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
+        let command = ["runuser", "-u", NODE, "--", NODE, "restore", "--config", NODE_CONFIG, "--alone"];
+        patient(machine).run(&[&command, options, &["-"]].concat(), Some(self.path)).await
+    }
+}
+
+/// The machine, with the time that a restore needs.
+pub(super) fn patient(machine: Machine<'_>) -> Machine<'_> {
+    Machine { wait: machine.wait.saturating_mul(RESTORE_FACTOR), ..machine }
+}
