@@ -84,7 +84,7 @@ struct Restore<'a> {
 }
 
 /// The file's machines that have a node, with that node.
-type Installed<'a> = Vec<(&'a Host, InstalledNode)>;
+type Nodes<'a> = Vec<(&'a Host, InstalledNode)>;
 
 /// Runs the command.
 pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
@@ -108,52 +108,64 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     // still needs the new lines for the cluster file.
     let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
     let stage = restore::stage(region, &restore.source.backup, &old.ids(), &nodes);
-    if let Stage::NeedsEdit(edit) = stage {
-        return Err(restore.needs_edit(&edit));
-    }
-
-    // A practised restore has left its node, or the old nodes were started again. Finishing would
-    // replace a serving region without a question.
-    if stage == Stage::Restored && old.still_leads() {
-        return Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))));
-    }
-    let installed: Installed<'_> =
-        answers?.into_iter().filter_map(|(host, node)| Some((host, node?))).collect();
-
-    let replaced = if stage == Stage::Restored {
-        restore.note_earlier_run(cx);
-        None
-    } else {
-        Some(restore.check(&old, &installed, &file.operator_context(cx)).await?)
+    let installed = || -> Result<Nodes<'_>> {
+        Ok(answers?.into_iter().filter_map(|(host, node)| Some((host, node?))).collect())
     };
-    if cx.dry_run.is_set() {
-        let outcome = if stage == Stage::Restored { "is already restored" } else { "would be restored" };
-        cx.line(format!("region/{} {outcome} (dry run)", region.name));
-        return Ok(());
-    }
 
-    // In a new clone, the operator's configuration exists only after `generate`.
-    if let Some(replaced) = replaced {
-        restore.confirm(cx)?;
-        restore.generate(cx).await?;
-        restore.prepare(&replaced, cx).await?;
-        if replaced.is_serving || old.revision().is_some() {
-            undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
+    match stage {
+        Stage::NeedsEdit(edit) => Err(restore.needs_edit(&edit)),
+        // A practised restore has left its node, or the old nodes were started again. Finishing
+        // would replace a serving region without a question.
+        Stage::Restored if old.still_leads() => {
+            Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))))
         }
-        restore.replace_data(&replaced, cx).await?;
-        restore.install_all(cx).await?;
-    } else if restore.may_lack_files(&installed) {
-        restore.generate(cx).await?;
-        restore.install_all(cx).await?;
+        Stage::Restored => restore.resume(&installed()?, cx).await,
+        Stage::Start => restore.start(&old, &installed()?, cx).await,
     }
-    restore.finish(&stage, &file.operator_context(cx)).await
 }
 
-async fn start(machine: Machine<'_>) -> Result {
+async fn start_node(machine: Machine<'_>) -> Result {
     machine.systemctl(&["enable", "--now"], NODE).await
 }
 
 impl<'a> Restore<'a> {
+    /// Replaces the old region by the backup.
+    async fn start(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result {
+        let Self { args, file, region, .. } = *self;
+        let replaced = self.check(old, installed, &file.operator_context(cx)).await?;
+        if cx.dry_run.is_set() {
+            cx.line(format!("region/{} would be restored (dry run)", region.name));
+            return Ok(());
+        }
+        self.confirm(cx)?;
+
+        // In a new clone, the operator's configuration exists only after `generate`.
+        self.generate(cx).await?;
+        self.prepare(&replaced, cx).await?;
+        if replaced.is_serving || old.revision().is_some() {
+            undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
+        }
+
+        self.replace_data(&replaced, cx).await?;
+        self.install_all(cx).await?;
+        self.finish("", &file.operator_context(cx)).await
+    }
+
+    /// Finishes an earlier run that has restored the data.
+    async fn resume(&self, installed: &Nodes<'_>, cx: &Context) -> Result {
+        self.note_earlier_run(cx);
+        if cx.dry_run.is_set() {
+            cx.line(format!("region/{} is already restored (dry run)", self.region.name));
+            return Ok(());
+        }
+
+        if self.may_lack_files(installed) {
+            self.generate(cx).await?;
+            self.install_all(cx).await?;
+        }
+        self.finish(" by an earlier run", &self.file.operator_context(cx)).await
+    }
+
     fn needs_edit(&self, edit: &Edit) -> Failure {
         Failure::local(format!(
             "a restored region needs node ids that it has never had, and all earlier ids in `removed`. Nothing \
@@ -191,7 +203,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Runs all checks and the rehearsal, and prints the consequences.
-    async fn check(&self, old: &OldNodes<'_>, installed: &Installed<'_>, cx: &Context) -> Result<Replaced> {
+    async fn check(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result<Replaced> {
         let (backup, name) = (&self.source.backup, &self.region.name);
         let gateways = Gateways::survey(self.file, cx).await;
         let elsewhere = old.on_other_machines(backup, &gateways, cx).await?;
@@ -258,10 +270,11 @@ impl<'a> Restore<'a> {
     }
 
     /// Starts the nodes, lets them join the restored one, and removes the old addresses and keys.
-    async fn finish(&self, stage: &Stage, cx: &Context) -> Result {
+    /// `when` ends the line that reports the success.
+    async fn finish(&self, when: &str, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
         cx.changes.record_setup();
-        ssh::on_each(self.source.machines(), cx, start).await?;
+        ssh::on_each(self.source.machines(), cx, start_node).await?;
         self.wait_for_leader(cx).await?;
         apply::run(file, cx).await?;
 
@@ -284,7 +297,6 @@ impl<'a> Restore<'a> {
         let install = async |machine| self.installer.install_and_check(machine, &options, cx).await;
         ssh::on_each(file.machines(), cx, install).await?;
 
-        let when = if *stage == Stage::Restored { " by an earlier run" } else { "" };
         cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
 
         let mut tasks = vec![

@@ -10,7 +10,7 @@ use pi_cluster_file::Host;
 use super::super::ssh::{self, Machine, NODE};
 use super::super::{dial, record};
 use super::source::Replaced;
-use super::{Installed, Restore, start};
+use super::{Nodes, Restore, start_node};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -33,7 +33,7 @@ impl Restore<'_> {
         let Some((id, node)) = self.region.nodes.iter().find(|(_, node)| node.host == *machine.host) else {
             return Ok(());
         };
-        start(machine).await?;
+        start_node(machine).await?;
 
         let address = node.client_address();
         let gateways = self.file.cluster.gateways.iter().map(|gateway| self.file.machine(&gateway.host));
@@ -52,7 +52,7 @@ impl Restore<'_> {
 
         // If this fails, the other old nodes keep running.
         let replace_first = async |machine| {
-            stop(machine).await?;
+            stop_node(machine).await?;
             if old.is_serving {
                 self.try_out(machine, cx).await
             } else {
@@ -66,7 +66,7 @@ impl Restore<'_> {
         // Stop the new nodes, too. `pi-region restore` would take a running node at one of the
         // backup's addresses for an old node.
         let hosts = BTreeSet::from_iter(machines.iter().map(|machine| machine.host).chain(&old.hosts));
-        ssh::on_each(hosts.into_iter().map(|host| self.file.machine(host)), cx, stop).await?;
+        ssh::on_each(hosts.into_iter().map(|host| self.file.machine(host)), cx, stop_node).await?;
         cx.line("the old nodes are stopped".to_owned());
 
         let restore = async |machine| self.source.restore_on(machine, &[]).await;
@@ -79,7 +79,7 @@ impl Restore<'_> {
     }
 
     /// Whether the run that has restored the data may have ended before [`Self::install_all`] did.
-    pub(super) fn may_lack_files(&self, installed: &Installed<'_>) -> bool {
+    pub(super) fn may_lack_files(&self, installed: &Nodes<'_>) -> bool {
         let is_new = |id: &u64| self.region.nodes.contains_key(id);
         let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));
         joined.count() == 1 && !record::read(self.file, self.region).voters.iter().any(|it| is_new(&it.id))
@@ -91,7 +91,7 @@ impl Restore<'_> {
             let installed = self.installer.install(machine, &self.install_options(), cx).await;
             if self.file.units(machine.host).contains(&NODE) {
                 installed?;
-                return start(machine).await;
+                return start_node(machine).await;
             }
 
             // The nodes can join without this gateway, and the last step installs it again.
@@ -104,6 +104,6 @@ impl Restore<'_> {
     }
 }
 
-async fn stop(machine: Machine<'_>) -> Result {
+async fn stop_node(machine: Machine<'_>) -> Result {
     machine.systemctl(&["disable", "--now"], NODE).await
 }
