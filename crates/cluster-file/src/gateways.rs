@@ -1,15 +1,18 @@
 //! Chooses the gateway that `pi cluster deploy` or `restart` changes next, as a pure function of
-//! the gateways' answers.
+//! the gateways' answers. [`Round`] adds the waits between the changes.
 //!
 //! **Invariants:**
 //! - A gateway that serves is changed only after all that do not, and only while no changed gateway
 //!   has a [`Fault`]. So a repeated run stops at the same gateway.
 //! - If no gateway serves, all are changed, because the change may be the repair.
 
+mod round;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+
+pub use self::round::{Round, Step, Wait};
 
 /// What a client learns from a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,9 @@ pub struct State {
     pub served: BTreeSet<String>,
     /// Whether this run has changed it.
     pub is_changed: bool,
+    /// Whether its failures prove nothing, unless it has served: clients use another address, or
+    /// its repair waits for a restart.
+    pub is_excused: bool,
 }
 
 /// What is wrong with a changed gateway.
@@ -79,15 +85,20 @@ impl Answer {
 impl State {
     /// An unchanged gateway with its first answer.
     pub fn new(answer: Answer) -> Self {
-        Self { served: answer.serves(), answer, is_changed: false }
+        Self { served: answer.serves(), answer, is_changed: false, is_excused: false }
     }
 
-    /// Takes a later answer.
+    /// Takes a later answer. An excused failure counts like a gateway that cannot be asked.
     pub fn record(&mut self, answer: Answer) {
         if !self.is_changed {
             self.served.extend(answer.serves());
         }
-        self.answer = answer;
+
+        self.answer = if self.is_excused && self.served.is_empty() && answer.serves().is_empty() {
+            Answer::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
+        } else {
+            answer
+        };
     }
 
     /// Whether the gateway waits for its change, and is known to serve no client.

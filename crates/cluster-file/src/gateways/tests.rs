@@ -1,4 +1,7 @@
-//! Checks the rules for every state of up to three gateways with two regions.
+//! Checks the order for every state of up to three gateways with two regions, and then the waits
+//! and the excuses.
+
+use std::time::Duration;
 
 use super::*;
 
@@ -113,4 +116,105 @@ fn a_region_that_was_unreachable_before_is_no_fault_but_a_missing_one_is() {
     let (mut all, missing) = ([healthy(), healthy()], regions(&[("us", true)]));
     assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lost("eu".to_owned())));
     assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lacks("eu".to_owned())));
+}
+
+fn down() -> Answer {
+    Answer::Down("refused".to_owned())
+}
+
+/// A round with a formed region, in which the first gateway was changed and then gave this answer.
+fn first_changed(before: &[Answer], answer: Answer) -> Round {
+    let mut round = Round::new(before.to_vec(), 1);
+    round.take_turn(0);
+    round.record(0, answer);
+    round
+}
+
+/// A wait of at most a minute, after these seconds.
+fn after(seconds: u64) -> Wait {
+    Wait { limit: Duration::from_mins(1), elapsed: Duration::from_secs(seconds), ..Wait::default() }
+}
+
+#[test]
+fn a_fault_stops_the_run_at_the_limit_and_a_refused_certificate_after_a_reload() {
+    let lost = Step::Stop(0, Fault::Lost("eu".to_owned()));
+    for (answer, limit) in [(down(), 60), (Answer::Untrusted(String::new()), 8)] {
+        let round = first_changed(&[healthy(), healthy()], answer);
+        assert_eq!(round.step(&mut after(limit - 1)), Step::Poll);
+        assert_eq!(round.step(&mut after(limit)), lost);
+    }
+}
+
+#[test]
+fn a_serving_gateway_waits_until_the_previous_one_has_loaded_its_certificate() {
+    let loading = |seconds| Wait { has_old_certificate: true, ..after(seconds) };
+    let round = first_changed(&[healthy(), healthy()], healthy());
+    assert_eq!(round.step(&mut loading(7)), Step::Poll);
+    assert_eq!(round.step(&mut loading(8)), Step::Change(1));
+
+    assert_eq!(first_changed(&[down(), down()], healthy()).step(&mut loading(0)), Step::Change(1));
+}
+
+#[test]
+fn behind_a_balancer_a_gateway_must_serve_for_12_s_before_the_next_one_stops() {
+    let mut round = Round::new(vec![healthy(), healthy()], 1);
+    round.pause_for_balancer();
+    assert_eq!(round.step(&mut after(0)), Step::Change(0));
+    round.take_turn(0);
+
+    let mut wait = after(0);
+    for (seconds, answer, step) in [
+        (0, healthy(), Step::Poll),
+        (5, down(), Step::Poll),
+        (16, healthy(), Step::Poll),
+        (17, healthy(), Step::Change(1)),
+    ] {
+        round.record(0, answer);
+        wait.elapsed = Duration::from_secs(seconds);
+        assert_eq!(round.step(&mut wait), step, "after {seconds} s");
+    }
+
+    round.take_turn(1);
+    assert_eq!(round.step(&mut after(0)), Step::Done);
+}
+
+#[test]
+fn an_excuse_covers_only_a_gateway_that_served_nothing_before() {
+    for answer in broken() {
+        let mut round = first_changed(&[down(), healthy()], answer.clone());
+        assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::ServesNothing));
+        round.excuse_last();
+        round.record(0, answer.clone());
+        assert_eq!(round.step(&mut after(0)), Step::Change(1));
+
+        let mut round = first_changed(&[healthy(), healthy()], healthy());
+        round.excuse_last();
+        round.record(0, answer);
+        assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::Lost("eu".to_owned())));
+    }
+}
+
+#[test]
+fn a_gateway_that_still_fails_is_an_error_unless_no_region_is_formed_or_clients_use_another_address() {
+    let mut round = first_changed(&[down()], down());
+    assert!(round.is_unanswered());
+    assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::StillFails));
+    round.excuse_all();
+    round.record(0, down());
+    assert_eq!(round.step(&mut after(0)), Step::Done);
+
+    let mut unformed = Round::new(vec![down()], 0);
+    unformed.take_turn(0);
+    assert!(!unformed.is_outage());
+    assert_eq!(unformed.step(&mut after(0)), Step::Done);
+}
+
+#[test]
+fn a_dead_machine_is_asked_again_only_after_its_own_turn() {
+    let mut round = Round::new(vec![Answer::Unknown(String::new()), healthy()], 1);
+    assert_eq!(round.to_ask(), [1]);
+    round.take_turn(0);
+    assert_eq!(round.to_ask(), [0, 1]);
+    round.take_turn(1);
+    assert_eq!(round.to_ask(), [1]);
 }

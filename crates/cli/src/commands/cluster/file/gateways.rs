@@ -1,15 +1,14 @@
 //! Gives the gateways their turns in `pi cluster deploy` and `restart`. [`probe`] asks each one,
-//! and [`rules`] chooses the next one. This file waits between the turns, and reports.
+//! and [`Round`] decides each step. This file sleeps between the steps, and reports.
 
 mod probe;
 pub(super) mod trust;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use pi_client::settings::Side;
-use pi_cluster_file::gateways::{self as rules, Answer, Fault, Next, State};
+use pi_cluster_file::gateways::{Answer, Fault, Round, State, Step, Wait};
 use pi_cluster_file::{Gateway, Host};
 
 use self::probe::Probe;
@@ -22,21 +21,12 @@ use crate::session::Session;
 
 /// How long all gateways must serve nothing, until that counts as an outage and not as an election.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
-/// How long a gateway may take to load a certificate. It reads its files every 3 s.
-const RELOAD_MAX: Duration = Duration::from_secs(8);
 
 /// The gateways of a cluster file during one round of changes.
 pub(super) struct Gateways<'a> {
     file: &'a ClusterFile<'a>,
     probe: Probe<'a>,
-    /// In the order of the file.
-    states: Vec<State>,
-    /// The gateways whose failures prove nothing: clients use another address, or a restart is due.
-    excused: BTreeSet<usize>,
-    /// The gateway whose turn it was last.
-    last: Option<usize>,
-    /// How long the changed gateways must serve before a serving one gets its turn.
-    pub pause: Duration,
+    pub round: Round,
 }
 
 impl<'a> Gateways<'a> {
@@ -44,21 +34,17 @@ impl<'a> Gateways<'a> {
     pub(super) async fn survey(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
         let probe = Probe::new(file, cx);
         let seen = join_all(file.cluster.gateways.iter().map(|gateway| probe.ask(gateway))).await;
-        let states = seen.into_iter().map(|seen| State::new(seen.answer)).collect();
-        let mut gateways =
-            Self { file, probe, states, excused: BTreeSet::new(), last: None, pause: Duration::ZERO };
-
-        if !gateways.should_serve() {
-            return gateways;
-        }
+        let formed = file.cluster.regions.values().filter(|region| file.is_formed(region));
+        let round = Round::new(seen.into_iter().map(|seen| seen.answer).collect(), formed.count());
+        let mut gateways = Self { file, probe, round };
 
         let begun = Instant::now();
-        while begun.elapsed() < ELECTION_MAX && gateways.states.iter().all(|it| it.served.is_empty()) {
+        while begun.elapsed() < ELECTION_MAX && gateways.round.is_outage() {
             tokio::time::sleep(POLL_EVERY).await;
             gateways.ask_again().await;
         }
-        if gateways.states.iter().all(|it| it.answer.cause().is_some()) && serves_operator(file, cx).await {
-            gateways.excused.extend(0..gateways.states.len());
+        if gateways.round.is_unanswered() && serves_operator(file, cx).await {
+            gateways.round.excuse_all();
             gateways.ask_again().await;
         }
         gateways
@@ -66,7 +52,7 @@ impl<'a> Gateways<'a> {
 
     /// Whether a gateway has served this region.
     pub(super) fn serve(&self, region: &str) -> bool {
-        self.states.iter().any(|it| it.served.contains(region))
+        self.round.states().iter().any(|it| it.served.contains(region))
     }
 
     /// The gateways that serve this region at present.
@@ -90,12 +76,6 @@ impl<'a> Gateways<'a> {
         Ok(())
     }
 
-    /// Lets the run continue if the last changed gateway did not serve before either, because its
-    /// repair waits for a restart. The others must get the corrected file before that restart.
-    pub(super) fn excuse_until_restart(&mut self) {
-        self.excused.extend(self.last);
-    }
-
     /// The next gateway to change, if it serves nothing or its unit has stopped. Does not wait.
     pub(super) fn next_idle(&mut self, is_stopped: impl Fn(&Host) -> bool) -> Option<&'a Host> {
         let index = self
@@ -107,30 +87,19 @@ impl<'a> Gateways<'a> {
     /// Waits until the changed gateways serve, for at most `limit`. Returns the next one to change.
     pub(super) async fn next(&mut self, limit: Duration, cx: &Context) -> Result<Option<&'a Host>> {
         let begun = Instant::now();
-        let mut last_fault = begun;
+        let mut wait = Wait { limit, ..Wait::default() };
         loop {
-            let is_loading = self.ask_again().await && begun.elapsed() < RELOAD_MAX;
-            match rules::next(&self.states) {
-                Next::Change(index) if self.states[index].is_idle() => {
-                    return Ok(Some(self.take_turn(index)));
-                }
-                Next::Wait(_, Fault::StillFails) if !self.should_serve() => break,
-                Next::Wait(index, fault) => {
-                    let is_untrusted = matches!(self.states[index].answer, Answer::Untrusted(_));
-                    if begun.elapsed() >= if is_untrusted { limit.min(RELOAD_MAX) } else { limit } {
-                        return Err(self.stopped_at(index, &fault));
-                    }
-                    last_fault = Instant::now();
-                }
-                _ if is_loading => {}
-                Next::Change(_) if self.last.is_some() && last_fault.elapsed() < self.pause => {}
-                Next::Change(index) => {
+            wait.has_old_certificate = self.ask_again().await;
+            wait.elapsed = begun.elapsed();
+            match self.round.step(&mut wait) {
+                Step::Change(index) => {
                     self.check_before_turn(index, cx).await?;
                     return Ok(Some(self.take_turn(index)));
                 }
-                Next::Done => break,
+                Step::Poll => tokio::time::sleep(POLL_EVERY).await,
+                Step::Stop(index, fault) => return Err(self.stopped_at(index, &fault)),
+                Step::Done => break,
             }
-            tokio::time::sleep(POLL_EVERY).await;
         }
 
         self.warn_of_gaps(cx);
@@ -163,44 +132,29 @@ impl<'a> Gateways<'a> {
     }
 
     fn all(&self) -> impl Iterator<Item = (&'a Gateway, &State)> {
-        self.file.cluster.gateways.iter().zip(&self.states)
-    }
-
-    fn should_serve(&self) -> bool {
-        !self.states.is_empty()
-            && self.file.cluster.regions.values().any(|region| self.file.is_formed(region))
+        self.file.cluster.gateways.iter().zip(self.round.states())
     }
 
     fn take_turn(&mut self, index: usize) -> &'a Host {
-        self.states[index].is_changed = true;
-        self.last = Some(index);
+        self.round.take_turn(index);
         &self.file.cluster.gateways[index].host
     }
 
     /// Updates the answers. Returns whether the last changed gateway still has an old certificate.
     async fn ask_again(&mut self) -> bool {
-        // Asking a dead machine takes long, so that is repeated only after its turn.
-        let is_dead = |state: &State| matches!(state.answer, Answer::Unknown(_)) && state.served.is_empty();
-        let asked = (0..self.states.len())
-            .filter(|index| self.last == Some(*index) || !is_dead(&self.states[*index]));
         let ask = async |index: usize| (index, self.probe.ask(&self.file.cluster.gateways[index]).await);
 
-        let mut is_loading = false;
-        for (index, seen) in join_all(asked.map(&ask)).await {
-            is_loading |= seen.has_old_certificate && self.last == Some(index);
-            let is_excused = self.excused.contains(&index) && self.states[index].served.is_empty();
-            self.states[index].record(match seen.answer {
-                answer if is_excused && answer.serves().is_empty() => {
-                    Answer::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
-                }
-                answer => answer,
-            });
+        let mut has_old_certificate = false;
+        for (index, seen) in join_all(self.round.to_ask().into_iter().map(&ask)).await {
+            has_old_certificate |= seen.has_old_certificate && self.round.last() == Some(index);
+            self.round.record(index, seen.answer);
         }
-        is_loading
+        has_old_certificate
     }
 
     async fn check_before_turn(&self, index: usize, cx: &Context) -> Result {
-        if self.excused.contains(&index) {
+        let state = &self.round.states()[index];
+        if state.is_idle() || state.is_excused {
             return Ok(());
         }
         self.probe.check_certificate(&self.file.cluster.gateways[index], cx).await.map_err(|failure| {
@@ -223,7 +177,7 @@ impl<'a> Gateways<'a> {
 
     fn stopped_at(&self, index: usize, fault: &Fault) -> Failure {
         let host = &self.file.cluster.gateways[index].host;
-        let problem = match (self.states[index].answer.cause(), fault) {
+        let problem = match (self.round.states()[index].answer.cause(), fault) {
             (Some(cause), _) => format!("does not serve: {cause}"),
             (None, Fault::Lacks(region)) => {
                 format!("does not serve region {region}, which its configuration lacks")

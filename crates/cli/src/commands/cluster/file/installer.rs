@@ -112,8 +112,10 @@ impl<'a> Installer<'a> {
                 Err(failure) => return Err(self.with_skipped_nodes(failure, &outcomes)),
             };
             let outcome = work(file.machine(host)).await;
+
+            // If a restart repairs this gateway, the others must get the corrected file first.
             if outcome.as_ref().is_ok_and(|installed| installed.gateway_waits) {
-                gateways.excuse_until_restart();
+                gateways.round.excuse_last();
             }
 
             // Do not wait for a gateway that could not be installed.

@@ -26,10 +26,6 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::labelled;
 
-/// The pause between two gateways behind a load balancer. By default, nginx avoids a server for
-/// 10 s after a refused connection.
-const BALANCER_PAUSE: Duration = Duration::from_secs(12);
-
 /// `pi cluster restart`.
 #[derive(Debug, Args)]
 pub(crate) struct RestartArgs {
@@ -62,7 +58,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     check_statuses(file, cx).await?;
     let mut gateways = Gateways::survey(file, cx).await;
     if !file.cluster.gateway_names.is_empty() {
-        gateways.pause = BALANCER_PAUSE;
+        gateways.round.pause_for_balancer();
     }
 
     // A gateway that is down comes first: the regions may be reachable only through it.
@@ -70,7 +66,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     while let Some(host) = gateways.next_idle(|host| stopped.contains(&(host, GATEWAY))) {
         // A running gateway may still serve clients that trust other CAs than the operator.
         if !unconfirmed.is_empty() && !stopped.contains(&(host, GATEWAY)) {
-            tokio::time::sleep(gateways.pause).await;
+            tokio::time::sleep(gateways.round.pause()).await;
         }
         restart_unit(file.machine(host), GATEWAY, "the gateway", cx).await?;
         unconfirmed.push(host);
