@@ -17,7 +17,8 @@ use pi_client::secrets::{
 use pi_client::{Error, reason};
 use pi_types::SecretName;
 use pi_types::docker_config::{
-    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, same_registry, typos, write,
+    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, personal_registries,
+    same_registry, typos, write,
 };
 use pi_types::terminal::shell_word;
 use zeroize::Zeroizing;
@@ -319,8 +320,8 @@ async fn read(region: &Region, secret: &SecretName) -> Result<(Option<Secret>, C
     })?;
 
     let metadata = answer.secret.unwrap_or_default();
-    let personal = metadata.annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(','));
-    let personal = personal.filter(|registry| !registry.is_empty()).map(str::to_owned).collect();
+    let list = metadata.annotations.get(PERSONAL_LOGINS).map_or("", String::as_str);
+    let personal = personal_registries(list).map(str::to_owned).collect();
     Ok((Some(metadata), Content { logins, personal }))
 }
 

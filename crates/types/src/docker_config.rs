@@ -37,7 +37,7 @@ mod write;
 pub use address::{Address, is_account_token, is_docker_hub, registry, same_registry};
 pub use catalog::Catalog;
 pub use change::{Overlooked, PayloadChange};
-pub use choice::{Age, Offer, Rank, are_all_personal};
+pub use choice::{Age, Offer, Rank, are_all_personal, personal_registries};
 pub use compare::OpaqueLogin;
 pub use image::{HUB, ImageName};
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use pi_types::docker_config::PERSONAL_LOGINS;
+use pi_types::docker_config::{PERSONAL_LOGINS, personal_registries};
 
 use super::input::{self, Names};
 use super::watch;
@@ -268,8 +268,8 @@ impl Query {
             return resource.object();
         };
 
-        let marked = stored.annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(','));
-        let registries = Vec::from_iter(marked.filter(|registry| !registry.trim().is_empty())).join(",");
+        let list = stored.annotations.get(PERSONAL_LOGINS).map_or("", String::as_str);
+        let registries = Vec::from_iter(personal_registries(list)).join(",");
         if !registries.is_empty() {
             self.session.cx.warn(&format!(
                 "secret {} has a user's personal login for {registries}. In Kubernetes, every pod of the \

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use pi_client::secrets::Secret as PiSecret;
-use pi_types::docker_config::{LoginInfo, Logins, PERSONAL_LOGINS, same_registry};
+use pi_types::docker_config::{LoginInfo, Logins, PERSONAL_LOGINS, personal_registries, same_registry};
 
 use super::{Map, Observed, Original, Plan};
 
@@ -17,7 +17,7 @@ pub(super) fn is_marked(annotations: &Map, registry: &str) -> bool {
 }
 
 fn marked(annotations: &Map) -> impl Iterator<Item = &str> {
-    annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(','))
+    annotations.get(PERSONAL_LOGINS).into_iter().flat_map(|list| personal_registries(list))
 }
 
 impl Observed {

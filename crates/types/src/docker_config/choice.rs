@@ -159,9 +159,14 @@ pub fn are_all_personal(registries: &[String], annotations: &BTreeMap<String, St
     !registries.is_empty() && registries.iter().map(String::as_str).all(is_personal(personal))
 }
 
+/// The registries in `list`, a value of [`PERSONAL_LOGINS`], without blank entries.
+pub fn personal_registries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').filter(|registry| !registry.trim().is_empty())
+}
+
 /// Returns a test whether `personal`, the value of [`PERSONAL_LOGINS`], lists an address.
 pub(super) fn is_personal(personal: &str) -> impl Fn(&str) -> bool + use<> {
-    let keys = personal.split(',').filter(|key| !key.is_empty()).take(ENTRIES_MAX);
+    let keys = personal_registries(personal).take(ENTRIES_MAX);
     let listed = Vec::from_iter(keys.filter_map(Address::parse));
     move |key| Address::parse(key).is_some_and(|address| listed.contains(&address))
 }
