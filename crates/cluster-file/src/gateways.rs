@@ -23,6 +23,16 @@ pub enum Answer {
     Down(String),
     /// A client refuses the gateway's certificate. Has the cause.
     Untrusted(String),
+    /// A client knows no issuer of the gateway's public certificate, but gets an answer under the
+    /// gateway's own name. A [`State`] takes this as `Regions` or as `Untrusted`.
+    UnknownIssuer {
+        /// The client's error.
+        cause: String,
+        /// The public certificate with its intermediates.
+        chain: Vec<u8>,
+        /// The answer under the gateway's own name.
+        regions: BTreeMap<String, bool>,
+    },
     /// The gateway cannot be asked, so it may work. Has the cause.
     Unknown(String),
 }
@@ -37,9 +47,12 @@ pub struct State {
     pub served: BTreeSet<String>,
     /// Whether this run has changed it.
     pub is_changed: bool,
-    /// Whether its failures prove nothing, unless it has served: clients use another address, or
-    /// its repair waits for a restart.
+    /// Whether its failures prove nothing, unless it has served: clients use another address,
+    /// its repair waits for a restart, or its machine is dead.
     pub is_excused: bool,
+    /// The public certificate whose unknown issuer is no fault, because the operator's trust seems
+    /// outdated.
+    pub unverified: Option<Vec<u8>>,
 }
 
 /// What is wrong with a changed gateway.
@@ -77,7 +90,27 @@ impl Answer {
     pub fn cause(&self) -> Option<&str> {
         match self {
             Self::Regions(_) => None,
-            Self::Down(cause) | Self::Untrusted(cause) | Self::Unknown(cause) => Some(cause),
+            Self::Down(cause)
+            | Self::Untrusted(cause)
+            | Self::UnknownIssuer { cause, .. }
+            | Self::Unknown(cause) => Some(cause),
+        }
+    }
+
+    /// The certificate whose issuer is unknown.
+    fn unverified(&self) -> Option<Vec<u8>> {
+        let Self::UnknownIssuer { chain, .. } = self else { return None };
+        Some(chain.clone())
+    }
+
+    /// The answer of a client that accepts an unknown issuer only for this certificate.
+    fn accepting(self, unverified: Option<&[u8]>) -> Self {
+        match self {
+            Self::UnknownIssuer { chain, regions, .. } if Some(&*chain) == unverified => {
+                Self::Regions(regions)
+            }
+            Self::UnknownIssuer { cause, .. } => Self::Untrusted(cause),
+            other => other,
         }
     }
 }
@@ -85,11 +118,18 @@ impl Answer {
 impl State {
     /// An unchanged gateway with its first answer.
     pub fn new(answer: Answer) -> Self {
-        Self { served: answer.serves(), answer, is_changed: false, is_excused: false }
+        Self::accepting(None, answer)
+    }
+
+    /// Like [`Self::new`], with a value for [`Self::unverified`].
+    fn accepting(unverified: Option<Vec<u8>>, answer: Answer) -> Self {
+        let answer = answer.accepting(unverified.as_deref());
+        Self { served: answer.serves(), answer, is_changed: false, is_excused: false, unverified }
     }
 
     /// Takes a later answer. An excused failure counts like a gateway that cannot be asked.
     pub fn record(&mut self, answer: Answer) {
+        let answer = answer.accepting(self.unverified.as_deref());
         if !self.is_changed {
             self.served.extend(answer.serves());
         }

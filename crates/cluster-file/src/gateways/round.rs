@@ -51,7 +51,12 @@ pub enum Step {
 impl Round {
     /// Starts with each gateway's first answer, and the number of the file's formed regions.
     pub fn new(answers: Vec<Answer>, formed_regions: usize) -> Self {
-        let states = answers.into_iter().map(State::new).collect();
+        // If the issuer is unknown at every gateway, the operator's trust is the likely fault.
+        let is_trust_outdated = answers.iter().all(|answer| answer.unverified().is_some());
+        let state =
+            |answer: Answer| State::accepting(answer.unverified().filter(|_| is_trust_outdated), answer);
+
+        let states = answers.into_iter().map(state).collect();
         Self { states, has_formed_region: formed_regions > 0, last: None, pause: Duration::ZERO }
     }
 

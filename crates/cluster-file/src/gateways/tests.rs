@@ -218,3 +218,36 @@ fn a_dead_machine_is_asked_again_only_after_its_own_turn() {
     round.take_turn(1);
     assert_eq!(round.to_ask(), [1]);
 }
+
+/// A gateway that is healthy under its own name, and has this public certificate.
+fn unknown_issuer(chain: &str) -> Answer {
+    let Answer::Regions(regions) = healthy() else { unreachable!() };
+    Answer::UnknownIssuer { cause: String::new(), chain: chain.into(), regions }
+}
+
+#[test]
+fn an_issuer_that_is_unknown_at_every_gateway_is_no_fault_until_the_certificate_changes() {
+    let before = [unknown_issuer("first"), unknown_issuer("first")];
+    for answer in [unknown_issuer("first"), healthy()] {
+        let mut round = first_changed(&before, answer);
+        assert_eq!(round.step(&mut after(0)), Step::Change(1));
+        round.take_turn(1);
+        assert_eq!(round.step(&mut after(0)), Step::Done);
+    }
+
+    for answer in [broken(), vec![unknown_issuer("second")]].concat() {
+        let round = first_changed(&before, answer);
+        assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::Lost("eu".to_owned())));
+    }
+}
+
+#[test]
+fn an_unknown_issuer_is_a_fault_if_another_gateway_has_none() {
+    let round = first_changed(&[unknown_issuer("first"), healthy()], unknown_issuer("first"));
+    assert_eq!(round.step(&mut after(8)), Step::Stop(0, Fault::ServesNothing));
+
+    let expired = Answer::Untrusted("expired".to_owned());
+    let mut round = first_changed(&[unknown_issuer("first"), expired], unknown_issuer("first"));
+    round.take_turn(1);
+    assert_eq!(round.step(&mut after(8)), Step::Stop(0, Fault::StillFails));
+}

@@ -107,8 +107,11 @@ impl<'a> ClusterFile<'a> {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
     }
 
-    fn machine<'h>(&self, host: &'h Host) -> Machine<'h> {
-        Machine { host, wait: self.wait }
+    fn machine<'h>(&self, host: &'h Host) -> Machine<'h>
+    where
+        'a: 'h,
+    {
+        Machine { host, file: self.path, wait: self.wait }
     }
 
     /// Every server, as its machine and its systemd unit.

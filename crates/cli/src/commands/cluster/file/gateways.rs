@@ -37,6 +37,13 @@ impl<'a> Gateways<'a> {
         let formed = file.cluster.regions.values().filter(|region| file.is_formed(region));
         let round = Round::new(seen.into_iter().map(|seen| seen.answer).collect(), formed.count());
         let mut gateways = Self { file, probe, round };
+        if gateways.all().any(|(_, state)| state.unverified.is_some()) {
+            cx.warn_once(&format!(
+                "the gateways are checked only under their own names, because their public certificate cannot be \
+                 verified: {}",
+                trust::explain(&trust::UNKNOWN_ISSUER)
+            ));
+        }
 
         let begun = Instant::now();
         while begun.elapsed() < ELECTION_MAX && gateways.round.is_outage() {
@@ -55,6 +62,17 @@ impl<'a> Gateways<'a> {
         self.round.states().iter().any(|it| it.served.contains(region))
     }
 
+    /// The gateways that have served this region. Asks again if there are none, because the region
+    /// or its gateways may have started since the survey.
+    pub(super) async fn have_served(&mut self, region: &str) -> Vec<&'a Host> {
+        if !self.serve(region) {
+            self.ask_again().await;
+        }
+        let has_served =
+            |state: &State| state.served.contains(region) || state.answer.serves().contains(region);
+        self.all().filter(|(_, state)| has_served(state)).map(|(it, _)| &it.host).collect()
+    }
+
     /// The gateways that serve this region at present.
     pub(super) fn serving(&self, region: &str) -> Vec<&'a Host> {
         self.all()
@@ -65,8 +83,8 @@ impl<'a> Gateways<'a> {
 
     /// Refuses a public certificate that would break a serving gateway.
     pub(super) async fn check_certificates(&self, cx: &Context) -> Result {
-        for (gateway, _) in self.all().filter(|(_, state)| !state.served.is_empty()) {
-            self.probe.check_certificate(gateway, cx).await.map_err(|failure| {
+        for (gateway, state) in self.all().filter(|(_, state)| !state.served.is_empty()) {
+            self.probe.check_certificate(gateway, state, cx).await.map_err(|failure| {
                 Failure::local(format!(
                     "{failure}\nCorrect the certificate, or put back the one that the gateways use, with its key. \
                      Then repeat the command"
@@ -106,15 +124,28 @@ impl<'a> Gateways<'a> {
         Ok(None)
     }
 
+    /// Fails if the gateway whose turn it is has served nothing, and its machine accepts no login.
+    /// It then counts as dead, and does not stop the run: its failure cannot come from the change.
+    pub(super) async fn check_alive(&mut self) -> Result {
+        let silent = self.round.last().filter(|index| self.round.states()[*index].served.is_empty());
+        let Some(index) = silent else { return Ok(()) };
+
+        let login = self.file.machine(&self.file.cluster.gateways[index].host).log_in().await;
+        login.inspect_err(|_| self.round.excuse_last())
+    }
+
     /// Advises how to continue without the gateways that cannot be asked.
     pub(super) fn advise_on_dead_machines(&self, cx: &Context) {
         for (gateway, _) in self.all().filter(|(_, state)| matches!(state.answer, Answer::Unknown(_))) {
-            cx.note(&format!(
-                "note: if the machine {} is dead, take it out of `gateways` in {}, or name another machine there",
-                gateway.host,
-                self.file.path.display()
-            ));
+            self.advise_on_dead_machine(&gateway.host, cx);
         }
+    }
+
+    pub(super) fn advise_on_dead_machine(&self, host: &Host, cx: &Context) {
+        cx.note(&format!(
+            "note: if the machine {host} is dead, take it out of `gateways` in {}, or name another machine there",
+            self.file.path.display()
+        ));
     }
 
     /// Warns of each gateway that runs another release than `pi`.
@@ -157,7 +188,7 @@ impl<'a> Gateways<'a> {
         if state.is_idle() || state.is_excused {
             return Ok(());
         }
-        self.probe.check_certificate(&self.file.cluster.gateways[index], cx).await.map_err(|failure| {
+        self.probe.check_certificate(&self.file.cluster.gateways[index], state, cx).await.map_err(|failure| {
             Failure::local(format!(
                 "{failure}\nCorrect the certificate, and run `pi cluster deploy -f {}`{}",
                 self.file.word(),

@@ -82,9 +82,9 @@ impl<'a> Installer<'a> {
     }
 
     async fn run_generate(&self, command: &[&str], options: &[OsString]) -> Result<Printed> {
+        let ca_key = self.ca_key.map(|path| option("--ca-key", path));
         let mut words: Vec<&OsStr> = command.iter().map(OsStr::new).collect();
-        words.extend(options.iter().map(OsString::as_os_str));
-        words.extend(self.ca_key.iter().flat_map(|path| [OsStr::new("--ca-key"), path.as_os_str()]));
+        words.extend(options.iter().chain(&ca_key).map(OsString::as_os_str));
         words.extend([OsStr::new("--"), self.file.path.as_os_str()]);
         pi_region::run(&words).await
     }
@@ -111,6 +111,11 @@ impl<'a> Installer<'a> {
                 Ok(None) => return outcomes.finish().map(drop),
                 Err(failure) => return Err(self.with_skipped_nodes(failure, &outcomes)),
             };
+            if let Err(failure) = gateways.check_alive().await {
+                outcomes.record(host, Err(failure), cx);
+                gateways.advise_on_dead_machine(host, cx);
+                continue;
+            }
             let outcome = work(file.machine(host)).await;
 
             // If a restart repairs this gateway, the others must get the corrected file first.
@@ -187,7 +192,7 @@ impl<'a> Installer<'a> {
     ) -> Result<BTreeMap<&'a Host, Printed>> {
         let dir = self.file.beside(PREVIEW_DIR);
         let previews = async {
-            let options = [options, &["--preview".into(), dir.clone().into()]].concat();
+            let options = [options, &[option("--preview", &dir)]].concat();
             let generated = self.run_generate(&["generate"], &options).await;
 
             // The operator must repair the original files, not their copies.
@@ -245,6 +250,11 @@ impl Install<'_> {
         let words = [&command, self.flags.as_slice(), set_aside, more, &["-"]].concat();
         machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await
     }
+}
+
+/// `NAME=PATH` as one word, because the path may start with a dash.
+pub(super) fn option(name: &str, path: &Path) -> OsString {
+    [OsStr::new(name), path.as_os_str()].join(OsStr::new("="))
 }
 
 /// Prints a machine's output, with its name in every line.

@@ -188,7 +188,7 @@ impl<'a> Restore<'a> {
     /// Lets `generate` add retired seal keys, and confirms that the old nodes' data is given up.
     fn generate_options(&self) -> Vec<OsString> {
         let formats = self.region.nodes.keys().map(|id| format!("--format={}/{id}", self.region.name).into());
-        ["--backup".into(), self.args.backup.clone().into()].into_iter().chain(formats).collect()
+        [installer::option("--backup", &self.args.backup)].into_iter().chain(formats).collect()
     }
 
     async fn generate(&self, cx: &Context) -> Result {

@@ -37,7 +37,10 @@ const AS_ROOT: &str = concat!(
     // `echo` ends the last line of a login script.
     r#"cd /; echo; [ "$(id -u)" = 0 ] && exec sh -c "$run" sh "$@"; "#,
     // With `log_input`, sudo reads its input even if the command does not.
-    r#"sudo -n true </dev/null || exit 126; exec sudo -n -- sh -c "$run" sh "$@""#,
+    r#"sudo -n -- sh -c "$run" sh true </dev/null >/dev/null 2>&1 && exec sudo -n -- sh -c "$run" sh "$@"; "#,
+    // A rule of sudo may forbid shells. Then sudo must find the program, and its TMPDIR stays.
+    r#"sudo -n true </dev/null || exit 126; "#,
+    r#"PATH=$PATH:/usr/sbin:/sbin; command -v "$1" >/dev/null || exit 127; exec sudo -n -- "$@""#,
 );
 /// The exit codes of [`AS_ROOT`], of `ssh` itself, and of `pi-region` for an unknown argument.
 const NO_SUDO: i32 = 126;
@@ -57,6 +60,8 @@ pub(super) const GATEWAY: &str = "pi-gateway";
 #[derive(Clone, Copy)]
 pub(super) struct Machine<'a> {
     pub host: &'a Host,
+    /// The path of its cluster file.
+    pub file: &'a Path,
     /// How long one command may take.
     pub wait: Duration,
 }
@@ -80,7 +85,7 @@ pub(super) enum Unit {
 impl Machine<'_> {
     /// The call of `ssh` that runs `words` as the login's user, with pipes for all three streams.
     pub(super) async fn command(self, words: &[&str]) -> Command {
-        self.command_with(&sharing::options(self.host).await, words)
+        self.command_with(&sharing::options(self.host, self.file).await, words)
     }
 
     fn command_with(self, options: &[String], words: &[&str]) -> Command {
@@ -113,10 +118,23 @@ impl Machine<'_> {
             Some(path) => Box::new(tokio::fs::File::open(path).await.map_err(unreadable(path.display()))?),
             None => Box::new(tokio::io::empty()),
         };
-        let ssh = self.command(&[&["sh", "-c", AS_ROOT, "sh"], words].concat()).await;
+        self.call(&["sh", "-c", AS_ROOT, "sh"], words, first.as_bytes().chain(file)).await
+    }
 
-        let Ok(output) = tokio::time::timeout(self.wait, output_of(ssh, first.as_bytes().chain(file))).await
-        else {
+    /// Fails if the machine accepts no login.
+    pub(super) async fn log_in(self) -> Result {
+        self.call(&[], &["true"], tokio::io::empty()).await.map(drop)
+    }
+
+    /// Runs `words` through `wrapper`, which messages leave out.
+    async fn call(
+        self,
+        wrapper: &[&str],
+        words: &[&str],
+        input: impl AsyncRead + Unpin,
+    ) -> Result<Option<Printed>> {
+        let ssh = self.command(&[wrapper, words].concat()).await;
+        let Ok(output) = tokio::time::timeout(self.wait, output_of(ssh, input)).await else {
             return Err(Failure::local(format!(
                 "`{}` has not finished after {} s, and may still be running. Check the machine. To wait \
                  longer, add --wait",

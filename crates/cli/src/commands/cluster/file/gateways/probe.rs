@@ -1,13 +1,14 @@
 //! Asks one gateway which regions it serves, as a new client would: on a new connection, with the
 //! operator's CAs, and under the names that clients dial.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use pi_auth::pki::Description;
 use pi_client::settings::{Authority, Side};
-use pi_cluster_file::gateways::Answer;
+use pi_cluster_file::gateways::{Answer, State};
 use pi_cluster_file::{Gateway, Host};
 use pi_net::PeerIdentity;
 use pi_proto::regions::v1::regions_client::RegionsClient;
@@ -72,15 +73,19 @@ impl<'a> Probe<'a> {
     }
 
     /// Refuses a `tls.user_certificate` that the gateway's present clients would not accept.
-    pub(super) async fn check_certificate(&self, gateway: &Gateway, cx: &Context) -> Result {
+    pub(super) async fn check_certificate(&self, gateway: &Gateway, state: &State, cx: &Context) -> Result {
         let (pem, path) = (self.file.user_certificate(gateway), self.file.user_certificate_path(gateway));
         let Some((trust, path)) = self.trust.as_ref().zip(path).filter(|_| !pem.is_empty()) else {
             return Ok(());
         };
+        if state.unverified == Some(trust::bytes_of(&trust::certificates(&pem))) {
+            return Ok(());
+        }
+
         let refused =
             |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
 
-        match trust.verify(&pem) {
+        match trust.verify(&trust::certificates(&pem)) {
             Err(error) if trust.has_other_ca() => return Err(refused(trust::explain(&error))),
             Err(_) => cx.warn_once(&format!(
                 "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
@@ -112,7 +117,13 @@ impl<'a> Probe<'a> {
 
     pub(super) async fn ask(&self, gateway: &Gateway) -> Seen {
         let unanswered = |answer| Seen { answer, version: String::new(), has_old_certificate: false };
-        self.try_to_ask(gateway).await.unwrap_or_else(unanswered)
+        match self.try_to_ask(gateway).await {
+            Err(Answer::Untrusted(cause)) => match self.ask_despite_issuer(gateway, &cause).await {
+                Some(seen) => seen,
+                None => unanswered(Answer::Untrusted(cause)),
+            },
+            seen => seen.unwrap_or_else(unanswered),
+        }
     }
 
     async fn try_to_ask(&self, gateway: &Gateway) -> Result<Seen, Answer> {
@@ -132,13 +143,43 @@ impl<'a> Probe<'a> {
 
         let (_, stream) = self.connect_as_client(trust, gateway).await?;
         has_old_certificate |= self.is_outdated(gateway, &stream);
+        let (regions, version) = self.regions(stream).await?;
+        Ok(Seen { answer: Answer::Regions(regions), version, has_old_certificate })
+    }
+
+    /// Asks under the gateway's own name, for which it presents the cluster's certificate. `None`
+    /// if that fails, or if the public certificate has another fault than an unknown issuer.
+    async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<Seen> {
+        let trust = self.trust.as_ref()?;
+        let stream = self.handshake(trust, gateway, gateway.host.as_str()).await.ok()?;
+        let has_old_own = self.is_outdated(gateway, &stream);
+        let (regions, version) = self.regions(stream).await.ok()?;
+
+        let name = self.public_name(gateway).or_else(|| self.names(gateway).next().map(Host::to_string))?;
+        let connection = dial::connect(&gateway.address(), self.file.machine(&gateway.host)).await.ok()?;
+        let chain = timeout(ANSWER_TIMEOUT, trust.presented(connection, &name)).await.ok()?;
+        if !trust.has_unknown_issuer(&chain) {
+            return None;
+        }
+
+        let in_file = trust::certificates(&self.file.user_certificate(gateway));
+        let has_old_certificate = has_old_own || !in_file.is_empty() && in_file != chain;
+        let answer =
+            Answer::UnknownIssuer { cause: cause.to_owned(), chain: trust::bytes_of(&chain), regions };
+        Some(Seen { answer, version, has_old_certificate })
+    }
+
+    /// The gateway's regions as in [`Answer::Regions`], and its version.
+    async fn regions(
+        &self,
+        stream: TlsStream<Connection>,
+    ) -> Result<(BTreeMap<String, bool>, String), Answer> {
         let listed = timeout(ANSWER_TIMEOUT, list_regions(stream)).await.map_err(|_| no_response())?;
         let listed = listed.map_err(Answer::Down)?;
 
         // A region that has left the file does not count.
         let regions = listed.regions.into_iter().filter(|it| self.file.all_regions.contains(&it.name));
-        let answer = Answer::Regions(regions.map(|it| (it.name, it.available)).collect());
-        Ok(Seen { answer, version: listed.gateway_version, has_old_certificate })
+        Ok((regions.map(|it| (it.name, it.available)).collect(), listed.gateway_version))
     }
 
     /// A name for which `tls.user_certificate` is valid.

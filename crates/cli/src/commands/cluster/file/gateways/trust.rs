@@ -1,19 +1,24 @@
 //! Checks a server's certificate as a client with certain CAs would.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pi_auth::pki::Description;
 use pi_auth::tls::{self, Material, ServerAuth};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::super::dial::Connection;
+
+/// The fault of a certificate whose chain leads to no trusted CA.
+pub(super) const UNKNOWN_ISSUER: rustls::Error =
+    rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
 
 /// The CAs that a client trusts.
 pub(crate) struct Trust {
@@ -40,14 +45,31 @@ impl Trust {
         TlsConnector::from(self.config.clone()).connect(name, connection).await
     }
 
+    /// The chain that a server presents for `name`, without any check. Empty if it presents none.
+    pub(super) async fn presented(&self, connection: Connection, name: &str) -> Vec<CertificateDer<'static>> {
+        let schemes = self.config.crypto_provider().signature_verification_algorithms.supported_schemes();
+        let recorder = Arc::new(Recorder { schemes, chain: OnceLock::new() });
+        let mut config = ClientConfig::clone(&self.config);
+        config.dangerous().set_certificate_verifier(recorder.clone());
+
+        _ = Self { config: config.into(), pem: String::new() }.handshake(connection, name).await;
+        recorder.chain.get().cloned().unwrap_or_default()
+    }
+
     /// Whether a CA is trusted that `pi-region` has not created.
     pub(super) fn has_other_ca(&self) -> bool {
         Description::all(&self.pem).any(|ca| !ca.names.iter().any(|name| name.starts_with("pi://")))
     }
 
-    /// Verifies the issuers, the dates and the purpose of a certificate that no server has loaded.
-    pub(super) fn verify(&self, pem: &str) -> Result<(), rustls::Error> {
-        let chain = certificates(pem);
+    /// Whether a chain leads to no trusted CA, and has not expired. A signature is bad if a trusted
+    /// CA has the issuer's name, but another key.
+    pub(super) fn has_unknown_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.verify(chain)
+            .is_err_and(|it| it == UNKNOWN_ISSUER || it == CertificateError::BadSignature.into())
+    }
+
+    /// Verifies the issuers, the dates and the purpose of a certificate, but not its names.
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
         let Some((leaf, intermediates)) = chain.split_first() else { return Ok(()) };
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates(&self.pem));
@@ -56,6 +78,56 @@ impl Trust {
         let algorithms = self.config.crypto_provider().signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, UnixTime::now(), algorithms)
     }
+}
+
+/// Keeps a server's chain, which rustls does not return after a failed handshake. It accepts none.
+#[derive(Debug)]
+struct Recorder {
+    schemes: Vec<SignatureScheme>,
+    chain: OnceLock<Vec<CertificateDer<'static>>>,
+}
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        _ = self
+            .chain
+            .set([leaf].into_iter().chain(intermediates).map(|it| it.clone().into_owned()).collect());
+        Err(UNKNOWN_ISSUER)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Err(UNKNOWN_ISSUER)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Err(UNKNOWN_ISSUER)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.schemes.clone()
+    }
+}
+
+/// A chain as bytes, to compare it.
+pub(super) fn bytes_of(chain: &[CertificateDer<'_>]) -> Vec<u8> {
+    chain.iter().flat_map(|certificate| certificate.iter().copied()).collect()
 }
 
 /// The certificates of a PEM text, in order.
@@ -79,7 +151,7 @@ pub(super) fn is_for_other_names(error: &rustls::Error) -> bool {
 
 /// A certificate's fault, with the likely causes.
 pub(super) fn explain(error: &rustls::Error) -> String {
-    if *error != CertificateError::UnknownIssuer.into() {
+    if *error != UNKNOWN_ISSUER {
         return error.to_string();
     }
     format!(

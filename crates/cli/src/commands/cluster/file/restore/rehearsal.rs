@@ -45,12 +45,13 @@ impl<'a> Source<'a> {
             let host = machine.host;
             match self.rehearse_on(machine, &requests).await {
                 Ok(result) => self.judge(host, result, old, cx).await?,
-                Err(cause) if old.is_serving => {
-                    return Err(Failure::local(format!("the rehearsal failed: {cause}")));
-                }
-                Err(cause) => {
-                    cx.warn(&format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"))
-                }
+                Err(cause) => obstacle(host, &cause, old, cx)?,
+            }
+
+            if host == self.machines()[0].host
+                && let Err(cause) = self.try_runuser(machine).await
+            {
+                obstacle(host, &cause, old, cx)?;
             }
             Ok(())
         };
@@ -128,6 +129,15 @@ impl<'a> Source<'a> {
         let printed = patient(machine).run_if_known(&words, request, Some(self.path)).await?;
         printed.as_ref().map(pi_region::description).transpose()
     }
+}
+
+/// Refuses the restore of a serving region, and otherwise only warns.
+fn obstacle(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Result {
+    if old.is_serving {
+        return Err(Failure::local(format!("the rehearsal failed: {cause}")));
+    }
+    cx.warn(&format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"));
+    Ok(())
 }
 
 fn counted(Opened { secrets, earlier, unreadable }: Opened) -> String {

@@ -12,6 +12,8 @@ use crate::failure::{Failure, Result};
 
 /// How many times longer than `--wait` a machine may take to receive and restore the backup.
 const RESTORE_FACTOR: u32 = 10;
+/// Runs `pi-region` as the node's user.
+const AS_NODE: &[&str] = &["runuser", "-u", NODE, "--", NODE];
 
 /// A checked backup, and the region that it is for.
 pub(super) struct Source<'a> {
@@ -52,8 +54,20 @@ impl<'a> Source<'a> {
 
     /// Runs `pi-region restore` with the machine's installed configuration.
     pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
-        let command = ["runuser", "-u", NODE, "--", NODE, "restore", "--config", NODE_CONFIG, "--alone"];
-        patient(machine).run(&[&command, options, &["-"]].concat(), Some(self.path)).await
+        let command = ["restore", "--config", NODE_CONFIG, "--alone"];
+        patient(machine).run(&[AS_NODE, &command, options, &["-"]].concat(), Some(self.path)).await
+    }
+
+    /// Tries the way in which [`Self::restore_on`] calls `pi-region`. A rule of sudo may lack
+    /// `runuser`, which no other step needs.
+    pub(super) async fn try_runuser(&self, machine: Machine<'_>) -> Result {
+        let tried = machine.run(&[AS_NODE, &["--version"]].concat(), None).await;
+        tried.map(drop).map_err(|failure| {
+            Failure::local(format!(
+                "{failure}\nA restore needs `sudo {}` with any arguments",
+                AS_NODE.join(" ")
+            ))
+        })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Lets all calls of `ssh` to a machine share one connection, because a firewall may limit new
 //! ones: `ufw limit ssh` refuses the sixth in 30 s.
 //!
-//! **Invariant:** a connection is shared only by calls of one user with equal settings of `ssh`.
-//! Two clusters may have the same addresses behind different jump hosts.
+//! **Invariant:** a connection is shared only by calls of one user with one cluster file, and with
+//! equal settings of `ssh`. Two clusters may have the same addresses, and `ssh -G` does not show
+//! where a `ProxyCommand` leads.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -36,16 +37,16 @@ const SHARING_AS_DEFAULT: &str =
 static CHOSEN: Mutex<BTreeMap<Host, Vec<String>>> = Mutex::new(BTreeMap::new());
 
 /// The values for `ssh -o`. Empty if the user's configuration decides about sharing.
-pub(super) async fn options(host: &Host) -> Vec<String> {
+pub(super) async fn options(host: &Host, cluster_file: &Path) -> Vec<String> {
     if let Some(options) = CHOSEN.lock().get(host) {
         return options.clone();
     }
-    let options = choose(host).await.unwrap_or_default();
+    let options = choose(host, cluster_file).await.unwrap_or_default();
     CHOSEN.lock().insert(host.clone(), options.clone());
     options
 }
 
-async fn choose(host: &Host) -> Option<Vec<String>> {
+async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
     let mut parents =
         std::env::var("XDG_RUNTIME_DIR").into_iter().chain(["/tmp", "/dev/shm"].map(str::to_owned));
     let config = parents.find_map(|parent| private_config(Path::new(&parent)))?;
@@ -59,11 +60,18 @@ async fn choose(host: &Host) -> Option<Vec<String>> {
         return None;
     }
 
-    let name = BuildHasherDefault::<DefaultHasher>::new().hash_one((host.as_str(), &own));
+    let name = BuildHasherDefault::<DefaultHasher>::new().hash_one((site(cluster_file), host.as_str(), &own));
     let socket = format!("ControlPath={}", config.with_file_name(format!("{name:016x}")).display());
     let mut options = vec!["ControlMaster=auto".to_owned(), socket, PERSIST.to_owned()];
     options.extend(has(&own, "serveraliveinterval 0").then(|| KEEP_ALIVE.to_owned()));
     Some(options)
+}
+
+/// What identifies a cluster: its file and its directory, because two directories may link to one
+/// file. A pipe has no canonical path, so only this process shares its connections.
+fn site(cluster_file: &Path) -> [Result<PathBuf, u32>; 2] {
+    [cluster_file, files::parent_dir(cluster_file)]
+        .map(|path| path.canonicalize().map_err(|_| std::process::id()))
 }
 
 /// Writes [`SHARING_AS_DEFAULT`] into this user's directory for sockets below `parent`. `None` if
@@ -89,5 +97,35 @@ async fn settings(host: &Host, options: &[&str]) -> String {
     match tokio::time::timeout(CONFIG_TIMEOUT, ssh.output()).await {
         Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
         _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn only_paths_to_one_file_in_one_directory_are_one_site() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
+        for name in ["production", "staging"] {
+            fs::create_dir(path(name)).unwrap();
+        }
+        for name in ["production/cluster.toml", "production/other.toml"] {
+            fs::write(path(name), "").unwrap();
+        }
+        symlink(path("production"), path("link")).unwrap();
+        symlink(path("production/cluster.toml"), path("staging/cluster.toml")).unwrap();
+
+        for (name, is_same) in [
+            ("link/cluster.toml", true),
+            ("staging/../production/cluster.toml", true),
+            ("production/other.toml", false),
+            ("staging/cluster.toml", false),
+        ] {
+            assert_eq!(site(&path(name)) == site(&path("production/cluster.toml")), is_same, "{name}");
+        }
     }
 }
