@@ -65,7 +65,7 @@ pub(super) async fn check_any<'a>(
 }
 
 /// Connects to `host:port` from `machine`.
-async fn connect_from(machine: Machine<'_>, address: &str) -> Result<Connection, Error> {
+pub(super) async fn connect_from(machine: Machine<'_>, address: &str) -> Result<Connection, Error> {
     let mut ssh = machine.command(&["bash", "-c", RELAY]).await;
     let mut child = ssh.spawn().map_err(|cause| Error::NoLogin(pi_client::plain(&cause)))?;
     let mut input = child.stdin.take().expect("it is piped");

@@ -5,9 +5,9 @@
 //! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
 //! one node at most.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport};
+use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport, StatusResponse};
 use pi_proto::restart;
 
 /// This alarm compares a node with the others, and may never clear. It does not delay a restart:
@@ -68,6 +68,11 @@ pub(super) fn silent(processes: &Processes, region: &InspectRegionResponse) -> O
 
 /// The next step for a region whose members are the nodes of `processes`.
 pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Next {
+    next_by(processes, region, |_| ())
+}
+
+/// Like [`next`], and takes the nodes with the lowest `rank` first.
+fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: impl Fn(u64) -> R) -> Next {
     let ids = |is_outdated| {
         processes.iter().filter(move |(_, process)| process.is_outdated == is_outdated).map(|it| *it.0)
     };
@@ -84,7 +89,7 @@ pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Nex
     // Restart unhealthy nodes first, because the release may repair them. Restart the leader last,
     // so that leadership moves only once.
     let has_redundancy = processes.len() >= 3;
-    match ids(true).min_by_key(|id| (problem(*id).is_none(), *id == region.leader_id)) {
+    match ids(true).min_by_key(|id| (rank(*id), problem(*id).is_none(), *id == region.leader_id)) {
         Some(id) if has_redundancy => Next::DrainAndRestart(id),
         Some(id) => Next::Restart(id),
         None if (region.failure_tolerance as usize) < (processes.len() - 1) / 2 => {
@@ -95,22 +100,44 @@ pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Nex
 }
 
 /// The next step on machines. `tolerance` is the number of failures that the region survived before
-/// the first restart.
+/// the first restart. The `closed` nodes accept no new connection from a gateway.
 ///
 /// A drain only needs a majority without its node. With five nodes, the region would allow one
 /// while the previous node still catches up, so this waits for `tolerance`. A rollout of pods has
 /// no such fixed number, because it also adds and removes nodes. It relies on the drain's check.
-pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse, tolerance: u32) -> Next {
+pub(super) fn on_machines(
+    processes: &Processes,
+    region: &InspectRegionResponse,
+    tolerance: u32,
+    closed: &BTreeSet<u64>,
+) -> Next {
     if let Some(id) = silent(processes, region) {
         return Next::Restart(id);
     }
 
-    match next(processes, region) {
+    // Nodes that are out of reach come first, so that a repeated run cuts off no second one. Only a
+    // drained node precedes them, because it may prevent their drain.
+    let is_drained = |id| status(id, region).is_some_and(|it| it.drained);
+    let rank = |id| (!is_drained(id), has_gateway(id, region), !closed.contains(&id));
+    let is_last_in_reach = |id| {
+        processes.len() > 1 && processes.keys().all(|other| has_gateway(*other, region) == (*other == id))
+    };
+
+    match next_by(processes, region, rank) {
+        Next::DrainAndRestart(id) | Next::Restart(id) if is_last_in_reach(id) => Next::Wait(format!(
+            "the gateways reach only node {id}: see `pi cluster status -r {}`",
+            region.region
+        )),
         Next::DrainAndRestart(_) if region.failure_tolerance < tolerance => {
             Next::Wait(format!("a node has not caught up: see `pi cluster status -r {}`", region.region))
         }
         step => step,
     }
+}
+
+/// Whether a gateway has polled the node within the last seconds.
+pub(super) fn has_gateway(id: u64, region: &InspectRegionResponse) -> bool {
+    status(id, region).and_then(|it| it.gateway_reach.as_ref()).is_some_and(|reach| reach.reaching > 0)
 }
 
 /// Why a node is not healthy.
@@ -126,9 +153,8 @@ fn problem(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Op
         ));
     }
 
-    let status = report(id, region).and_then(|report| report.status.as_ref());
-    let has_started =
-        status.is_some_and(|it| !it.just_started && !it.seal.as_ref().is_some_and(|it| it.loading));
+    let has_started = status(id, region)
+        .is_some_and(|it| !it.just_started && !it.seal.as_ref().is_some_and(|it| it.loading));
     (!has_started).then(|| format!("node {id} is starting"))
 }
 
@@ -150,13 +176,18 @@ fn report(id: u64, region: &InspectRegionResponse) -> Option<&NodeReport> {
     region.nodes.iter().find(|node| id_of(node) == id)
 }
 
+/// What a node reports about itself. `None` if it does not answer.
+fn status(id: u64, region: &InspectRegionResponse) -> Option<&StatusResponse> {
+    report(id, region)?.status.as_ref()
+}
+
 fn id_of(node: &NodeReport) -> u64 {
     node.member.as_ref().map_or(0, |member| member.id)
 }
 
 #[cfg(test)]
 mod tests {
-    use pi_client::admin::{Member, StatusResponse};
+    use pi_client::admin::{GatewayReach, Member};
 
     use super::*;
 
@@ -277,19 +308,65 @@ mod tests {
     #[test]
     fn machines_restart_the_next_node_only_when_the_region_survives_as_many_failures_as_before() {
         let lagging = InspectRegionResponse { failure_tolerance: 0, ..region(&[]) };
-        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1), Next::Wait(_)));
-        assert_eq!(on_machines(&processes("ouo"), &region(&[]), 1), Next::DrainAndRestart(3));
-        assert_eq!(on_machines(&processes("ouu"), &region(&[]), 1), Next::DrainAndRestart(1));
-        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1), Next::Done);
+        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1, &BTreeSet::new()), Next::Wait(_)));
+        assert_eq!(
+            on_machines(&processes("ouo"), &region(&[]), 1, &BTreeSet::new()),
+            Next::DrainAndRestart(3)
+        );
+        assert_eq!(
+            on_machines(&processes("ouu"), &region(&[]), 1, &BTreeSet::new()),
+            Next::DrainAndRestart(1)
+        );
+        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1, &BTreeSet::new()), Next::Done);
     }
 
     #[test]
     fn machines_first_restart_a_node_that_hangs_or_that_an_interrupted_run_has_drained() {
         let drained = region(&[(3, "DRAINED")]);
-        assert_eq!(on_machines(&processes("ooo"), &drained, 1), Next::DrainAndRestart(3));
+        assert_eq!(on_machines(&processes("ooo"), &drained, 1, &BTreeSet::new()), Next::DrainAndRestart(3));
 
         let mut hanging = region(&[(3, "NODE_SILENT")]);
         hanging.nodes[2].status = None;
-        assert_eq!(on_machines(&processes("ooo"), &hanging, 0), Next::Restart(3));
+        assert_eq!(on_machines(&processes("ooo"), &hanging, 0, &BTreeSet::new()), Next::Restart(3));
+    }
+
+    /// A region in which a gateway polls only these nodes.
+    fn reached(ids: &[u64]) -> InspectRegionResponse {
+        let mut region = region(&[]);
+        for status in region.nodes.iter_mut().flat_map(|node| &mut node.status) {
+            let reaching = u32::from(ids.contains(&status.node_id));
+            status.gateway_reach = Some(GatewayReach { reaching, ..GatewayReach::default() });
+        }
+        region
+    }
+
+    #[test]
+    fn machines_first_restart_a_node_that_is_already_out_of_reach() {
+        let first = |region: &InspectRegionResponse, closed: &[u64]| {
+            on_machines(&processes("ooo"), region, 1, &closed.iter().copied().collect())
+        };
+        assert_eq!(first(&reached(&[1, 2, 3]), &[]), Next::DrainAndRestart(2));
+        assert_eq!(first(&reached(&[1, 2, 3]), &[3]), Next::DrainAndRestart(3));
+
+        // An earlier run has cut off node 3. The others serve over their open connections.
+        let mut region =
+            InspectRegionResponse { alarms: region(&[(2, "SEAL_FAILS")]).alarms, ..reached(&[1, 2]) };
+        assert_eq!(first(&region, &[1, 2, 3]), Next::DrainAndRestart(3));
+        assert_eq!(first(&region, &[]), Next::DrainAndRestart(3));
+
+        region.nodes[1].status.as_mut().unwrap().drained = true;
+        assert_eq!(first(&region, &[]), Next::DrainAndRestart(2));
+    }
+
+    #[test]
+    fn machines_keep_the_last_node_in_reach_running_unless_it_is_the_only_node() {
+        let step = |states, ids: &[u64]| on_machines(&processes(states), &reached(ids), 0, &BTreeSet::new());
+        for states in ["ouu", "ou"] {
+            assert!(matches!(step(states, &[1]), Next::Wait(why) if why.contains("only node 1")));
+        }
+
+        assert_eq!(step("ooo", &[1]), Next::DrainAndRestart(2));
+        assert_eq!(step("ouu", &[1, 3]), Next::DrainAndRestart(1));
+        assert_eq!(step("o", &[1]), Next::Restart(1));
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! **Invariant:** it stops at the first server that does not return, or does not serve afterwards.
 
+mod reach;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,8 +15,9 @@ use clap::Args;
 use futures::future::join_all;
 use pi_client::Client;
 use pi_client::admin::{DrainNodeRequest, InspectRegionResponse};
-use pi_cluster_file::{Host, Region, plan};
+use pi_cluster_file::{Gateway, Host, Region, plan};
 
+use self::reach::Routes;
 use super::gateways::Gateways;
 use super::order::{self, Next, Process, Processes};
 use super::region::FileRegion;
@@ -49,14 +52,17 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     if args.gateways && has_regions {
         return Err(Failure::usage("gateways serve all regions. Use either --gateways or -r"));
     }
-    let mut file = ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
-    file.cluster.gateways.retain(|_| !has_regions);
-    let (file, cx) = (&file, &file.operator_context(cx));
-    let chosen = file.only(|_| !args.gateways);
+    let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
+    let cx = &file.operator_context(cx);
+    let mut chosen = file.only(|_| !args.gateways);
+    chosen.cluster.gateways.retain(|_| !has_regions);
 
     let stopped = stopped_servers(&chosen, cx).await?;
-    check_statuses(file, cx).await?;
+    check_statuses(file, &chosen.cluster.gateways, cx).await?;
     let mut gateways = Gateways::survey(file, cx).await;
+    if has_regions {
+        return restart_regions(&chosen, &stopped, &mut gateways, cx).await;
+    }
     if !file.cluster.gateway_names.is_empty() {
         gateways.round.pause_for_balancer();
     }
@@ -72,10 +78,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
         unconfirmed.push(host);
     }
 
-    for region in chosen.cluster.regions.values() {
-        let target = FileRegion::open(file, region, cx).await?;
-        restart_region(&target, &stopped, cx).await?;
-    }
+    restart_regions(&chosen, &stopped, &mut gateways, cx).await?;
 
     loop {
         let next = gateways.next(file.wait, cx).await?;
@@ -92,7 +95,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
 
 /// Refuses another cluster's configuration, and an only gateway that would not start again. A
 /// region that cannot be asked is no obstacle, because the restart may repair it.
-async fn check_statuses(file: &ClusterFile<'_>, cx: &Context) -> Result {
+async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Context) -> Result {
     let asked = file.cluster.regions.values().map(|region| FileRegion::brief_status(file, region, cx));
     for answer in join_all(asked).await {
         let status = match answer.flatten() {
@@ -101,7 +104,7 @@ async fn check_statuses(file: &ClusterFile<'_>, cx: &Context) -> Result {
             Err(_) => continue,
         };
 
-        if let [only] = &file.cluster.gateways[..]
+        if let [only] = to_restart
             && let Some(cause) = accepted::gateway_refusal(file, only, &status)
         {
             return Err(Failure::local(format!(
@@ -149,7 +152,24 @@ async fn stopped_servers<'a>(file: &'a ClusterFile<'_>, cx: &Context) -> Result<
     Ok(stopped.into_values().flatten().collect())
 }
 
-async fn restart_region(target: &FileRegion<'_>, stopped: &Stopped<'_>, cx: &Context) -> Result {
+async fn restart_regions(
+    file: &ClusterFile<'_>,
+    stopped: &Stopped<'_>,
+    gateways: &mut Gateways<'_>,
+    cx: &Context,
+) -> Result {
+    for region in file.cluster.regions.values() {
+        restart_region(&FileRegion::open(file, region, cx).await?, stopped, gateways, cx).await?;
+    }
+    Ok(())
+}
+
+async fn restart_region(
+    target: &FileRegion<'_>,
+    stopped: &Stopped<'_>,
+    gateways: &mut Gateways<'_>,
+    cx: &Context,
+) -> Result {
     let FileRegion { file, region, .. } = target;
     let process = |host: &Host| Process {
         place: format!("the machine {host}"),
@@ -166,6 +186,9 @@ async fn restart_region(target: &FileRegion<'_>, stopped: &Stopped<'_>, cx: &Con
     if region.nodes.len() < 3 {
         cx.warn(&format!("region {} has fewer than 3 nodes, so it stops during each restart", region.name));
     }
+
+    let routes = Routes::find(target, gateways, cx).await;
+    let closed = routes.closed_nodes(cx).await;
 
     let mut retry = RetryDeadline::new(file.wait);
     let mut tolerance_before = None;
@@ -185,7 +208,7 @@ async fn restart_region(target: &FileRegion<'_>, stopped: &Stopped<'_>, cx: &Con
         };
 
         let tolerance = *tolerance_before.get_or_insert(status.failure_tolerance);
-        let id = match order::on_machines(&processes, &status, tolerance) {
+        let id = match order::on_machines(&processes, &status, tolerance, &closed) {
             Next::Done => return finish(region, &status, cx),
             Next::Restart(id) => id,
             Next::DrainAndRestart(id) => match drain(target, id, cx).await {
@@ -202,6 +225,7 @@ async fn restart_region(target: &FileRegion<'_>, stopped: &Stopped<'_>, cx: &Con
             }
         };
         restart_node(target, id, &mut processes, cx).await?;
+        routes.check_restarted(id, cx).await?;
         retry.restart();
     }
 }
