@@ -200,8 +200,8 @@ impl<'a> OldNodes<'a> {
         timeout(ANSWER_TIMEOUT, ask).await == Ok(true)
     }
 
-    /// Refuses to stop a ready node whose region no gateway of the file serves. `running` has the
-    /// Raft address and the machine of each running node outside the file.
+    /// Refuses to stop a ready node, unless the file's gateways list it as a member. `running` has
+    /// the Raft address and the machine of each running node outside the file.
     async fn check_not_practising(
         &self,
         mut running: Vec<(&String, &Host)>,
@@ -213,16 +213,14 @@ impl<'a> OldNodes<'a> {
             return Ok(());
         }
 
-        // Compare the members: a spare gateway may serve a namesake from an earlier practice.
+        // A spare gateway may serve a namesake from an earlier practice, and the operator's own
+        // server may be production's. So only the members behind the file's gateways count.
         let addresses = Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address));
         let mut direct = cx.clone();
         direct.global.server = Some(addresses.join(","));
         let status = FileRegion::brief_status(file, region, &direct).await.flatten();
-        if status.as_ref().is_ok_and(|it| !it.nodes.is_empty()) || gateways.serve(region.name.as_str()) {
-            let served =
-                Vec::from_iter(members(status.as_ref().unwrap_or(&self.status)).map(|(_, address)| address));
-            running.retain(|(address, _)| !served.is_empty() && !served.contains(address));
-        }
+        let served = Vec::from_iter(status.iter().flat_map(members).map(|(_, address)| address));
+        running.retain(|(address, _)| !served.contains(address));
 
         let hosts = BTreeSet::from_iter(running.into_iter().map(|(_, host)| host));
         if !join_all(hosts.iter().map(|host| self.may_be_ready(host))).await.contains(&true) {
@@ -230,15 +228,26 @@ impl<'a> OldNodes<'a> {
         }
 
         gateways.warn_of_gaps(cx);
+        let hosts = Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", ");
+        let (path, name) = (file.path.display(), &region.name);
+        if let Err(cause) = status
+            && gateways.serve(name.as_str())
+        {
+            return Err(Failure::local(format!(
+                "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, but its \
+                 members cannot be read, so it may be left from a practice: {cause}\nNothing was changed. Add \
+                 --config with the configuration of an operator whom those gateways accept. Or, to really replace \
+                 the region on those machines, take a backup, run `systemctl disable --now pi-region` there, and \
+                 repeat the command"
+            )));
+        }
+
         Err(Failure::local(format!(
-            "region {name} still runs on {}, but no gateway of {} serves it. This looks like a drill in a copy of \
+            "region {name} still runs on {hosts}, but no gateway of {path} serves it. This looks like a drill in a copy of \
              the cluster's directory, and it would stop that region. Nothing was changed.\nTo practise, use the \
              unchanged file: `pi cluster restore -f FILE -r {name} BACKUP --drill`\nTo really replace that region, \
              keep one of its working gateways in the file. Or take a backup, run `systemctl disable --now \
-             pi-region` on those machines, and repeat the command",
-            Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", "),
-            file.path.display(),
-            name = region.name
+             pi-region` on those machines, and repeat the command"
         )))
     }
 
