@@ -63,7 +63,8 @@ impl EarlierNode {
     pub(super) fn check_movable(&self) -> Result<()> {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let Ok(dir) = self.data_dir.canonicalize() else { return Ok(()) };
-        for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new) {
+        for escaped in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
+            let mount = PathBuf::from(escaped.replace("\\040", " "));
             ensure!(
                 mount.parent() != Some(&dir),
                 "{} is a mount point, so the data of node {} cannot be set aside. Mount that disk outside the data \
