@@ -6,12 +6,12 @@
 #   routine       packages, monitoring, scaling.md, a renewal and a restart; reloading, stopping and
 #                 removing the servers.
 #   failures      `pi cluster deploy` and `restart` with failing machines, wrong files, a package
-#                 that crashes, and an interruption after each step.
+#                 that crashes, a closed port, and an interruption after each step.
 #   restores      `pi cluster restore`: its refusals, two restores in a row, an interruption after
 #                 each step, and wiped machines.
 #   mistakes      a drill, undoing a wrong restore, and a certificate without its intermediate. One
 #                 machine has the tarball.
-#   upgrade       from the packages of the previous release, with two gateways.
+#   upgrade       from the packages of the previous release.
 #   steps         the single steps of reference/machines.md.
 #   emergencies   a lost directory `keys`, a stolen node, both rotations, and a restore onto new
 #                 machines.
@@ -92,11 +92,11 @@ sudo() { # apt-get install --yes PACKAGE…
 }
 
 # A part may adapt this copy of the guides, as a reader would. This machine does not know the
-# gateway's name.
+# gateways' names.
 guides=$work/guides
 cp -r "$here/../../docs/operating" "$guides"
 cp "$here/../../docs"/{install.md,reference/machines.md} "$guides"
-sed -i 's/pi\.example\.com/10.0.0.10/g; s/retired-ID/retired-$key_id/' "$guides"/*.md
+sed -i 's/pi\.example\.com/10.0.0.10/g; s/pi2\.example\.com/10.0.0.9/g; s/retired-ID/retired-$key_id/' "$guides"/*.md
 
 # blocks KIND PAGE HEADING [NUMBER…]: prints the `commands` of a section as a script, or the `output`
 # that it shows for them. The numbers choose among the blocks with commands. A `toml` block is the
@@ -177,13 +177,17 @@ take_printed_ids() {
     grep -E '^ *(nodes|removed) = ' "$work/log" | sed 's/^ *//' >>cluster.toml
 }
 
-# The second gateway shares a node's machine.
-use_two_gateways() { sed -i 's/gateways = \["10.0.0.10"/&, "10.0.0.3"/' "$guides"/*.md; }
+# The machines with only a gateway. After `share_a_machine`, the second gateway runs beside node 3.
+gateway_machines=(9 10)
+share_a_machine() {
+    gateway_machines=(10)
+    sed -i 's/ 10\.0\.0\.9; do/; do/; s/10\.0\.0\.9/10.0.0.3/g' "$guides"/*.md
+}
 
 # Forms the region of production.md, on machines that already have the packages.
 set_up() { # FURTHER_MACHINE…
     install_packages
-    start_machines packages 1 2 3 10 "$@"
+    start_machines packages 1 2 3 "${gateway_machines[@]}" "$@"
     form_region
 }
 install_packages() {

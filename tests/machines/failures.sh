@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
-# The part `failures` of check.sh. No request of the client may fail in all of it.
+# The part `failures` of check.sh. No request of the client may fail.
 
-use_two_gateways
+share_a_machine
 set_up 6
 start_client
 
@@ -57,7 +57,8 @@ shows '^10.0.0.10: gateway: installed'
 ok "each command names a dead and a hanging machine, an unknown host key, a password for sudo and a missing package"
 
 trust_host 10.0.0.1
-on "echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin" 2
+# From here on, sudo forbids shells on this machine.
+on "echo 'admin ALL=(ALL) NOPASSWD: ALL, !/usr/bin/sh, !/usr/bin/bash' >/etc/sudoers.d/admin" 2
 on 'sed -i 1d /home/admin/.bashrc' 3
 docker rm --force --volumes "$name-5" >/dev/null
 start_machines packages 4 5
@@ -123,3 +124,17 @@ stop_client
 no_request_failed
 no_write_is_lost
 ok "a restart that is killed after each step finishes, and no request has failed"
+
+# The rule refuses new connections, and keeps the gateways' open ones.
+rule='INPUT -p tcp --syn --dport 7101 -j REJECT --reject-with tcp-reset'
+on "iptables --insert $rule" 1 2 3
+before=$(server_pids 1 2 3 10)
+for _ in 1 2; do
+    fails restart
+    shows 'no gateway can reach node . of us-central1 at .*:7101: connection refused'
+    [ "$(changed_pids "$before" 1 2 3 10)" = 1 ] || fail "more than one server was restarted"
+    no_write_is_lost
+done
+on "iptables --delete $rule" 1 2 3
+succeeds restart -r us-central1
+ok "behind a closed port, a restart stops after one node, also when it is repeated"

@@ -4,7 +4,7 @@
 backup=~/us-central1.pibackup
 
 # Machine 1 restores the backups. Its programs are in /usr/local/bin, where sudo does not search.
-use_two_gateways
+share_a_machine
 install_packages
 start_machines packages 2 3 10
 start_machines empty 1

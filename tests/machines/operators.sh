@@ -9,7 +9,7 @@ share() {
     cp -a cluster.toml formed keys "$colleague"
 }
 as_colleague() { (cd "$colleague" && unset PI_CONFIG && pi-region generate cluster.toml >/dev/null && "$@"); }
-files() { installed_files 1 2 3 10; }
+files() { installed_files 1 2 3 9 10; }
 
 set_up
 start_client

@@ -11,7 +11,7 @@ pi cluster backup -r us-central1 --output "$backup"
 follow sealing.md 'Rotate the key'
 writes 1
 
-before=$(state_of 1 2 3 6 10)
+before=$(state_of 1 2 3 6 9 10)
 fails restore "$backup" --yes
 shows 'nodes = { 4 = "10.0.0.1", 5 = "10.0.0.2", 6 = "10.0.0.3" }' 'removed = \[1, 2, 3\]'
 set_nodes '4=1 5=2 6=6' '1, 2, 3'
@@ -27,7 +27,7 @@ fails restore "$work/damaged.pibackup" --yes
 fails restore "$backup" </dev/null
 shows 'not confirmed'
 succeeds restore "$backup" --dry-run
-[ "$(state_of 1 2 3 6 10)" = "$before" ] || fail "a refused restore has changed something"
+[ "$(state_of 1 2 3 6 9 10)" = "$before" ] || fail "a refused restore has changed something"
 kill_machines 6
 ok "old ids, another cluster's machine, a mistyped address, a damaged backup and no answer change nothing"
 
@@ -57,8 +57,8 @@ interrupt 1 'enable --now' restore "$backup" --yes
 interrupt 3 'disable --now' restore "$backup" --yes
 start_client
 interrupt 1 'pi-region restore' restore "$backup" --yes
-# Before it restores the data, a run asks four machines, rehearses on three, and installs one.
-interrupt 10 'pi-region install' restore "$backup" --yes
+# Before it restores the data, a run asks five machines, rehearses on three, and installs one.
+interrupt 11 'pi-region install' restore "$backup" --yes
 interrupt 1 'enable --now' restore "$backup" --yes
 interrupt 3 'enable --now' restore "$backup" --yes
 interrupt 1 'systemctl show' restore "$backup" --yes

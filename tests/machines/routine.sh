@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # The part `routine` of check.sh.
 
-start_machines empty 1 2 3 10
+start_machines empty 1 2 3 9 10
 fails ssh -n -o BatchMode=yes root@10.0.0.1 true
 cd "$packages"
 follow production.md '1. '
@@ -23,7 +23,7 @@ start_machines empty 12
 follow production.md 'Optional: add'
 shows 'm1.example.com *Ready'
 follow production.md 'Optional: monitor'
-shows '"pi-region"} => 3 ' '"pi-gateway"} => 1 ' '"pi-kubelet"} => 1 '
+shows '"pi-region"} => 3 ' '"pi-gateway"} => 2 ' '"pi-kubelet"} => 1 '
 ! grep 'alertstate="firing"' "$work/log" || fail "an alert fires on a healthy region"
 kill_machines 12
 ok "the guide produces a working region with monitoring and backups"
@@ -32,7 +32,7 @@ change() { # COMMANDS_MAX PAGE HEADING
     at_most "$@"
     follow "${@:2}"
 }
-pids_before=$(server_pids 1 3 10)
+pids_before=$(server_pids 1 3 9 10)
 start_client
 
 change 1 production.md 'Change it later'
@@ -52,11 +52,11 @@ change 1 scaling.md 'Replace a node'
 start_machines packages 6 7 8
 change 2 scaling.md 'Add a region'
 change 1 keys-and-certificates.md 'Replacing a certificate'
-on "timeout 60 sh -c 'until journalctl | grep -q \"reloaded the TLS\"; do sleep 1; done'" 1 2 3 6 7 8 10
+on "timeout 60 sh -c 'until journalctl | grep -q \"reloaded the TLS\"; do sleep 1; done'" 1 2 3 6 7 8 9 10
 await_health
 
 stop_client
-[ "$(server_pids 1 3 10)" = "$pids_before" ] || fail "a server was restarted"
+[ "$(server_pids 1 3 9 10)" = "$pids_before" ] || fail "a server was restarted"
 no_request_failed
 ok "3, 5 and 3 nodes, a lost disk, a second region and a renewal, without a failed request"
 

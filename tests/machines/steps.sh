@@ -9,7 +9,7 @@ set_up
 start_client
 echo 'settings.backup.every_s = 3600' >>cluster.toml
 follow machines.md Deploy 1
-with_host_file "$(step Deploy 2)" 1 2 3 10
+with_host_file "$(step Deploy 2)" 1 2 3 9 10
 follow machines.md Deploy 3
 
 for machine in 1 2 3; do
@@ -54,7 +54,7 @@ follow backups.md 'Restore a region' 1
 follow machines.md 'Restore with new' 1
 on 'systemctl disable --now pi-region' 1 2 3
 with_host_file "$(step 'Restore with new' 2)" 1 2 3
-with_host_file "$(step Deploy 2)" 10
+with_host_file "$(step Deploy 2)" 9 10
 with_input "$(step 'Restore with new' 3)" 1 <~/us-central1.pibackup
 on 'systemctl enable --now pi-region' 1 2 3
 await_health

@@ -3,7 +3,7 @@
 
 version_in() { dpkg-deb --field "$1"/pi_*.deb Version | sed 's/.*://; s/~/-/'; }
 
-use_two_gateways
+share_a_machine
 make_image "$released"
 start_machines packages 1 2 3 10
 sudo apt-get install --yes "$released"/pi_*.deb "$released"/pi-secrets_*.deb

@@ -44,6 +44,7 @@ fn blocks(page: &str, heading: &str) -> Vec<String> {
         .replace("\n### ", "\n## ")
         .replace("10.0.0.1 10.0.0.2 ", "")
         .replace("10.0.0.3", "127.0.0.1")
+        .replace(" pi2.example.com", "")
         .replace("pi.example.com", "127.0.0.10")
         .replace("retired-ID", "retired-$id")
         .replace("/var/lib/", "~/machines/127.0.0.1/var/lib/")
