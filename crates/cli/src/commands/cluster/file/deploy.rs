@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::{join_all, try_join_all};
+use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::plan::{self, Observed};
 use pi_cluster_file::restore::InstalledNode;
 use pi_cluster_file::{Host, Node, Region};
@@ -89,7 +90,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
 
     // In a new clone, `generate` must first write the configuration with which `pi` asks the
     // regions. Otherwise it runs after the checks, so that a refused file changes nothing.
-    let generates_first = !file.beside("config").exists();
+    let generates_first = !file.beside(CONFIG).exists();
     if generates_first {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
     }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use pi_cluster_file::Host;
+use pi_cluster_file::layout::{FORMED, HOSTS, KEYS};
 use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
 
 use super::ClusterFile;
@@ -51,7 +52,7 @@ impl<'a> Installer<'a> {
         // An interrupted preview has left its copy of the keys.
         _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
 
-        let (keys_before, formed_before) = (versions(&file.beside("keys")), versions(&file.beside("formed")));
+        let (keys_before, formed_before) = (versions(&file.beside(KEYS)), versions(&file.beside(FORMED)));
         Self {
             file,
             ca_key,
@@ -64,9 +65,9 @@ impl<'a> Installer<'a> {
 
     /// Runs a subcommand of `pi-region` that generates, and prints its output.
     pub(super) async fn generate(&self, command: &[&str], options: &[OsString], cx: &Context) -> Result {
-        let before = versions(&self.file.beside("keys"));
+        let before = versions(&self.file.beside(KEYS));
         let printed = self.run_generate(command, options).await;
-        if versions(&self.file.beside("keys")) != before {
+        if versions(&self.file.beside(KEYS)) != before {
             cx.changes.record_setup();
         }
 
@@ -91,9 +92,9 @@ impl<'a> Installer<'a> {
 
     /// Generates without options. Returns whether a machine's file has changed.
     pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
-        let before = versions(&self.file.beside("hosts"));
+        let before = versions(&self.file.beside(HOSTS));
         self.generate(&["generate"], &[], cx).await?;
-        Ok(versions(&self.file.beside("hosts")) != before)
+        Ok(versions(&self.file.beside(HOSTS)) != before)
     }
 
     /// Installs the machines without a gateway together, and then each other machine in its turn.
@@ -171,7 +172,7 @@ impl<'a> Installer<'a> {
         cx: &Context,
     ) -> Result<Installed> {
         cx.changes.record_setup();
-        let mut printed = install.run(machine, &self.file.beside("hosts"), &[]).await?;
+        let mut printed = install.run(machine, &self.file.beside(HOSTS), &[]).await?;
         let is_expected = |line: &str| install.expected_warnings.iter().any(|words| line.contains(words));
         printed.err = printed.err.split_inclusive('\n').filter(|line| !is_expected(line)).collect();
 
@@ -201,20 +202,20 @@ impl<'a> Installer<'a> {
                 generated.map_err(|failure| Failure::local(of_originals(&failure.to_string())))?;
             of_originals(&generated.err).lines().for_each(|line| cx.show(line));
 
-            let work = async |machine| install.run(machine, &dir.join("hosts"), &["--dry-run"]).await;
+            let work = async |machine| install.run(machine, &dir.join(HOSTS), &["--dry-run"]).await;
             ssh::on_each(self.file.machines(), cx, work).await
         };
         let previews = previews.await;
 
         _ = fs::remove_dir_all(&dir);
         // Remove `hosts` if only the preview has used it. `remove_dir` fails unless it is empty.
-        _ = fs::remove_dir(self.file.beside("hosts"));
+        _ = fs::remove_dir(self.file.beside(HOSTS));
         previews
     }
 
     /// The operator's tasks that follow from this run's changes.
     pub(super) fn tasks(&self) -> Vec<String> {
-        let (keys, formed) = (self.file.beside("keys"), self.file.beside("formed"));
+        let (keys, formed) = (self.file.beside(KEYS), self.file.beside(FORMED));
         let mut tasks = Vec::new();
         let restart = format!("`pi cluster restart -f {}`", self.file.word());
         if self.drops_region.get() {

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, NOT_STARTED};
 use pi_cluster_file::restore::{self, Edit, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
@@ -288,7 +289,7 @@ impl<'a> Restore<'a> {
                     "{failure}\nThe data is restored, but the nodes still have the backup's seal key. This step \
                      acts as the operator of {config}. If that operator is disabled, run `pi --config {config} \
                      config set-credentials root --from-file FILE`. Then repeat the restore, without --force",
-                    config = shell_path(&file.beside("config"))
+                    config = shell_path(&file.beside(CONFIG))
                 ))
             })?;
         }
@@ -331,8 +332,8 @@ impl<'a> Restore<'a> {
                     "{failure}\nThe restored region knows only the operators of the backup, and the one in \
                      keys/operator.toml. If yours is newer, use one of those: `pi --config {} \
                      config set-credentials root --from-file {}`. Then repeat the command with that --config",
-                    shell_path(&file.beside("config")),
-                    shell_path(&file.beside("keys/root.yaml"))
+                    shell_path(&file.beside(CONFIG)),
+                    shell_path(&file.keys().credential())
                 ),
                 Err(failure) => cause_of(&failure),
             };
