@@ -7,7 +7,7 @@ use pi_e2e::files::{assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
-const VERSIONS: [&str; 6] = ["0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0"];
+const VERSIONS: [&str; 7] = ["0.4.0", "0.5.0", "0.6.0", "0.6.1", "0.6.2", "0.7.0", "0.7.1"];
 
 #[test]
 fn machines_that_a_release_installed_keep_their_keys_and_data() {
@@ -32,6 +32,15 @@ fn the_host_files_of_a_release_give_a_new_machine_the_same_keys() {
         let [old, new] = ["roots", "new"].map(|roots| released.installed_keys(roots).into_values());
         assert!(old.eq(new), "the installed keys differ");
     }
+}
+
+#[test]
+fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
+    let released = Directories::of("0.7.1");
+    let files = files_below(&released.path("kubernetes"));
+
+    released.generate("kubernetes");
+    assert_unchanged(&files);
 }
 
 #[test]
