@@ -23,6 +23,8 @@ jobs:
             command: cargo xtask advisories
           - name: Chart
             command: cargo xtask chart
+          - name: Every remote call fails
+            command: cargo xtask setup && PI_TEST_EVERY_CALL=deploy,restart,restore cargo xtask test --all failed_calls
           - name: Fuzzing
             command: cargo xtask fuzz --seconds 180
           - name: Guides with systemd

@@ -18,7 +18,7 @@ if [ "${0##*/}" != systemctl ]; then
     if [ -e "$root/fails-call" ]; then
         read -r number when <"$root/fails-call"
         if [ "$(wc -l <"$root/calls")" = "$number" ]; then echo "$SSH_ORIGINAL_COMMAND" >>"$root/fails-call"; fi
-        if grep -qxF "$SSH_ORIGINAL_COMMAND" "$root/fails-call"; then breaks=$when; fi
+        if grep -qxF "$SSH_ORIGINAL_COMMAND" "$root/fails-call"; then breaks=$when && touch "$root/fails-call.fired"; fi
     fi
     if [ "$breaks" = Before ]; then exit 255; fi
 
@@ -43,7 +43,9 @@ start() {
     if is_active; then return; fi
     if [ -e /etc/crashes ]; then echo "Job for $unit.service failed" >&2 && exit 1; fi
     local command=(pi-gateway) port=7100
-    if [ "$unit" = pi-region ]; then command=(pi-region serve) port=7101; fi
+    if [ "$unit" = pi-region ]; then
+        command=(pi-region serve) port=$(sed -n 's/^client_listen = .*:\([0-9]*\)"$/\1/p' /etc/pi-region.toml)
+    fi
     setsid "${command[@]}" --config "/etc/$unit.toml" >>"/var/$unit.log" 2>&1 </dev/null &
     echo $! >"/run/$unit.pid"
     until (: <"/dev/tcp/$ADDRESS/$port") 2>/dev/null; do
@@ -58,6 +60,7 @@ case $1 in
     start | stop | is-active) "${1/-/_}" ;;
     restart) stop && start ;;
     reload) kill -HUP "$(<"/run/$unit.pid")" ;;
+    kill) kill -s "${2#--signal=}" "$(<"/run/$unit.pid")" ;;
     is-enabled) [ -e "/etc/$unit.enabled" ] ;;
     show)
         if [ "$2" = --property=InvocationID ]; then exec cat "/run/$unit.pid"; fi

@@ -6,7 +6,7 @@ use std::fs::{self, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use pi_dev::{bin_dir, eventually};
 
@@ -54,8 +54,8 @@ impl Machines {
         Some(Self { _sshd: sshd, cluster, dir })
     }
 
-    /// Runs `pi cluster` with these words and `-f cluster.toml` in the operator's directory,
-    /// without naming a configuration.
+    /// Runs `pi cluster` with these words in the operator's directory, without naming a
+    /// configuration. The default for `-f` is `cluster.toml`.
     pub async fn run(&self, words: &str) -> CommandOutput {
         self.run_with(words, &[]).await
     }
@@ -63,13 +63,35 @@ impl Machines {
     /// Like [`Self::run`], with further environment variables.
     pub async fn run_with(&self, words: &str, variables: &[(&str, &Path)]) -> CommandOutput {
         let mut command = self.cluster.operator().command(&["cluster"]).unwrap();
-        command.args(words.split(' ')).args(["-f", "cluster.toml"]).current_dir(self.cluster.path(""));
+        command.args(words.split(' ')).current_dir(self.cluster.path(""));
+        if !words.contains(" -f ") {
+            command.args(["-f", "cluster.toml"]);
+        }
         command.env("PATH", self.dir.join("operator-bin")).env_remove("PI_CONFIG");
         command
             .env("XDG_STATE_HOME", &self.dir)
             .env("XDG_RUNTIME_DIR", &self.dir)
             .envs(variables.iter().copied());
-        output_of(command).await.unwrap()
+
+        let hosts = self.dir.join("hosts");
+        output_of(if hosts.exists() { with_hosts(&command, &hosts) } else { command }).await.unwrap()
+    }
+
+    /// Gives a machine a DNS name, which only that machine and [`Self::run`] resolve.
+    #[must_use]
+    pub fn name(&self, machine: u8) -> String {
+        let name = format!("machine-{machine}.invalid");
+        let append = |path: PathBuf, line: &str| {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, fs::read_to_string(&path).unwrap_or_default() + line).unwrap();
+        };
+
+        let entry = format!("{} {name}\n", self.cluster.host(machine));
+        append(self.dir.join("hosts"), &entry);
+        append(self.cluster.root(machine).join("etc/hosts"), &entry);
+        let key = fs::read_to_string(self.dir.join("key.pub")).unwrap();
+        append(self.dir.join("known_hosts"), &format!("[{name}]:{PORT} {key}"));
+        name
     }
 
     /// Runs `systemctl` on a machine, which must succeed.
@@ -138,10 +160,29 @@ pub enum When {
 /// A fault, which ends when this is dropped.
 pub struct Injected(PathBuf);
 
+impl Injected {
+    /// Whether a [`Fault::DisconnectsInCall`] has broken a connection.
+    #[must_use]
+    pub fn has_fired(&self) -> bool {
+        self.0.with_extension("fired").exists()
+    }
+}
+
 impl Drop for Injected {
     fn drop(&mut self) {
         _ = fs::remove_file(&self.0);
+        _ = fs::remove_file(self.0.with_extension("fired"));
     }
+}
+
+/// The same command, with another file in place of `/etc/hosts`.
+fn with_hosts(command: &Command, hosts: &Path) -> Command {
+    let mut wrapped = Command::new("/usr/bin/unshare");
+    wrapped.args(["--mount", "/bin/sh", "-c", r#"/bin/mount --bind "$0" /etc/hosts && exec "$@""#]);
+    wrapped.arg(hosts).arg(command.get_program()).args(command.get_args());
+    wrapped.env_clear().envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    wrapped.current_dir(command.get_current_dir().unwrap()).stdin(Stdio::null());
+    wrapped
 }
 
 /// Writes the keys, configurations and programs of both sides.

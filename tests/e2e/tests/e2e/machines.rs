@@ -4,8 +4,10 @@ mod failed_calls;
 mod gateways;
 mod large_drill;
 mod other_cluster;
+mod reach;
 mod rehearsal;
 mod restore;
+mod sudo;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines, UNKNOWN_KEY};
-use pi_e2e::{Pi, assert_has};
+use pi_e2e::{Pi, assert_has, eventually};
 
 /// No step may fail only because the tests' machine is busy.
 const PATIENTLY: &str = "--wait 5m";
@@ -227,6 +229,14 @@ async fn deploy_fails_while_a_server_refuses_its_file() {
     // `install` leaves an unchanged key alone, also one that the gateway refuses for its mode.
     let key = cluster.root(GATEWAY).join(format!("etc/pi-gateway/gateway-{}.key", cluster.host(GATEWAY)));
     fs::set_permissions(key, fs::Permissions::from_mode(0o666)).unwrap();
+
+    // `deploy` waits only 2 s for a report, which a busy machine can miss.
+    machines.systemctl(GATEWAY, "reload pi-gateway");
+    let is_reported = || async {
+        let status = cluster.operator().run(&["cluster", "status"]).await.ok()?.printed();
+        status.lines().any(|line| line.contains("RELOAD_REFUSED") && line.contains("gateway")).then_some(())
+    };
+    eventually("the gateway reports its refusal", is_reported).await.unwrap();
     assert_has(&run(&machines, "deploy", 3).await, &["the gateway has refused its new files"]);
     assert_has(&assert_changes_nothing(&machines, "restart", 1).await, &["would not start again"]);
 }
@@ -238,6 +248,11 @@ async fn calls_share_a_connection_and_a_refused_login_is_quoted() {
     cluster.write_file("nodes = { 1 = '@1' }").unwrap();
     run(&machines, "deploy --new", 0).await;
     assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (2, 1));
+
+    // Another cluster file may lead to another site with the same addresses.
+    fs::copy(cluster.file(), cluster.path("other.toml")).unwrap();
+    run(&machines, "deploy -f other.toml", 0).await;
+    assert_eq!((machines.calls(1).len(), BTreeSet::from_iter(machines.calls(1)).len()), (4, 2));
 
     for code in [0, 2, 142] {
         let _fault = machines.inject(1, Fault::Profile(&format!("echo Please log in as admin; exit {code}")));

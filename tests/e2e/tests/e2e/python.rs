@@ -137,6 +137,25 @@ async fn a_library_repeats_a_change_with_an_unknown_outcome_only_under_the_calle
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_library_gets_an_unknown_outcome_if_its_retry_of_a_change_is_refused() {
+    let Some(python) = interpreter().await else { return };
+    let (node, dir) = (Fake::start(1, "eu").await, tempfile::tempdir().unwrap());
+    let (_gateway, address) = gateway_for(&node, dir.path()).await;
+    let config = retrying(&["UNAVAILABLE"]);
+    let unsealed = Act::Refuse(Code::Unavailable, reason::SEAL_UNAVAILABLE);
+    let exists = Act::Refuse(Code::AlreadyExists, reason::SECRET_EXISTS);
+
+    for (acts, method, expected) in [
+        (vec![unsealed.clone(); 3], "Create", "UNAVAILABLE 3 OUTCOME_UNKNOWN"),
+        (vec![unsealed.clone(); 3], "Get", "UNAVAILABLE 3 SEAL_UNAVAILABLE"),
+        (vec![unsealed, exists], "Create", "ALREADY_EXISTS 2 SECRET_EXISTS"),
+    ] {
+        node.script(acts);
+        assert_eq!(call(&python, &[&address, method, "eu", &config, "--reason"]).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_retry_policy_of_the_manual_repeats_reads_and_no_change() {
     let page = std::fs::read_to_string(root().join("docs/api.md")).unwrap();
     let config = page.split("```json").nth(1).unwrap().split("```").next().unwrap();

@@ -73,18 +73,24 @@ impl Site {
         before.into_iter().flat_map(of).collect()
     }
 
-    /// Runs the command three times with the fault, and once after the repair.
-    async fn fail(&mut self, command: &str, machine: u8, fault: Fault<'_>) {
+    /// Runs the command three times while a call fails, and once after the repair. The number of
+    /// calls depends on timing: returns it if the command has ended before the call `index`.
+    async fn fail(&mut self, command: &str, machine: u8, index: usize, when: When) -> Option<usize> {
         self.prepare(command).await;
-        let pids_before = self.pids();
-        let fault = self.machines.inject(machine, fault);
+        let (pids_before, calls_before) = (self.pids(), self.machines.calls(machine).len());
+        let fault = self.machines.inject(machine, Fault::DisconnectsInCall(index, when));
 
         // Only a restore may interrupt the region, and only in the run that fails first.
         let mut has_served = command != CONFIRMED;
         for _ in 0..3 {
-            if self.run_failing(command, machine).await.code == 0 {
+            let code = self.run_failing(command, machine).await.code;
+            let calls = self.machines.calls(machine).len() - calls_before;
+            assert!(fault.has_fired() || code == 0 && calls <= index, "no call of {calls} has failed");
+
+            if code == 0 {
                 drop(fault);
-                return self.assert_done(command, &pids_before).await;
+                self.assert_done(command, &pids_before).await;
+                return (calls <= index).then_some(calls);
             }
             has_served = has_served
                 || self.alice.run(&["secret", "get", "--request-timeout", "3s"]).await.unwrap().code == 0;
@@ -94,6 +100,7 @@ impl Site {
         drop(fault);
         run(&self.machines, command, 0).await;
         self.assert_done(command, &pids_before).await;
+        None
     }
 
     async fn run_failing(&self, command: &str, machine: u8) -> CommandOutput {
@@ -140,10 +147,13 @@ async fn a_failed_call_is_reported_and_repeating_the_command_finishes_it() {
             calls = vec![calls[random.random_range(0..calls.len())]];
         }
 
-        for (machine, index) in calls {
+        for (machine, mut index) in calls {
             let when = if random.random() { When::Before } else { When::After };
-            println!("{name}: call {index} of machine {machine} fails ({when:?})");
-            site.fail(command, machine, Fault::DisconnectsInCall(index, when)).await;
+            loop {
+                println!("{name}: call {index} of machine {machine} fails ({when:?})");
+                let Some(fewer) = site.fail(command, machine, index, when).await else { break };
+                index = fewer.checked_sub(1).expect("the command calls every machine");
+            }
         }
     }
 }

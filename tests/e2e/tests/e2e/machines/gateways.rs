@@ -14,7 +14,7 @@ const BOTH: [u8; 2] = [GATEWAY, GATEWAY + 1];
 const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
 
 /// Writes `leaf.crt` for both gateways, `chain.crt` with its intermediate, and `other.crt` for
-/// another name. Lets the operator trust their root.
+/// another name. Lets the operator trust their root, which `outdated.crt` lacks.
 async fn create_public_certificate(machines: &Machines) {
     let cluster = &machines.cluster;
     let script = format!(
@@ -25,14 +25,20 @@ async fn create_public_certificate(machines: &Machines) {
             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{},IP:{}
         openssl req -x509 -key keys/user.key -subj /CN=other -CA root.crt -CAkey root.key -out other.crt \
             -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:other.invalid
+        cert -subj /CN=earlier -keyout earlier.key -out earlier.crt
+        cat keys/ca/ca.crt earlier.crt >outdated.crt
         cat leaf.crt middle.crt >chain.crt
         cat keys/ca/ca.crt root.crt >trusted.crt",
         cluster.host(BOTH[0]),
         cluster.host(BOTH[1])
     );
     succeed(Command::new("sh").args(["-ec", &script]).current_dir(cluster.path("")));
+    trust(machines, "trusted.crt").await;
+}
 
-    let trusted = cluster.path("trusted.crt").display().to_string();
+async fn trust(machines: &Machines, file: &str) {
+    let cluster = &machines.cluster;
+    let trusted = cluster.path(file).display().to_string();
     cluster.operator().ok(&["config", "set-cluster", "pi", "--certificate-authority", &trusted]).await;
 }
 
@@ -109,7 +115,11 @@ async fn the_last_gateway_gets_its_file_beside_a_dead_one_but_restarts_only_if_i
     let printed = run(&machines, "deploy --renew", 3).await;
     assert_has(
         &printed,
-        &[&format!("{}: gateway: installed", cluster.host(GATEWAY)), "1 of 5 machines failed"],
+        &[
+            &format!("{}: gateway: installed", cluster.host(GATEWAY)),
+            "1 of 5 machines failed",
+            "take it out of `gateways`",
+        ],
     );
 }
 
@@ -131,4 +141,75 @@ async fn gateways_that_serve_nothing_are_all_changed() {
 
     assert_serves(&machines, 1).await;
     assert_serves(&machines, 2).await;
+}
+
+#[tokio::test]
+async fn a_hanging_machine_counts_as_dead_but_a_failed_installation_stops_the_run() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    write_with_gateways(&machines, &BOTH, THREE_NODES);
+    run(&machines, "deploy", 0).await;
+    machines.systemctl(BOTH[1], "kill --signal=STOP pi-gateway");
+    let renewed = format!("{}: gateway: installed", cluster.host(BOTH[0]));
+
+    let fault = machines.inject(BOTH[1], Fault::DisconnectsAt("systemctl show"));
+    let printed = run(&machines, "deploy --renew", 3).await;
+    assert_has(&printed, &[&format!("keep serving: {}", cluster.host(BOTH[0]))]);
+    assert!(!printed.contains(&renewed), "{printed}");
+    drop(fault);
+
+    let _no_login = machines.inject(BOTH[1], Fault::Profile("exit 255"));
+    let failed = format!("1 of 5 machines failed: {}", cluster.host(BOTH[1]));
+    assert_has(&run(&machines, "deploy --renew", 3).await, &[&renewed, &failed]);
+}
+
+#[tokio::test]
+async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
+    let Some(machines) = Machines::start().await else { return };
+    let cluster = &machines.cluster;
+
+    // A gateway presents the cluster's certificate only for a DNS name.
+    let gateways = BOTH.map(|machine| {
+        let (name, address) = (machines.name(machine), cluster.host(machine));
+        format!("{{ host = '{name}', settings = {{ listen = '{address}:7100', monitor_listen = '{address}:7104' }} }}")
+    });
+    let write = |nodes: &str, more: &str| {
+        cluster.write_file(&format!("nodes = {{ {nodes} }}\n{more}")).unwrap();
+        let text = fs::read_to_string(cluster.file()).unwrap();
+        fs::write(
+            cluster.file(),
+            text.replace(&format!("{:?}", cluster.host(GATEWAY)), &gateways.join(", ")),
+        )
+        .unwrap();
+    };
+    write("1 = '@1'", "");
+    run(&machines, "deploy --new", 0).await;
+    run(&machines, "form --config config", 0).await;
+
+    create_public_certificate(&machines).await;
+    fs::copy(cluster.path("other.crt"), cluster.path("user.crt")).unwrap();
+    write("1 = '@1'", PUBLIC);
+    run(&machines, "deploy", 0).await;
+    run(&machines, "restart --gateways", 0).await;
+
+    trust(&machines, "outdated.crt").await;
+    write("1 = '@1', 2 = '@2'", PUBLIC);
+    let warning = "Warning: the gateways are checked only under their own names";
+    assert_has(&run(&machines, "deploy --dry-run", 0).await, &[warning]);
+    assert_has(&run(&machines, "deploy --renew", 0).await, &[warning, "nodes 1, 2"]);
+    assert_has(&run(&machines, "restart --gateways", 0).await, &[warning, "101.invalid restarted"]);
+
+    // The same certificate with a longer chain: first beside the file, and then on the machines.
+    let longer = ["other.crt", "middle.crt"].map(|name| fs::read(cluster.path(name)).unwrap()).concat();
+    fs::write(cluster.path("user.crt"), longer).unwrap();
+    assert_has(&run(&machines, "deploy", 3).await, &["clients would refuse user.crt"]);
+
+    write("1 = '@1', 2 = '@2'", &PUBLIC.replace("user.crt", &cluster.path("user.crt").to_string_lossy()));
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    fs::write(cluster.file(), format!("gateway_names = ['other.invalid']\n{text}")).unwrap();
+    run(&machines, "deploy", 0).await;
+    assert_has(
+        &run(&machines, "restart --gateways", 3).await,
+        &["the gateway does not serve", "keep serving"],
+    );
 }

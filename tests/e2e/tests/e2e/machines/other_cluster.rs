@@ -13,6 +13,8 @@ use super::{
     CONFIRMED, assert_changes_nothing, back_up, create, formed, node_pids, run, secrets, write_with_gateways,
 };
 
+const UNREADABLE: &str = "its members cannot be read";
+
 fn shell(machines: &Machines, line: &str) {
     succeed(Command::new("sh").args(["-ec", line]).current_dir(machines.cluster.path("")));
 }
@@ -42,6 +44,9 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     let cluster = &machines.cluster;
     back_up(&machines, "us.pibackup").await;
     create(&alice, "later").await;
+    let late = cluster.path("../late.yaml");
+    let line = format!("credential create late --operator -r us-central1 --output {}", late.display());
+    cluster.operator().line(&line, 0).await;
     shell(&machines, "cp -a . ../production");
 
     write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 4 = '@4' }\nremoved = [1, 2, 3]");
@@ -66,6 +71,17 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     write_with_gateways(&machines, &[GATEWAY + 1], "nodes = { 5 = '@4' }\nremoved = [1, 2, 3, 4]");
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["looks like a drill"]);
 
+    // Neither a new clone nor an operator of production alone can read that region's members.
+    fs::remove_file(cluster.path("config")).unwrap();
+    assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &[UNREADABLE]);
+    let before = node_pids(&machines);
+    for (config, refusal) in
+        [(late, UNREADABLE), (cluster.path("../production/config"), "looks like a drill")]
+    {
+        let ran = machines.run_with(CONFIRMED, &[("PI_CONFIG", &config)]).await;
+        assert!(ran.code == 1 && ran.err.contains(refusal) && node_pids(&machines) == before, "{ran:#?}");
+    }
+
     shell(&machines, "rm -r ./*; cp -a ../production/. .");
     cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["removed = [1, 2, 3, 4]"]);
@@ -82,6 +98,27 @@ async fn a_restore_on_spare_machines_neither_stops_nor_captures_production() {
     shell(&machines, "rm -r ../machine-4/etc/pi-region ../machine-4/var/lib/pi-region/*");
     run(&machines, "deploy", 0).await;
     assert_eq!(secrets(&alice).await, ["first", "later"]);
+}
+
+#[tokio::test]
+async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    shell(&machines, "cp -a . ../production; rm config");
+
+    cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
+    let printed = assert_changes_nothing(&machines, CONFIRMED, 1).await;
+    assert_has(&printed, &[UNREADABLE, "Add --config", "`systemctl disable --now pi-region`"]);
+
+    let printed = run(&machines, &format!("{CONFIRMED} --dry-run --config ../production/config"), 0).await;
+    assert_has(&printed, &["still serves", "would be restored"]);
+
+    for machine in [1, 2, 3] {
+        machines.systemctl(machine, "disable --now pi-region");
+    }
+    run(&machines, CONFIRMED, 0).await;
+    assert_eq!(secrets(&alice).await, ["first"]);
 }
 
 #[tokio::test]

@@ -125,7 +125,7 @@ impl<'a> Gateways<'a> {
     }
 
     /// Fails if the gateway whose turn it is has served nothing, and its machine accepts no login.
-    /// It then counts as dead, and does not stop the run: its failure cannot come from the change.
+    /// It then counts as dead, and the other gateways get their turns.
     pub(super) async fn check_alive(&mut self) -> Result {
         let silent = self.round.last().filter(|index| self.round.states()[*index].served.is_empty());
         let Some(index) = silent else { return Ok(()) };

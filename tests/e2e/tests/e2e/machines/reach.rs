@@ -1,0 +1,78 @@
+//! `pi cluster restart` does not cut a region off from its gateways.
+
+use pi_e2e::assert_has;
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::ssh::{Fault, Machines};
+
+use super::{formed, node_pids, run, secrets, write_with_gateways};
+
+const RESTART_REGION: &str = "restart -r us-central1";
+
+/// The machines whose nodes have other processes than `before`.
+fn restarted(machines: &Machines, before: &[Option<String>; 3]) -> Vec<u8> {
+    let pids = before.iter().zip(node_pids(machines));
+    (1..).zip(pids).filter(|(_, (old, new))| *old != new).map(|(machine, _)| machine).collect()
+}
+
+#[tokio::test]
+async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repair_works() {
+    let Some((machines, alice)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    let wrong = [1, 2, 3]
+        .map(|id| format!("nodes.{id} = {{ host = '@{id}', settings.client_listen = '@{id}:7111' }}"));
+    cluster.write_file(&wrong.join("\n")).unwrap();
+    run(&machines, "deploy", 0).await;
+
+    let (before, gateway) = (node_pids(&machines), machines.pid(GATEWAY, "pi-gateway"));
+    for command in ["restart", RESTART_REGION] {
+        let printed = run(&machines, command, 3).await;
+        let [id] = restarted(&machines, &before)[..] else { panic!("{printed}") };
+        let host = cluster.host(id);
+        let error =
+            format!("no gateway can reach node {id} of us-central1 at {host}:7101: connection refused");
+        assert_has(&printed, &[&error, &format!("`ssh {host} sudo systemctl restart pi-region`")]);
+        assert_eq!(secrets(&alice).await, ["first"]);
+    }
+
+    // A stopped node starts unchecked, so this run ends at a second node.
+    let first = restarted(&machines, &before)[0];
+    machines.systemctl(first, "stop pi-region");
+    assert_has(&run(&machines, "restart", 3).await, &[&format!("node/{first} restarted")]);
+    let cut_off = restarted(&machines, &before);
+    assert_eq!(cut_off.len(), 2);
+    assert_eq!(secrets(&alice).await, ["first"]);
+
+    cluster.write_file(THREE_NODES).unwrap();
+    run(&machines, "deploy", 0).await;
+    let printed = run(&machines, RESTART_REGION, 0).await;
+    let last =
+        printed.lines().rfind(|line| line.starts_with("node/") && line.ends_with(" restarted")).unwrap();
+    assert!(cut_off.iter().all(|id| last != format!("node/{id} restarted")), "{printed}");
+    assert_eq!(machines.pid(GATEWAY, "pi-gateway"), gateway);
+}
+
+#[tokio::test]
+async fn a_check_that_cannot_run_stops_no_restart() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+
+    // The first gateway's machine is dead, and the second one's accepts no login.
+    write_with_gateways(&machines, &[9, GATEWAY], THREE_NODES);
+    let (fault, before) = (machines.inject(GATEWAY, Fault::Profile("exit 255")), node_pids(&machines));
+    let printed = run(&machines, RESTART_REGION, 0).await;
+    assert_has(
+        &printed,
+        &[&format!("cannot check whether the gateway on {} reaches", cluster.host(GATEWAY))],
+    );
+    assert!(!printed.contains(&cluster.host(9)), "{printed}");
+    assert_eq!(restarted(&machines, &before), [1, 2, 3]);
+    drop(fault);
+
+    // Only the logins lack a network, and the nodes report the gateway.
+    let offline = r#"SSH_ORIGINAL_COMMAND="unshare --net $SSH_ORIGINAL_COMMAND""#;
+    let _fault = machines.inject(GATEWAY, Fault::Profile(offline));
+    run(&machines, RESTART_REGION, 0).await;
+
+    write_with_gateways(&machines, &[9], THREE_NODES);
+    assert_has(&run(&machines, RESTART_REGION, 0).await, &["no gateway of cluster.toml was seen to serve"]);
+}
