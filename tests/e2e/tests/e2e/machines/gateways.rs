@@ -8,7 +8,7 @@ use pi_e2e::command::succeed;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 
-use super::{formed, run, write_with_gateways};
+use super::{CONFIRMED, back_up, formed, run, write_with_gateways};
 
 const BOTH: [u8; 2] = [GATEWAY, GATEWAY + 1];
 const PUBLIC: &str = "[gateway_settings.tls]\nuser_certificate = 'user.crt'\nuser_key = 'keys/user.key'";
@@ -212,4 +212,31 @@ async fn an_outdated_public_ca_only_warns_unless_the_certificate_changes() {
         &run(&machines, "restart --gateways", 3).await,
         &["the gateway does not serve", "keep serving"],
     );
+}
+
+#[tokio::test]
+async fn a_restore_reads_the_members_behind_a_gateway_whose_certificate_lacks_its_address() {
+    let Some((machines, _)) = formed("").await else { return };
+    let cluster = &machines.cluster;
+    back_up(&machines, "us.pibackup").await;
+    create_public_certificate(&machines).await;
+
+    let name = machines.name(GATEWAY);
+    let issue = format!(
+        "openssl req -x509 -key keys/user.key -subj /CN=gateway -CA root.crt -CAkey root.key -out user.crt \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{name}"
+    );
+    succeed(Command::new("sh").args(["-ec", &issue]).current_dir(cluster.path("")));
+    cluster.write_file(&format!("{THREE_NODES}\n{PUBLIC}")).unwrap();
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    fs::write(cluster.file(), format!("gateway_names = ['{name}']\n{text}")).unwrap();
+    run(&machines, "deploy", 0).await;
+    run(&machines, &format!("restart --gateways --server {name}:7100"), 0).await;
+
+    let text = fs::read_to_string(cluster.file()).unwrap();
+    let old_nodes = text.lines().find(|line| line.starts_with("nodes")).unwrap();
+    let new_nodes = format!("nodes = {{ 4 = '{}' }}\nremoved = [1, 2, 3]", cluster.host(4));
+    fs::write(cluster.file(), text.replace(old_nodes, &new_nodes)).unwrap();
+    let printed = run(&machines, &format!("{CONFIRMED} --dry-run --server {name}:7100"), 0).await;
+    assert_has(&printed, &["still serves", "would be restored"]);
 }

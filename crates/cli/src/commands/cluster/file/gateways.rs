@@ -7,12 +7,14 @@ pub(super) mod trust;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use pi_client::admin::InspectRegionResponse;
 use pi_client::settings::Side;
 use pi_cluster_file::gateways::{Answer, Fault, Round, State, Step, Wait};
-use pi_cluster_file::{Gateway, Host};
+use pi_cluster_file::{Gateway, Host, Region};
 
 use self::probe::Probe;
 use super::ClusterFile;
+use super::region::FileRegion;
 use crate::commands::cluster::wait::POLL_EVERY;
 use crate::config;
 use crate::context::Context;
@@ -79,6 +81,29 @@ impl<'a> Gateways<'a> {
             .filter(|(_, state)| state.answer.serves().contains(region))
             .map(|(it, _)| &it.host)
             .collect()
+    }
+
+    /// The status of a region behind the file's own gateways, whatever server the operator uses.
+    pub(super) async fn status(&self, region: &Region, cx: &Context) -> Result<InspectRegionResponse> {
+        let addresses = Vec::from_iter(self.file.cluster.gateways.iter().map(Gateway::address));
+        let direct = &cx.with_server(addresses.join(","));
+        let cause = match FileRegion::brief_status(self.file, region, direct).await.flatten() {
+            Err(cause) if !matches!(cause, Failure::OtherCluster(_)) => cause,
+            status => return status,
+        };
+
+        // The operator may reach them only through ssh, or only under a public certificate's name.
+        let sign = async |target: &FileRegion<'_>| target.target().token().await;
+        let Ok(Ok(token)) = FileRegion::ask_briefly(self.file, region, cx, sign).await else {
+            return Err(cause);
+        };
+        let name = region.name.as_str();
+        for (gateway, _) in self.all().filter(|(_, state)| state.served.contains(name)) {
+            if let Some(status) = self.probe.inspect(gateway, name, &token).await {
+                return Ok(status);
+            }
+        }
+        Err(cause)
     }
 
     /// Refuses a public certificate that would break a serving gateway.

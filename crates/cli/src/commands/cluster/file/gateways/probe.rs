@@ -5,19 +5,26 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
 use hyper_util::rt::TokioIo;
 use pi_auth::pki::Description;
+use pi_auth::{Token, bearer};
+use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
 use pi_client::settings::{Authority, Side};
 use pi_cluster_file::gateways::{Answer, State};
 use pi_cluster_file::{Gateway, Host};
 use pi_net::PeerIdentity;
+use pi_proto::admin::v1::members_client::MembersClient;
 use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
 use pi_runtime::causes;
 use pi_runtime::host::without_port;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
-use tonic::transport::Endpoint;
+use tonic::metadata::MetadataMap;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Extensions, Request};
 
 use super::super::dial::{self, Connection};
 use super::super::{ClusterFile, certificates};
@@ -182,6 +189,23 @@ impl<'a> Probe<'a> {
         Ok((regions.map(|it| (it.name, it.available)).collect(), listed.gateway_version))
     }
 
+    /// The status of the region that this gateway serves under the name `region`.
+    pub(super) async fn inspect(
+        &self,
+        gateway: &Gateway,
+        region: &str,
+        token: &Token,
+    ) -> Option<InspectRegionResponse> {
+        let (_, stream) = self.connect_as_client(self.trust.as_ref()?, gateway).await.ok()?;
+        let metadata = MetadataMap::from_headers(HeaderMap::from_iter([(AUTHORIZATION, bearer(token))]));
+        let message = InspectRegionRequest { region: region.to_owned() };
+        let request = Request::from_parts(metadata, Extensions::new(), message);
+
+        let mut client = MembersClient::new(channel(stream));
+        let response = timeout(ANSWER_TIMEOUT, client.inspect_region(request)).await.ok()?;
+        response.ok().map(tonic::Response::into_inner)
+    }
+
     /// A name for which `tls.user_certificate` is valid.
     fn public_name(&self, gateway: &Gateway) -> Option<String> {
         let names = Description::first(&self.file.user_certificate(gateway))?.names;
@@ -254,13 +278,15 @@ fn no_response() -> Answer {
 }
 
 async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsResponse, String> {
+    let response = RegionsClient::new(channel(stream)).list_regions(ListRegionsRequest {}).await;
+    response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
+}
+
+/// A channel that uses only this connection.
+fn channel(stream: TlsStream<Connection>) -> Channel {
     let mut unused = Some(TokioIo::new(stream));
     let connect = move |_| {
         std::future::ready(unused.take().ok_or_else(|| io::Error::other("the connection was closed")))
     };
-    let channel = Endpoint::from_static("https://gateway.invalid")
-        .connect_with_connector_lazy(tower::service_fn(connect));
-
-    let response = RegionsClient::new(channel).list_regions(ListRegionsRequest {}).await;
-    response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
+    Endpoint::from_static("https://gateway.invalid").connect_with_connector_lazy(tower::service_fn(connect))
 }

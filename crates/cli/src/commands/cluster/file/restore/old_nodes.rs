@@ -11,7 +11,7 @@ use futures::future::join_all;
 use pi_auth::pki::MONITOR_NAME;
 use pi_client::admin::{InspectRegionResponse, StatusResponse};
 use pi_cluster_file::restore::Backup;
-use pi_cluster_file::{Gateway, Host, NODE_MONITOR_PORT, Region};
+use pi_cluster_file::{Host, NODE_MONITOR_PORT, Region};
 use pi_net::{Security, ServerAuth};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -215,10 +215,7 @@ impl<'a> OldNodes<'a> {
 
         // A spare gateway may serve a namesake from an earlier practice, and the operator's own
         // server may be production's. So only the members behind the file's gateways count.
-        let addresses = Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address));
-        let mut direct = cx.clone();
-        direct.global.server = Some(addresses.join(","));
-        let status = FileRegion::brief_status(file, region, &direct).await.flatten();
+        let status = gateways.status(region, cx).await;
         let served = Vec::from_iter(status.iter().flat_map(members).map(|(_, address)| address));
         running.retain(|(address, _)| !served.contains(address));
 
