@@ -4,6 +4,7 @@
 //! **Invariant:** a node counts as out of reach only if every gateway that has served its region
 //! has tried to connect.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,8 @@ const OPENS_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Routes<'a> {
     target: &'a FileRegion<'a>,
     gateways: Vec<&'a Host>,
+    /// The gateways' machines that accept no login. Each further attempt could take long.
+    without_login: RefCell<BTreeSet<&'a Host>>,
 }
 
 /// Whether a gateway's machine can connect to a node.
@@ -51,18 +54,15 @@ impl<'a> Routes<'a> {
                 target.file.path.display()
             ));
         }
-        Self { target, gateways }
+        Self { target, gateways, without_login: RefCell::default() }
     }
 
     /// The nodes that accept no new connection, even if the gateways still have open ones.
     pub(super) async fn closed_nodes(&self, cx: &Context) -> BTreeSet<u64> {
         let mut closed = BTreeSet::new();
         for id in self.target.region.nodes.keys() {
-            match self.dial(*id, cx).await {
-                Reach::Open => {}
-                Reach::Closed(_) => _ = closed.insert(*id),
-                // Each failed login can take long.
-                Reach::Unknown => break,
+            if let Reach::Closed(_) = self.dial(*id, cx).await {
+                closed.insert(*id);
             }
         }
         closed
@@ -100,9 +100,13 @@ impl<'a> Routes<'a> {
     async fn dial(&self, id: u64, cx: &Context) -> Reach {
         let FileRegion { file, region, .. } = self.target;
         let address = region.nodes[&id].client_address();
-        let attempt = async |host: &&Host| {
+        let attempt = async |host: &&'a Host| {
+            if self.without_login.borrow().contains(host) {
+                return Err(Error::NoLogin(String::new()));
+            }
             let attempt = dial::connect_from(file.machine(host), &address).await.map(drop);
             if let Err(cause @ Error::NoLogin(_)) = &attempt {
+                self.without_login.borrow_mut().insert(*host);
                 cx.warn_once(&format!(
                     "cannot check whether the gateway on {host} reaches the nodes: {cause}"
                 ));
