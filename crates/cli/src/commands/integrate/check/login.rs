@@ -117,7 +117,8 @@ impl Login {
             Ok(Checked::Redirected(remark) | Checked::Unproven(remark)) => Ok(remark),
             Err(Refused::LoginWithheld(why)) => Err(why),
             Err(Refused::Status(code @ (401 | 403))) => Err(format!(
-                "the registry rejects the login ({}). {}",
+                "the registry rejects the login, or denies it this image ({}). Check the image's name, the \
+                 user's permissions and the registry's policies. {}",
                 status(code),
                 self.how_to_update(target)
             )),
