@@ -25,11 +25,9 @@ metadata:
     {{- merge $record ($service.annotations | default dict) | toYaml | nindent 4 }}
 spec:
   type: {{ $type }}
-  {{- if ne $type "ClusterIP" }}
+  {{- if eq $type "LoadBalancer" }}
   # Preserves the gateways' IP addresses, by which a node limits connections.
   externalTrafficPolicy: Local
-  {{- end }}
-  {{- if eq $type "LoadBalancer" }}
   loadBalancerSourceRanges: {{ toJson $service.loadBalancerSourceRanges }}
   {{- end }}
   # Gateways must reach a new node before it is promoted, and so before it is ready.
