@@ -90,7 +90,7 @@ pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
     site.run(rest).await?;
     let left = site.output("kubectl get all -n pi -o name").await?;
     ensure!(left.is_empty(), "the guide's commands have left {left}");
-    site.follow("Uninstall", 1).await.map(drop)
+    site.follow("Uninstall", 2).await.map(drop)
 }
 
 /// Runs the guide's upgrade, as it advises after a failure.

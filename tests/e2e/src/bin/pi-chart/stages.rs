@@ -310,7 +310,7 @@ async fn rotate_the_seal_key(site: &Site<'_>) -> Result<()> {
 
 async fn uninstall_and_reinstall(site: &Site<'_>) -> Result<()> {
     uninstall(site).await?;
-    site.follow("Uninstall", 1).await?;
+    site.follow("Uninstall", 2).await?;
     site.await_rollout(ROLLED_OUT).await.map(drop)
 }
 
@@ -320,7 +320,7 @@ async fn lose_everything_and_restore(site: &mut Site<'_>) -> Result<()> {
     site.run("kubectl delete pvc -n pi --all").await?;
 
     // The nodes are new enough to be formatted again, but nothing forms the region.
-    follow_without_waiting(site, "Uninstall", 1).await?;
+    follow_without_waiting(site, "Uninstall", 2).await?;
     site.await_rollout("restore a backup").await?;
     let refusal = site.run("! pi cluster form -f cluster.toml").await?;
     ensure!(refusal.contains("backups.md"), "the refusal does not name the guide to a restore");
@@ -343,7 +343,7 @@ async fn recover_from_one_volume(site: &mut Site<'_>) -> Result<()> {
 /// Follows the four steps of a restore with the node `id` held. `commands` are the third step.
 async fn start_again(site: &Site<'_>, id: u64, commands: &str) -> Result<()> {
     uninstall(site).await?;
-    site.follow("Uninstall", 2).await?;
+    site.follow("Uninstall", 1).await?;
     site.run(&for_node(&guide::commands(RESTORE, 1)?, id)).await?;
     site.run(commands).await?;
     site.follow(RESTORE, 3).await?;
