@@ -55,8 +55,9 @@ take_printed_ids
 interrupt 1 'disable --now' restore "$backup" --yes
 interrupt 1 'enable --now' restore "$backup" --yes
 interrupt 3 'disable --now' restore "$backup" --yes
-start_client
 interrupt 1 'pi-region restore' restore "$backup" --yes
+# Only here have all old nodes stopped.
+start_client
 # Before it restores the data, a run asks five machines, rehearses on three, and installs one.
 interrupt 11 'pi-region install' restore "$backup" --yes
 interrupt 1 'enable --now' restore "$backup" --yes
