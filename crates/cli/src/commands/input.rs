@@ -94,7 +94,7 @@ fn kind(word: &str) -> Result<Kind> {
             "ns" | "namespace" | "namespaces" => {
                 ". For the namespaces that have secrets, use `pi secret list -A`"
             }
-            _ => ". `pi get` also shows credentials, quotas, tenants and issuers",
+            _ => ". The verb get also shows credentials, quotas, tenants and issuers",
         };
         Failure::usage(format!("unknown type {word:?}: expected secrets or pods{instead}"))
     })
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(found(&["po/a", "secrets/b", "pod/c"]).unwrap(), ["b", "pods/a", "pods/c"]);
         assert_eq!(
             found(&["widgets"]).unwrap_err(),
-            "unknown type \"widgets\": expected secrets or pods. `pi get` also shows credentials, quotas, \
+            "unknown type \"widgets\": expected secrets or pods. The verb get also shows credentials, quotas, \
              tenants and issuers"
         );
         assert!(found(&["nodes"]).unwrap_err().ends_with("For machines, use `pi machine list`"));

@@ -72,7 +72,7 @@ fn usage_errors_exit_with_2_and_explain_the_problem() {
         (&["get", "pods/a", "secrets/b"], "secrets and pods cannot be shown together"),
         (
             &["get", "widgets"],
-            "error: unknown type \"widgets\": expected secrets or pods. `pi get` also shows credentials, \
+            "error: unknown type \"widgets\": expected secrets or pods. The verb get also shows credentials, \
              quotas, tenants and issuers\n",
         ),
         (&["get", "secrets", "a", "-l", "x=y"], "name cannot be provided when a selector is specified"),
