@@ -9,7 +9,7 @@ use pi_client::{CallOptions, admin};
 use pi_dev::{Role, Spec, bin_dir};
 use pi_e2e::process::{await_exit, log_of};
 use pi_e2e::request::store;
-use pi_e2e::status::{healthy, status};
+use pi_e2e::status::{alarm, healthy, status};
 use pi_e2e::{
     Load, Pi, TestCluster, US, assert_has, await_caught_up, eventually, one_region, payload, pi_region,
     tenant,
@@ -109,6 +109,7 @@ async fn a_learner_that_lost_its_data_is_refused_instead_of_awaited() {
     std::fs::remove_dir_all(process.dir.join("data")).unwrap();
     assert_eq!(pi_region(process, &["init"]).code, 0);
     cluster.start(Role::Region, US, node_id).unwrap();
+    alarm(&pi, "DATA_LOST", node_id).await;
 
     let refused = pi.line(&format!("cluster add-node {node_id} -r {US}"), 1).await;
     assert!(refused.contains(&format!("pi cluster replace-node {node_id} -r {US}")), "{refused}");

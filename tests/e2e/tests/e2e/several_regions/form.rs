@@ -82,7 +82,7 @@ async fn a_jobs_credential_exists_only_in_its_region_also_if_another_is_not_form
         cluster.ok(&as_job(US, US)).await;
 
         let alone = cluster.ok(&format!("{FORM} -r {US}")).await;
-        assert_has(&alone, &[&format!("warning: cannot check whether gateway {EU_GATEWAY}")]);
+        assert_has(&alone, &[&format!("Warning: cannot check whether gateway {EU_GATEWAY}")]);
 
         cluster.roll_out(EU).await;
         cluster.ok(FORM).await;

@@ -1,6 +1,6 @@
 //! Changes of leaders and members, nodes without a DNS record, and a region that is gone.
 
-use pi_client::admin::AddNodeRequest;
+use pi_client::admin::{AddNodeRequest, ReserveNodeRequest};
 use pi_client::{CallOptions, Client, KeyFile};
 use pi_e2e::releases::{EU_GATEWAY, US_GATEWAY};
 use pi_e2e::{EU, Releases, US, assert_has, in_sandbox};
@@ -13,11 +13,14 @@ async fn make_leader_of_eu(cluster: &Releases, id: u64) {
     cluster.await_printed(&transfer, "transferred-ok").await;
 }
 
-/// Takes only the first step of adding a node.
+/// Takes only the first steps of adding a node, which must have the next free id.
 async fn add_learner_to_eu(cluster: &Releases, node_id: u64) {
     let operator = KeyFile::read(&cluster.path("keys/root.yaml")).unwrap().credential("pi".parse().unwrap());
     let client = Client::builder().endpoints(vec![format!("{EU_GATEWAY}:7100")]).credential(operator);
     let client = client.ca(cluster.path("keys/ca/ca.crt")).connect_lazy().unwrap();
+
+    let reserve = ReserveNodeRequest { region: EU.to_owned(), validate_only: false };
+    assert_eq!(client.reserve_node(reserve, CallOptions::default()).await.unwrap().node_id, node_id);
 
     let raft_address = format!("pi-node-{node_id}.pi-eu.svc:7102");
     let request = AddNodeRequest { region: EU.to_owned(), node_id, raft_address, ..Default::default() };
@@ -34,7 +37,7 @@ async fn a_gateway_follows_the_leader_and_the_members_of_the_other_region() {
         cluster.stop_node(EU, 2);
         cluster.await_password(US_GATEWAY, EU, "first-password").await;
 
-        // The other region is not rolled out, so its gateway learns of node 4 only from the members.
+        // The other region is not rolled out, so only the members name node 4 to its gateway.
         cluster.edit("[1, 2, 3]", "[1, 3, 4]\nremoved = [2]");
         cluster.ok(GENERATE).await;
         cluster.roll_out(EU).await;
