@@ -1,8 +1,8 @@
-//! Runs the servers that `pi-region generate` wrote for the Helm chart as processes. This file takes
-//! the place of Helm, of the kubelets and of DNS. The test does the work of the chart's Jobs.
+//! Runs the servers that `pi-region generate` wrote for the Helm chart as processes. This file
+//! takes the place of Helm, of the kubelets and of DNS. The test does the work of the chart's Jobs.
 //!
-//! Each region is like a separate Kubernetes cluster: its servers have an `/etc/hosts` with only its
-//! own Services, and with the published names of the other region's nodes.
+//! Each region is like a separate Kubernetes cluster: its servers have an `/etc/hosts` with only
+//! its own Services, and with the published names of the other region's nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};

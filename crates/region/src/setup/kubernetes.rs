@@ -1,5 +1,5 @@
-//! What `generate` writes for each region in Kubernetes: `secrets.yaml` for kubectl, and `values.yaml`
-//! for the chart `deploy/helm/pi-secrets`.
+//! What `generate` writes for each region in Kubernetes: `secrets.yaml` for kubectl, and
+//! `values.yaml` for the chart `deploy/helm/pi-secrets`.
 //!
 //! - **Invariant:** the values contain no key. Helm stores them in every release, and users in Git.
 //! - **Invariant:** a region's Secrets have no key of another region's nodes, gateways or Jobs.
