@@ -116,13 +116,8 @@ impl Answer {
 }
 
 impl State {
-    /// An unchanged gateway with its first answer.
-    pub fn new(answer: Answer) -> Self {
-        Self::accepting(None, answer)
-    }
-
-    /// Like [`Self::new`], with a value for [`Self::unverified`].
-    fn accepting(unverified: Option<Vec<u8>>, answer: Answer) -> Self {
+    /// An unchanged gateway with its value for [`Self::unverified`], and its first answer.
+    fn new(unverified: Option<Vec<u8>>, answer: Answer) -> Self {
         let answer = answer.accepting(unverified.as_deref());
         Self { served: answer.serves(), answer, is_changed: false, is_excused: false, unverified }
     }

@@ -53,8 +53,7 @@ impl Round {
     pub fn new(answers: Vec<Answer>, formed_regions: usize) -> Self {
         // If the issuer is unknown at every gateway, the operator's trust is the likely fault.
         let is_trust_outdated = answers.iter().all(|answer| answer.unverified().is_some());
-        let state =
-            |answer: Answer| State::accepting(answer.unverified().filter(|_| is_trust_outdated), answer);
+        let state = |answer: Answer| State::new(answer.unverified().filter(|_| is_trust_outdated), answer);
 
         let states = answers.into_iter().map(state).collect();
         Self { states, has_formed_region: formed_regions > 0, last: None, pause: Duration::ZERO }

@@ -13,6 +13,10 @@ fn healthy() -> Answer {
     regions(&[("eu", true), ("us", true)])
 }
 
+fn unchanged(answer: Answer) -> State {
+    State::new(None, answer)
+}
+
 /// The answers of a gateway that is known to serve nothing.
 fn broken() -> Vec<Answer> {
     vec![
@@ -41,7 +45,7 @@ fn states() -> Vec<State> {
     let mut states = Vec::new();
     for (first, is_changed) in answers().iter().flat_map(|first| [(first, false), (first, true)]) {
         for latest in answers() {
-            let mut state = State { is_changed, ..State::new(first.clone()) };
+            let mut state = State { is_changed, ..unchanged(first.clone()) };
             state.record(latest);
             if !states.contains(&state) {
                 states.push(state);
@@ -53,7 +57,7 @@ fn states() -> Vec<State> {
 
 /// Runs a command whose change gives each gateway the answer `result`. Returns the last step.
 fn run(answers: &mut [Answer], result: &Answer) -> Next {
-    let mut gateways = Vec::from_iter(answers.iter().cloned().map(State::new));
+    let mut gateways = Vec::from_iter(answers.iter().cloned().map(unchanged));
     loop {
         let step = next(&gateways);
         let Next::Change(index) = step else { return step };
@@ -110,8 +114,8 @@ fn a_repair_finishes_from_every_state() {
 #[test]
 fn a_region_that_was_unreachable_before_is_no_fault_but_a_missing_one_is() {
     let unreachable = regions(&[("eu", false), ("us", true)]);
-    let changed = State { is_changed: true, ..State::new(unreachable) };
-    assert_eq!(next(&[changed, State::new(healthy())]), Next::Change(1));
+    let changed = State { is_changed: true, ..unchanged(unreachable) };
+    assert_eq!(next(&[changed, unchanged(healthy())]), Next::Change(1));
 
     let (mut all, missing) = ([healthy(), healthy()], regions(&[("us", true)]));
     assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lost("eu".to_owned())));

@@ -27,7 +27,7 @@ pub(super) enum Need {
 }
 
 /// Waits until every gateway that answers meets `need`. A region must not depend on another, so a
-/// gateway that does not answer is no error.
+/// gateway that does not answer does not fail the command.
 pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context) -> Result {
     if !file.cluster.has_several_releases() {
         return Ok(());
