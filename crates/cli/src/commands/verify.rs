@@ -258,8 +258,8 @@ impl Verifier {
         now_ms: i64,
     ) -> Result<Verified> {
         let shown = shown(login);
-        let checked = self.check(login, image).await.map_err(|refused| {
-            let expired_ms = login.expire_time_ms().filter(|expiry_ms| *expiry_ms <= now_ms);
+        let expired_ms = login.expire_time_ms().filter(|expiry_ms| *expiry_ms <= now_ms);
+        let checked = self.check(login, image, expired_ms.is_some()).await.map_err(|refused| {
             let expired_for = expired_ms.map(|expired_ms| output::span(now_ms.saturating_sub(expired_ms)));
             Failure::local(format!("{shown}: {}", explain(&refused, expired_for, image, subject, &shown)))
         })?;
@@ -285,19 +285,32 @@ impl Verifier {
         Ok(Verified { line: format!("{shown}: {works}{end}"), was_tried })
     }
 
-    async fn check(&self, login: &Entry, image: Option<&Image>) -> Result<Checked, Refused> {
-        let (registry, wanted) = match image {
-            Some(Image { registry, repository, version }) => {
-                (registry.clone(), Some(Wanted { repository, version: version.as_deref() }))
-            }
-            None => (registry_of(login, self.image_option)?, None),
+    async fn check(
+        &self,
+        login: &Entry,
+        image: Option<&Image>,
+        is_expired: bool,
+    ) -> Result<Checked, Refused> {
+        let Some(image @ Image { registry, repository, version }) = image else {
+            return self.ask(&registry_of(login, self.image_option)?, None, login).await;
         };
-        let checked = async {
-            match (check(&self.connections, &registry, wanted, login).await, image) {
-                (Err(Refused::Status(code)), Some(image)) => Err(self.refusal_of(image, code, login).await),
-                (checked, _) => checked,
-            }
-        };
+
+        let wanted = Wanted { repository, version: version.as_deref() };
+        match self.ask(registry, Some(wanted), login).await {
+            denied @ Err(Refused::Status(401 | 403)) if is_expired => denied,
+            Err(Refused::Status(code)) => Err(self.refusal_of(image, code, login).await),
+            checked => checked,
+        }
+    }
+
+    /// One check at the registry, with its own timeout.
+    async fn ask(
+        &self,
+        registry: &str,
+        wanted: Option<Wanted<'_>>,
+        login: &Entry,
+    ) -> Result<Checked, Refused> {
+        let checked = check(&self.connections, registry, wanted, login);
         pi_net::dns::timeout(self.timeout, checked).await.unwrap_or_else(|| {
             let seconds = self.timeout.as_secs_f64();
             Err(Refused::Failed(format!(
@@ -306,14 +319,14 @@ impl Verifier {
         })
     }
 
-    /// Blames the image for the status `code`, if a check without it shows that the address, or the
-    /// login, is right.
+    /// Blames the image for the status `code`, if a check without it accepts the address, or the
+    /// login.
     async fn refusal_of(&self, image: &Image, code: u16, login: &Entry) -> Refused {
-        let without_image = || check(&self.connections, &image.registry, None, login);
+        let without_image = || self.ask(&image.registry, None, login);
         let remedy = match code {
             401 | 403 if without_image().await == Ok(Checked::Accepted) => {
-                "It accepts the login, so check the image's name, the user's permissions and the registry's \
-                 policies"
+                "Check the image's name, the user's permissions and the registry's policies. The login passes \
+                 a test without the image, but some registries let any password pass that"
             }
             401 | 403 | 404 | 429 | 500.. => return Refused::Status(code),
             _ if matches!(without_image().await, Ok(_) | Err(Refused::Status(401 | 403))) => {

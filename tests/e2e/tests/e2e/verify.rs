@@ -1,5 +1,7 @@
 //! `pi secret verify` against a real registry, and how `pi` and metrics report credential expiry.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
@@ -214,6 +216,29 @@ async fn a_refused_image_is_not_blamed_on_the_address_or_the_password() {
 
     let printed = fails(format!("verify db --image={other}/app:1")).await;
     assert!(printed.contains("does not appear to be a container registry"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_without_the_image_does_not_hide_a_wrong_password() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("hidden")).await.unwrap();
+    let lenient = Server::start(private_registry).await.address;
+    let hanging = Server::start(|address, request| match request.path.as_str() {
+        "/v2/" => Answer::status(401).after(Duration::from_secs(3_600)),
+        _ => private_registry(address, request),
+    });
+    let hanging = hanging.await.address;
+
+    for (name, address, password, expected) in [
+        ("wrong", &lenient, "wrong", "some registries let any password pass"),
+        ("expired", &lenient, &token(-60), "401 Unauthorized: the password expired"),
+        ("slow", &hanging, "wrong", "401 Unauthorized: the registry rejects the login"),
+    ] {
+        store(&pi, name, &[(address, password)]).await;
+        let line = format!("secret verify {name} --insecure-registries={address} --image={address}/app:1");
+        let printed = pi.line(&line, 1).await;
+        assert!(printed.contains(expected), "{printed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
