@@ -29,6 +29,10 @@ impl Session<'_> {
             }
             // The token server checks logins on behalf of the registry.
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
+            (404, Peer::RedirectTarget) if self.repository.is_some() => {
+                let result = format!("and the result was {status}. Check the image's name and tag");
+                Refused::Redirected(self.redirect(Peer::Registry, &result))
+            }
             (401 | 403 | 404, Peer::RedirectTarget) => {
                 Refused::Redirected(self.redirect(Peer::Registry, &format!("and the result was {status}")))
             }

@@ -45,7 +45,7 @@ async fn a_redirect_that_drops_the_login_is_named_and_each_login_is_tried() {
     for (redirected, status, expected) in [
         ("/manifests/", 401, "redirects to another server, which gets no login"),
         ("/manifests/", 403, "redirects to another server, which gets no login"),
-        ("/manifests/", 404, "redirects to another server, which gets no login"),
+        ("/manifests/", 404, "which gets no login, and the result was 404 Not Found. Check the image's name"),
         ("/manifests/", 412, "the redirect target of"),
         ("/blobs/", 403, "the storage server of registry"),
     ] {
