@@ -110,9 +110,14 @@ async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes(
     cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
     let printed = assert_changes_nothing(&machines, CONFIRMED, 1).await;
     assert_has(&printed, &[UNREADABLE, "Add --config", "`systemctl disable --now pi-region`"]);
+    assert_has(&printed, &["`pi-region generate cluster.toml`"]);
 
     let printed = run(&machines, &format!("{CONFIRMED} --dry-run --config ../production/config"), 0).await;
     assert_has(&printed, &["still serves", "would be restored"]);
+
+    assert_eq!(cluster.generate(&[]).await.unwrap().code, 0);
+    assert_has(&run(&machines, &format!("{CONFIRMED} --dry-run"), 0).await, &["would be restored"]);
+    shell(&machines, "rm config");
 
     for machine in [1, 2, 3] {
         machines.systemctl(machine, "disable --now pi-region");
