@@ -31,6 +31,7 @@ async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repa
         let error =
             format!("no gateway can reach node {id} of us-central1 at {host}:7101: connection refused");
         assert_has(&printed, &[&error, &format!("`ssh {host} sudo systemctl restart pi-region`")]);
+        assert_has(&printed, &["`pi cluster restart -f cluster.toml --gateways`"]);
         assert_eq!(secrets(&alice).await, ["first"]);
     }
 
@@ -52,13 +53,38 @@ async fn restart_stops_after_the_first_node_that_no_gateway_reaches_and_the_repa
 }
 
 #[tokio::test]
+async fn the_check_does_not_trip_a_limit_on_logins() {
+    let Some((machines, _)) = formed("").await else { return };
+
+    // Without a shared connection, each call is a login. `ufw limit ssh` refuses the sixth.
+    let before = machines.calls(GATEWAY).len();
+    run(&machines, RESTART_REGION, 0).await;
+    let calls = machines.calls(GATEWAY).len() - before;
+    assert!(calls < 6, "{calls} calls");
+}
+
+#[tokio::test]
 async fn a_check_that_cannot_run_stops_no_restart() {
+    const ONE_OUT_OF_REACH: &str =
+        "nodes = { 1 = '@1', 2 = '@2', 3 = { host = '@3', settings.client_listen = '@3:7111' } }";
+
     let Some((machines, _)) = formed("").await else { return };
     let cluster = &machines.cluster;
 
+    // Only the logins lack a network, and the nodes report the gateway.
+    let offline = r#"SSH_ORIGINAL_COMMAND="unshare --net $SSH_ORIGINAL_COMMAND""#;
+    let fault = machines.inject(GATEWAY, Fault::Profile(offline));
+    run(&machines, RESTART_REGION, 0).await;
+    drop(fault);
+
+    write_with_gateways(&machines, &[9], THREE_NODES);
+    assert_has(&run(&machines, RESTART_REGION, 0).await, &["no gateway of cluster.toml was seen to serve"]);
+
     // The first gateway's machine is dead, and the second one's accepts no login.
-    write_with_gateways(&machines, &[9, GATEWAY], THREE_NODES);
-    let (fault, before) = (machines.inject(GATEWAY, Fault::Profile("exit 255")), node_pids(&machines));
+    cluster.write_file(ONE_OUT_OF_REACH).unwrap();
+    run(&machines, "deploy", 0).await;
+    write_with_gateways(&machines, &[9, GATEWAY], ONE_OUT_OF_REACH);
+    let (_fault, before) = (machines.inject(GATEWAY, Fault::Profile("exit 255")), node_pids(&machines));
     let printed = run(&machines, RESTART_REGION, 0).await;
     assert_has(
         &printed,
@@ -66,13 +92,4 @@ async fn a_check_that_cannot_run_stops_no_restart() {
     );
     assert!(!printed.contains(&cluster.host(9)), "{printed}");
     assert_eq!(restarted(&machines, &before), [1, 2, 3]);
-    drop(fault);
-
-    // Only the logins lack a network, and the nodes report the gateway.
-    let offline = r#"SSH_ORIGINAL_COMMAND="unshare --net $SSH_ORIGINAL_COMMAND""#;
-    let _fault = machines.inject(GATEWAY, Fault::Profile(offline));
-    run(&machines, RESTART_REGION, 0).await;
-
-    write_with_gateways(&machines, &[9], THREE_NODES);
-    assert_has(&run(&machines, RESTART_REGION, 0).await, &["no gateway of cluster.toml was seen to serve"]);
 }

@@ -5,7 +5,7 @@
 //! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
 //! one node at most.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport, StatusResponse};
 use pi_proto::restart;
@@ -100,17 +100,12 @@ fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: 
 }
 
 /// The next step on machines. `tolerance` is the number of failures that the region survived before
-/// the first restart. The `closed` nodes accept no new connection from a gateway.
+/// the first restart.
 ///
 /// A drain only needs a majority without its node. With five nodes, the region would allow one
 /// while the previous node still catches up, so this waits for `tolerance`. A rollout of pods has
 /// no such fixed number, because it also adds and removes nodes. It relies on the drain's check.
-pub(super) fn on_machines(
-    processes: &Processes,
-    region: &InspectRegionResponse,
-    tolerance: u32,
-    closed: &BTreeSet<u64>,
-) -> Next {
+pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse, tolerance: u32) -> Next {
     if let Some(id) = silent(processes, region) {
         return Next::Restart(id);
     }
@@ -118,7 +113,7 @@ pub(super) fn on_machines(
     // Nodes that are out of reach come first, so that a repeated run cuts off no second one. Only a
     // drained node precedes them, because it may prevent their drain.
     let is_drained = |id| status(id, region).is_some_and(|it| it.drained);
-    let rank = |id| (!is_drained(id), has_gateway(id, region), !closed.contains(&id));
+    let rank = |id| (!is_drained(id), has_gateway(id, region));
     let is_last_in_reach = |id| {
         processes.len() > 1 && processes.keys().all(|other| has_gateway(*other, region) == (*other == id))
     };
@@ -308,26 +303,20 @@ mod tests {
     #[test]
     fn machines_restart_the_next_node_only_when_the_region_survives_as_many_failures_as_before() {
         let lagging = InspectRegionResponse { failure_tolerance: 0, ..region(&[]) };
-        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1, &BTreeSet::new()), Next::Wait(_)));
-        assert_eq!(
-            on_machines(&processes("ouo"), &region(&[]), 1, &BTreeSet::new()),
-            Next::DrainAndRestart(3)
-        );
-        assert_eq!(
-            on_machines(&processes("ouu"), &region(&[]), 1, &BTreeSet::new()),
-            Next::DrainAndRestart(1)
-        );
-        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1, &BTreeSet::new()), Next::Done);
+        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1), Next::Wait(_)));
+        assert_eq!(on_machines(&processes("ouo"), &region(&[]), 1), Next::DrainAndRestart(3));
+        assert_eq!(on_machines(&processes("ouu"), &region(&[]), 1), Next::DrainAndRestart(1));
+        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1), Next::Done);
     }
 
     #[test]
     fn machines_first_restart_a_node_that_hangs_or_that_an_interrupted_run_has_drained() {
         let drained = region(&[(3, "DRAINED")]);
-        assert_eq!(on_machines(&processes("ooo"), &drained, 1, &BTreeSet::new()), Next::DrainAndRestart(3));
+        assert_eq!(on_machines(&processes("ooo"), &drained, 1), Next::DrainAndRestart(3));
 
         let mut hanging = region(&[(3, "NODE_SILENT")]);
         hanging.nodes[2].status = None;
-        assert_eq!(on_machines(&processes("ooo"), &hanging, 0, &BTreeSet::new()), Next::Restart(3));
+        assert_eq!(on_machines(&processes("ooo"), &hanging, 0), Next::Restart(3));
     }
 
     /// A region in which a gateway polls only these nodes.
@@ -342,25 +331,21 @@ mod tests {
 
     #[test]
     fn machines_first_restart_a_node_that_is_already_out_of_reach() {
-        let first = |region: &InspectRegionResponse, closed: &[u64]| {
-            on_machines(&processes("ooo"), region, 1, &closed.iter().copied().collect())
-        };
-        assert_eq!(first(&reached(&[1, 2, 3]), &[]), Next::DrainAndRestart(2));
-        assert_eq!(first(&reached(&[1, 2, 3]), &[3]), Next::DrainAndRestart(3));
+        let first = |region: &InspectRegionResponse| on_machines(&processes("ooo"), region, 1);
+        assert_eq!(first(&reached(&[1, 2, 3])), Next::DrainAndRestart(2));
 
         // An earlier run has cut off node 3. The others serve over their open connections.
         let mut region =
             InspectRegionResponse { alarms: region(&[(2, "SEAL_FAILS")]).alarms, ..reached(&[1, 2]) };
-        assert_eq!(first(&region, &[1, 2, 3]), Next::DrainAndRestart(3));
-        assert_eq!(first(&region, &[]), Next::DrainAndRestart(3));
+        assert_eq!(first(&region), Next::DrainAndRestart(3));
 
         region.nodes[1].status.as_mut().unwrap().drained = true;
-        assert_eq!(first(&region, &[]), Next::DrainAndRestart(2));
+        assert_eq!(first(&region), Next::DrainAndRestart(2));
     }
 
     #[test]
     fn machines_keep_the_last_node_in_reach_running_unless_it_is_the_only_node() {
-        let step = |states, ids: &[u64]| on_machines(&processes(states), &reached(ids), 0, &BTreeSet::new());
+        let step = |states, ids: &[u64]| on_machines(&processes(states), &reached(ids), 0);
         for states in ["ouu", "ou"] {
             assert!(matches!(step(states, &[1]), Next::Wait(why) if why.contains("only node 1")));
         }

@@ -188,8 +188,6 @@ async fn restart_region(
     }
 
     let routes = Routes::find(target, gateways, cx).await;
-    let closed = routes.closed_nodes(cx).await;
-
     let mut retry = RetryDeadline::new(file.wait);
     let mut tolerance_before = None;
     loop {
@@ -208,7 +206,7 @@ async fn restart_region(
         };
 
         let tolerance = *tolerance_before.get_or_insert(status.failure_tolerance);
-        let id = match order::on_machines(&processes, &status, tolerance, &closed) {
+        let id = match order::on_machines(&processes, &status, tolerance) {
             Next::Done => return finish(region, &status, cx),
             Next::Restart(id) => id,
             Next::DrainAndRestart(id) => match drain(target, id, cx).await {

@@ -4,8 +4,6 @@
 //! **Invariant:** a node counts as out of reach only if every gateway that has served its region
 //! has tried to connect.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -19,15 +17,13 @@ use crate::commands::cluster::wait::POLL_EVERY;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// How long connections to a restarted node may fail.
-const OPENS_WITHIN: Duration = Duration::from_secs(5);
+/// How long a gateway may take to poll a restarted node.
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The routes from the gateways' machines to the nodes of one region.
 pub(super) struct Routes<'a> {
     target: &'a FileRegion<'a>,
     gateways: Vec<&'a Host>,
-    /// The gateways' machines that accept no login. Each further attempt could take long.
-    without_login: RefCell<BTreeSet<&'a Host>>,
 }
 
 /// Whether a gateway's machine can connect to a node.
@@ -54,59 +50,52 @@ impl<'a> Routes<'a> {
                 target.file.path.display()
             ));
         }
-        Self { target, gateways, without_login: RefCell::default() }
-    }
-
-    /// The nodes that accept no new connection, even if the gateways still have open ones.
-    pub(super) async fn closed_nodes(&self, cx: &Context) -> BTreeSet<u64> {
-        let mut closed = BTreeSet::new();
-        for id in self.target.region.nodes.keys() {
-            if let Reach::Closed(_) = self.dial(*id, cx).await {
-                closed.insert(*id);
-            }
-        }
-        closed
+        Self { target, gateways }
     }
 
     /// Fails if no gateway reaches a node that was just restarted.
     pub(super) async fn check_restarted(&self, id: u64, cx: &Context) -> Result {
-        let FileRegion { file, region, .. } = self.target;
+        // The node's own report comes first, because a firewall may limit the number of logins.
         let begun = Instant::now();
-        let cause = loop {
-            match self.dial(id, cx).await {
-                Reach::Open | Reach::Unknown => return Ok(()),
-                Reach::Closed(cause) if begun.elapsed() >= OPENS_WITHIN => break cause,
-                Reach::Closed(_) => tokio::time::sleep(POLL_EVERY).await,
+        while begun.elapsed() < REPORTED_WITHIN {
+            if self.has_gateway(id, cx).await {
+                return Ok(());
             }
-        };
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+
+        let Reach::Closed(cause) = self.dial(id, cx).await else { return Ok(()) };
 
         // A firewall may admit the gateway's process, but no login on its machine.
-        let status = FileRegion::brief_status(file, region, cx).await.flatten();
-        if status.is_ok_and(|status| order::has_gateway(id, &status)) {
+        if self.has_gateway(id, cx).await {
             return Ok(());
         }
 
+        let FileRegion { file, region, .. } = self.target;
         let (host, address) = (&region.nodes[&id].host, region.nodes[&id].client_address());
+        let (name, path) = (&region.name, file.word());
         Err(Failure::local(format!(
-            "{host}: no gateway can reach node {id} of {} at {address}: {cause}\nNo further server was \
+            "{host}: no gateway can reach node {id} of {name} at {address}: {cause}\nNo further server was \
              restarted. Open that port to the gateways, or correct `client_listen` and run `pi cluster deploy -f \
-             {}`. Then repeat the command. To restart a node by hand: `ssh {host} sudo systemctl restart \
-             pi-region` (/usr/share/doc/pi-secrets/reference/machines.md)",
-            region.name,
-            file.word()
+             {path}`. Then repeat the command. To restart a node by hand: `ssh {host} sudo systemctl restart \
+             pi-region` (/usr/share/doc/pi-secrets/reference/machines.md). If this node must stay out of reach, \
+             drain and restart the other nodes by hand, and run `pi cluster restart -f {path} --gateways`"
         )))
+    }
+
+    /// Whether a gateway polls the node. After the node's restart, that needs a new connection.
+    async fn has_gateway(&self, id: u64, cx: &Context) -> bool {
+        let FileRegion { file, region, .. } = self.target;
+        let status = FileRegion::brief_status(file, region, cx).await.flatten();
+        status.is_ok_and(|status| order::has_gateway(id, &status))
     }
 
     async fn dial(&self, id: u64, cx: &Context) -> Reach {
         let FileRegion { file, region, .. } = self.target;
         let address = region.nodes[&id].client_address();
         let attempt = async |host: &&'a Host| {
-            if self.without_login.borrow().contains(host) {
-                return Err(Error::NoLogin(String::new()));
-            }
             let attempt = dial::connect_from(file.machine(host), &address).await.map(drop);
             if let Err(cause @ Error::NoLogin(_)) = &attempt {
-                self.without_login.borrow_mut().insert(*host);
                 cx.warn_once(&format!(
                     "cannot check whether the gateway on {host} reaches the nodes: {cause}"
                 ));
