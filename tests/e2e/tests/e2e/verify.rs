@@ -230,7 +230,7 @@ async fn the_check_without_the_image_does_not_hide_a_wrong_password() {
     let hanging = hanging.await.address;
 
     for (name, address, password, expected) in [
-        ("wrong", &lenient, "wrong", "some registries let any password pass"),
+        ("wrong", &lenient, "wrong", "some registries then accept any password"),
         ("expired", &lenient, &token(-60), "401 Unauthorized: the password expired"),
         ("slow", &hanging, "wrong", "401 Unauthorized: the registry rejects the login"),
     ] {

@@ -66,7 +66,7 @@ impl<'a> Routes<'a> {
 
         let Reach::Closed(cause) = self.dial(id, cx).await else { return Ok(()) };
 
-        // A firewall may admit the gateway's process, but no login on its machine.
+        // The report may be late, and a firewall may admit only the gateway's own process.
         if self.has_gateway(id, cx).await {
             return Ok(());
         }
@@ -79,7 +79,8 @@ impl<'a> Routes<'a> {
              restarted. Open that port to the gateways, or correct `client_listen` and run `pi cluster deploy -f \
              {path}`. Then repeat the command. To restart a node by hand: `ssh {host} sudo systemctl restart \
              pi-region` (/usr/share/doc/pi-secrets/reference/machines.md). If this node must stay out of reach, \
-             drain and restart the other nodes by hand, and run `pi cluster restart -f {path} --gateways`"
+             drain and restart the remaining nodes by hand, and check after each that `pi cluster status -r {name}` \
+             shows no new alarm. To restart only the gateways: `pi cluster restart -f {path} --gateways`"
         )))
     }
 
