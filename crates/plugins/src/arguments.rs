@@ -65,7 +65,7 @@ impl Arguments {
             // Without HOME the file has no path, but environment variables can replace it.
             Err(_) if var("PI_SERVER").is_some() => {
                 let settings = ConfigFile::default().settings(&self.options, &var, Side::Tenant)?;
-                settings.check()?;
+                settings.check().map_err(|_| Fault::Other(missing_settings(&settings)))?;
                 return Ok(settings);
             }
             path => path?,
@@ -77,7 +77,8 @@ impl Arguments {
         }
 
         let settings = file.settings(&self.options, &var, Side::Tenant)?;
-        settings.check().map_err(|unusable| {
+        settings.check().map_err(|_| {
+            let unusable = missing_settings(&settings);
             let missing = if path.exists() { "" } else { ", which does not exist" };
             let path = path.display();
             Fault::other(format!(
@@ -86,6 +87,27 @@ impl Arguments {
         })?;
         Ok(settings)
     }
+}
+
+/// The error for incomplete settings. That of `pi` would advise options that the plugins lack.
+fn missing_settings(settings: &Settings) -> String {
+    if settings.endpoints().is_ok() && settings.regions().is_err() {
+        let save = ", or run `pi config set-context --current -r REGION`";
+        let save = if settings.is_editable() { save } else { "" };
+        return format!(
+            "no region specified. Set PI_REGION=REGION or PI_REGION=FIRST,SECOND{save}. To list the regions: \
+             `pi region list`"
+        );
+    }
+
+    let (setting, variables) = match settings.endpoints() {
+        Ok(_) => ("credential", "PI_ACCESS_KEY and PI_SECRET_KEY, or PI_TOKEN"),
+        Err(_) => ("server", "PI_SERVER"),
+    };
+    format!(
+        "not configured: {setting}. If you have a credential file, run `pi config import FILE`. Otherwise set \
+         {variables}"
+    )
 }
 
 #[cfg(test)]

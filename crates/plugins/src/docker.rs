@@ -258,7 +258,7 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
         let (_, registry) = server(name.as_bytes())?;
         match region.find(&registry).await {
             Ok(credential) => _ = found.insert(name, credential.username),
-            Err(fault @ Fault::Unavailable(_)) => return Err(fault),
+            Err(fault @ (Fault::Unavailable(_) | Fault::UnknownRegion(_))) => return Err(fault),
             Err(fault) => {
                 report(&format!("{name} is left out: {}", fault.text()));
                 left_out.push((name, fault.text().to_owned()));

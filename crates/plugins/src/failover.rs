@@ -46,6 +46,7 @@ fn judge(region: &Region, answer: Result<ImageLogin, Fault>, found: Option<&Imag
     let is_own = |found: &ImageLogin| region.login_secret.iter().any(|own| own.as_str() == found.secret);
 
     match (answer, found) {
+        (Err(Fault::UnknownRegion(why)), _) => Some(format!("the gateway has no region {name}: {why}")),
         (Err(Fault::Other(why)), _) => Some(format!("region {name} refuses the lookup: {why}")),
         // The normal lookup has failed, so there is no login to compare with. The user must fix
         // that error first.

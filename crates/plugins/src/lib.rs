@@ -50,6 +50,8 @@ enum Fault {
     NoCredential(String),
     /// No gateway answers, or the region does not. Another region may.
     Unavailable(String),
+    /// The gateway has no such region. Another region may answer, but this is not an outage.
+    UnknownRegion(String),
     Other(String),
 }
 
@@ -60,7 +62,10 @@ impl Fault {
 
     fn text(&self) -> &str {
         match self {
-            Self::NoCredential(text) | Self::Unavailable(text) | Self::Other(text) => text,
+            Self::NoCredential(text)
+            | Self::Unavailable(text)
+            | Self::UnknownRegion(text)
+            | Self::Other(text) => text,
         }
     }
 }
@@ -78,6 +83,7 @@ impl From<Error> for Fault {
             // The token issuer has failed, not the region, so another region would not help.
             _ if error.lacks_token() => Self::Other(text),
             (Error::Unavailable(_), _) | (_, Some(reason::NOT_BOOTSTRAPPED)) => Self::Unavailable(text),
+            (_, Some(reason::UNKNOWN_REGION)) => Self::UnknownRegion(text),
             (_, Some(reason::NO_CREDENTIAL_FOR_IMAGE | reason::SECRET_NOT_FOUND)) => Self::NoCredential(text),
             // Only regions of 0.2.0 return this. Later ones choose one of the matching secrets.
             (_, Some(reason::SEVERAL_CREDENTIALS_FOR_IMAGE)) => {

@@ -1,8 +1,8 @@
 //! Asks the configured regions in order, and moves on only from one that is unavailable.
 //!
-//! The next region is asked if the gateways report a region as down, or if it has not answered
-//! within its share of the time. Every answer of a region is final, "not found" and "denied"
-//! included.
+//! The next region is asked if the gateway does not know a region, if the gateways report it as
+//! down, or if it has not answered within its share of the time. Every answer of a region is final,
+//! "not found" and "denied" included.
 //!
 //! **Invariant:** a later region's answer counts only if each earlier region also fails a request
 //! that was sent after that answer. Until then, the fault may have been in a part that all regions
@@ -123,7 +123,7 @@ impl Regions {
     ) -> Result<T, Fault> {
         let deadline = self.first().deadline.into();
         let request = async |index: usize, round: Round| match round {
-            Round::First => question(&self.0[index]).await,
+            Round::First => question(&self.0[index]).await.inspect_err(|it| self.warn_if_unknown(index, it)),
             Round::Again => {
                 let region = Region { deadline: extended(deadline).into_std(), ..self.0[index].clone() };
                 tokio::select! {
@@ -134,6 +134,17 @@ impl Regions {
             }
         };
         in_order(self.0.len(), deadline, request).await
+    }
+
+    /// Explains why the lookup passes over a region that the gateway does not know.
+    fn warn_if_unknown(&self, index: usize, fault: &Fault) {
+        if matches!(fault, Fault::UnknownRegion(_)) && index + 1 < self.0.len() {
+            warn(format_args!(
+                "unknown region {}: it is removed or misspelt, or the gateway is outdated. Compare PI_REGION or \
+                 the context's regions with `pi region list`",
+                self.0[index].name
+            ));
+        }
     }
 }
 
@@ -218,12 +229,19 @@ async fn in_order<T>(
             () = sleep_until(share_ends), if has_next => continue,
         };
         let is_cut_short = round == Round::Again && !has_fair_time && Instant::now() >= deadline;
+
+        // An unknown last region counts as an answer, so the earlier ones get their second request.
+        let moves_on = match &outcome {
+            Err(Fault::Unavailable(_)) => true,
+            Err(Fault::UnknownRegion(_)) => index + 1 < regions,
+            _ => false,
+        };
         match (outcome, &states[index]) {
             (Err(fault @ Fault::Unavailable(_)), State::Waiting(_)) if is_cut_short => return Err(fault),
-            (Err(fault @ Fault::Unavailable(_)), State::Waiting(awaited)) if *awaited == round => {
+            (Err(fault), State::Waiting(awaited)) if moves_on && *awaited == round => {
                 states[index] = State::Unavailable(fault);
             }
-            (Err(Fault::Unavailable(_)), _) | (_, State::Answered(_)) => {}
+            (_, state) if moves_on || state.is_answered() => {}
             (answer, _) => {
                 states[index] = State::Answered(answer);
                 if !has_answer {
@@ -244,17 +262,17 @@ fn conclude<T>(states: Vec<State<T>>) -> Result<T, Fault> {
         State::Answered(answer) => Some(answer),
     });
     let outcome = outcomes.reduce(|earlier, later| match earlier {
-        Err(own @ Fault::Unavailable(_)) => later.map_err(|fault| own.or_later(fault)),
+        Err(Fault::Unavailable(cause) | Fault::UnknownRegion(cause)) => later.map_err(|it| it.after(&cause)),
         answer => answer,
     });
     outcome.expect("at least one region is configured")
 }
 
 impl Fault {
-    /// The fault to report if a region failed with `self`, and the regions after it with `later`.
-    fn or_later(self, later: Self) -> Self {
-        let Self::Unavailable(cause) = &self else { return self };
-        match later {
+    /// Prepends the cause for which the earlier regions were passed over.
+    fn after(self, cause: &str) -> Self {
+        match self {
+            Self::UnknownRegion(text) => Self::UnknownRegion(format!("{cause}\n{text}")),
             Self::NoCredential(text) => Self::NoCredential(format!("{cause}\n{text}")),
             Self::Unavailable(text) => Self::Unavailable(format!("{cause}\n{text}")),
             Self::Other(text) => Self::Other(format!("{cause}\n{text}")),
@@ -299,6 +317,7 @@ mod tests {
                 "found" => Ok(text),
                 "missing" => Err(Fault::NoCredential(text)),
                 "down" => Err(Fault::Unavailable(text)),
+                "unknown" => Err(Fault::UnknownRegion(text)),
                 _ => Err(Fault::Other(text)),
             }
         };
@@ -322,6 +341,15 @@ mod tests {
             (&["a down 10", "b down 10", "c found 10"], "c found", "abcab", 40),
             (&["a down 9000", "b down 9000", "c found 10"], "c found", "abcab", 4_000),
             (&["a down 9000", "b down 9000"], "a down\nb down", "ab", 4_000),
+            // The gateway does not know a region.
+            (&["a unknown 10", "b found 10"], "b found", "aba", 30),
+            (&["a unknown 10", "b found 3985"], "b found", "aba", 4_005),
+            (&["a unknown 10", "b unknown 10"], "a unknown\nb unknown", "aba", 30),
+            (&["a unknown 10", "b missing 10", "c found 0"], "a unknown\nb missing", "aba", 30),
+            (&["a down 10", "b unknown 10", "c found 10"], "c found", "abcab", 40),
+            (&["a down 10, unknown 10", "b found 10"], "b found", "aba", 30),
+            (&["a unknown 10, denied 10", "b found 10"], "a denied", "aba", 30),
+            (&["a down 10, found 10", "b unknown 10"], "a found", "aba", 30),
             // A slow region still counts.
             (&["a found 3000", "b missing 10"], "a found", "aba", 3_000),
             (&["a found 3000", "b found 10"], "a found", "aba", 3_000),
