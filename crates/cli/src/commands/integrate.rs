@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use pi_client::secrets::Secret;
-use pi_client::settings::{Regions, Side};
+use pi_client::settings::{Regions, Side, given};
 use pi_types::docker_config::{HUB, ImageName, are_all_personal, is_docker_hub, same_registry};
 use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
 use serde_json::{Map, Value, json};
@@ -142,6 +142,9 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
 struct Inputs {
     /// In the order in which a plugin asks them. Empty only for `credHelpers` of named registries.
     regions: Vec<RegionName>,
+    /// The gateways of `--server` or `PI_SERVER`, if there are several. A single address may be the
+    /// operator's tunnel, which a node cannot use.
+    gateways: Option<String>,
     namespace: Namespace,
     /// The secrets of the first region. Empty if the command line names the registries.
     secrets: Vec<Secret>,
@@ -167,8 +170,11 @@ impl Inputs {
             }
         };
 
+        let has_chosen_servers = given(&cx.global.server).is_some() || cx.var("PI_SERVER").is_some();
+        let servers = merged.endpoints().unwrap_or_default();
         let mut inputs = Inputs {
             regions,
+            gateways: (has_chosen_servers && servers.len() > 1).then(|| servers.join(",")),
             namespace: merged.namespace(),
             secrets: Vec::new(),
             registries: args.registries.clone(),
@@ -256,6 +262,15 @@ impl Inputs {
                  config set-context --current -r {list}`"
             )
         })
+    }
+
+    /// The note that a kubelet's configuration has its own list of gateways.
+    fn gateways_note(&self) -> Option<String> {
+        let list = self.gateways.as_ref()?;
+        Some(format!(
+            "this configuration sets PI_SERVER={list}, which replaces the gateways in {NODE_CONFIG}. The nodes \
+             must reach these addresses"
+        ))
     }
 
     /// Returns the registries' plain hosts and wildcard hosts.
@@ -395,6 +410,9 @@ fn provider_config(inputs: &Inputs, fields: impl IntoIterator<Item = (&'static s
     for (name, value) in fields {
         provider[name] = value;
     }
+    if let (Some(list), Some(Value::Array(env))) = (&inputs.gateways, provider.get_mut("env")) {
+        env.push(json!({"name": "PI_SERVER", "value": list}));
+    }
 
     json!({
         "apiVersion": "kubelet.config.k8s.io/v1",
@@ -413,7 +431,7 @@ fn kubelet(inputs: &Inputs) -> Result<Configuration> {
     ]);
     let value = provider_config(inputs, [("env", env)]);
 
-    let notes = vec![
+    let mut notes = vec![
         format!(
             "to set up a Kubernetes node:\n  \
              1. Save this configuration as {KUBELET_FILE}.\n  \
@@ -428,6 +446,7 @@ fn kubelet(inputs: &Inputs) -> Result<Configuration> {
         ),
         "to verify the setup, run on the node: `pi integrate kubelet --check`".to_owned(),
     ];
+    notes.extend(inputs.gateways_note());
 
     Ok(Configuration { text: output::yaml(&value)?, notes })
 }
@@ -491,6 +510,7 @@ mod tests {
         ];
         Inputs {
             regions: vec!["eu".parse().unwrap(), "us".parse().unwrap()],
+            gateways: None,
             namespace: Namespace::default(),
             secrets: Vec::new(),
             registries: registries.map(str::to_owned).to_vec(),

@@ -111,7 +111,7 @@ impl Pods {
 
         let file = file.to_string_lossy();
         let file = shell_word(&file);
-        let notes = vec![
+        let mut notes = vec![
             format!(
                 "to set up a Kubernetes node (version 1.34 or later):\n  \
                  1. Save this configuration as {KUBELET_FILE}.\n  \
@@ -129,6 +129,7 @@ impl Pods {
              To prevent this, enable the admission plugin AlwaysPullImages"
                 .to_owned(),
         ];
+        notes.extend(inputs.gateways_note());
 
         Ok(Configuration { text: output::yaml(&value)?, notes })
     }

@@ -6,6 +6,7 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use pi_client::settings::Side;
 use pi_runtime::partial::Partial;
 use pi_types::docker_config::same_registry;
 use pi_types::document::Node;
@@ -16,11 +17,12 @@ use zeroize::Zeroizing;
 
 use super::check::{helper_in_path, helper_of, nerdctl_login, parse, read_text};
 use super::{Entries, HELPER, Inputs, IntegrateArgs, Puller, host_of, how_to_verify};
+use crate::args::GlobalArgs;
 use crate::context::Context;
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
-use crate::output;
 use crate::user_file::UserFile;
+use crate::{config, output};
 
 const FIELD: &str = "credHelpers";
 
@@ -55,6 +57,7 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     if let Err(why) = helper_in_path(HELPER, cx) {
         cx.warn(&why);
     }
+    warn_if_helper_lacks_region(cx);
 
     if args.output.is_some() {
         let file = path.to_string_lossy();
@@ -67,6 +70,18 @@ pub(super) async fn run(args: &IntegrateArgs, cx: &Context) -> Result {
     notes.push(format!("Pi provides the login for {}. {}", keys.join(", "), how_to_verify(args.puller)));
     notes.iter().for_each(|note| cx.note(&format!("note: {note}")));
     Ok(())
+}
+
+/// The helper gets this command's environment, but none of its options.
+fn warn_if_helper_lacks_region(cx: &Context) {
+    let mut helper = cx.clone();
+    helper.global = GlobalArgs::default();
+    if config::settings(Side::Tenant, &helper).is_ok_and(|settings| settings.regions().is_err()) {
+        cx.warn(
+            "the credential helper has no region, so pulls get no login yet. It does not use this command's \
+             options. Set PI_REGION=REGION or PI_REGION=FIRST,SECOND for the program that pulls",
+        );
+    }
 }
 
 /// The file in which the program looks for `credHelpers`, and which outlasts a reboot.
