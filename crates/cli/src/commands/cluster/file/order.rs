@@ -132,7 +132,27 @@ pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse,
 
 /// Whether a gateway has polled the node within the last seconds.
 pub(super) fn has_gateway(id: u64, region: &InspectRegionResponse) -> bool {
-    status(id, region).and_then(|it| it.gateway_reach.as_ref()).is_some_and(|reach| reach.reaching > 0)
+    gateways_reaching(id, region).is_some_and(|count| count > 0)
+}
+
+/// Why the drain of node `id` could cut gateways off: it is a healthy leader, and more gateways
+/// reach it than a restarted voter, which may become its successor.
+pub(super) fn lacks_reach(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Option<String> {
+    if id != region.leader_id || problem(id, processes, region).is_some() {
+        return None;
+    }
+    let wanted = gateways_reaching(id, region)?;
+
+    let voters = region.nodes.iter().filter(|node| node.voter).map(id_of);
+    voters.filter(|voter| processes.get(voter).is_some_and(|it| !it.is_outdated)).find_map(|voter| {
+        let count = gateways_reaching(voter, region).filter(|count| *count < wanted)?;
+        Some(format!("only {count} of the leader's {wanted} gateways reach the restarted node {voter}"))
+    })
+}
+
+/// `None` if the node does not answer, or is too old to report this.
+fn gateways_reaching(id: u64, region: &InspectRegionResponse) -> Option<u32> {
+    Some(status(id, region)?.gateway_reach.as_ref()?.reaching)
 }
 
 /// Why a node is not healthy.
@@ -327,6 +347,31 @@ mod tests {
             status.gateway_reach = Some(GatewayReach { reaching, ..GatewayReach::default() });
         }
         region
+    }
+
+    #[test]
+    fn only_a_healthy_leader_waits_until_its_gateways_reach_every_restarted_voter() {
+        let waits = |id, states, region: &InspectRegionResponse| {
+            lacks_reach(id, &processes(states), region).is_some()
+        };
+        assert!(waits(1, "ouu", &reached(&[1, 2])));
+        assert!(waits(1, "ouu", &reached(&[1, 3])));
+        assert!(!waits(1, "ouu", &reached(&[1, 2, 3])));
+        assert!(!waits(1, "ouu", &reached(&[2])), "no gateway can lose the leader");
+        assert!(!waits(1, "ouo", &reached(&[1, 2])), "node 3 was not restarted");
+        assert!(!waits(3, "ouo", &reached(&[1, 3])), "node 3 does not lead");
+
+        let changes: [fn(&mut InspectRegionResponse); 4] = [
+            |it| it.alarms = region(&[(1, "SEAL_FAILS")]).alarms,
+            |it| it.nodes[2].voter = false,
+            |it| it.nodes[2].status.as_mut().unwrap().gateway_reach = None,
+            |it| it.nodes[0].status.as_mut().unwrap().gateway_reach = None,
+        ];
+        for change in changes {
+            let mut region = reached(&[1, 2]);
+            change(&mut region);
+            assert!(!waits(1, "ouu", &region), "{region:?}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ mod pods;
 mod revision;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pi_client::admin::DrainNodeRequest;
 use pi_client::{Client, reason};
@@ -30,6 +30,9 @@ use crate::failure::{Failure, Result};
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long `--check` waits without progress. Helm waits five minutes for a hook.
 pub(crate) const CHECK_WAIT: Duration = Duration::from_secs(30);
+/// How long one run waits for the nodes' load balancers. A missing DNS record must not block an
+/// upgrade, and Helm's default timeout is five minutes.
+const BALANCER_WAIT: Duration = Duration::from_secs(120);
 const NO_LEADER: &str = "the gateway does not reach the region's leader";
 const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
 
@@ -43,6 +46,17 @@ enum Step {
     Refused(String),
 }
 
+/// When this run began to wait for the nodes' load balancers, which find a restarted pod late.
+#[derive(Default)]
+struct BalancerWait(Option<Instant>);
+
+impl BalancerWait {
+    /// Whether another pause ends within [`BALANCER_WAIT`]. The first call starts that time.
+    fn has_time(&mut self, now: Instant) -> bool {
+        now + RETRY_AFTER <= *self.0.get_or_insert(now) + BALANCER_WAIT
+    }
+}
+
 /// Changes members and restarts pods until both match the release. Retries everything but a refused
 /// cluster file, because no person is there to run the command again.
 pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
@@ -51,8 +65,9 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let target = FileRegion::open(file, region, cx).await?;
 
     let mut retry = RetryDeadline::new(file.wait);
+    let mut balancers = BalancerWait::default();
     loop {
-        let cause = match step(&target, &namespace, cx).await {
+        let cause = match step(&target, &namespace, &mut balancers, cx).await {
             Ok(Step::Done) => {
                 cx.line(format!("region/{} is rolled out", region.name));
                 return Ok(());
@@ -68,7 +83,12 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     }
 }
 
-async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> Result<Step> {
+async fn step(
+    target: &FileRegion<'_>,
+    namespace: &Namespace,
+    balancers: &mut BalancerWait,
+    cx: &Context,
+) -> Result<Step> {
     let revision = Revision::take_over(namespace, cx).await?;
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.
@@ -108,6 +128,17 @@ async fn step(target: &FileRegion<'_>, namespace: &Namespace, cx: &Context) -> R
         Next::Restart(id) => restart(id, &pods, namespace, cx).await,
         Next::DrainAndRestart(node_id) => {
             let region = target.region.name.to_string();
+            if let Some(cause) = order::lacks_reach(node_id, &processes, &status) {
+                if balancers.has_time(Instant::now()) {
+                    return Ok(Step::Wait(cause));
+                }
+                cx.warn_once(&format!(
+                    "after {} s, {cause}. The rollout continues. Check that node's load balancer and DNS \
+                     record, and `pi cluster status -r {region}`",
+                    BALANCER_WAIT.as_secs()
+                ));
+            }
+
             let request = DrainNodeRequest { region, node_id, validate_only: false };
             let leader = target.target().step(Client::drain_node, request).await?.leader_id;
             let role = if node_id == seen.leader { " as the leader" } else { "" };
@@ -242,6 +273,14 @@ mod tests {
         let seen = Observed { members: members.collect(), ..Observed::default() };
         let smaller = without_new_nodes(cluster.in_kubernetes().next().unwrap().0, &seen)?;
         Ok(smaller.map(|region| region.nodes.into_keys().collect()))
+    }
+
+    #[test]
+    fn one_run_waits_at_most_two_minutes_for_load_balancers() {
+        let (mut wait, start) = (BalancerWait::default(), Instant::now());
+        let has_time =
+            [600, 718, 719, 900].map(|seconds| wait.has_time(start + Duration::from_secs(seconds)));
+        assert_eq!(has_time, [true, true, false, false]);
     }
 
     #[test]
