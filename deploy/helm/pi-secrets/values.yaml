@@ -53,10 +53,13 @@ node:
   # which the gateways of other regions dial as pi-node-ID.DOMAIN:7101.
   externalService:
     type: LoadBalancer
-    # Such as your cloud's annotation for an internal load balancer.
+    # Such as your cloud's annotation for an internal load balancer, which must admit other regions.
     annotations: {}
     # Required for the type LoadBalancer: the addresses from which those gateways connect.
     loadBalancerSourceRanges: []
+    # Only for the type LoadBalancer. The gateway's class does not apply here. Kubernetes does not
+    # let an upgrade change the class.
+    loadBalancerClass: ""
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 4Gi}

@@ -11,7 +11,9 @@ client port, so the Raft port stays inside the namespace.
 {{- end }}
 {{- range $id, $_ := $.Values.generated.nodes }}
 {{- $labels := set (include "pi.nodes" $ | fromYaml) "secrets.pi/node" $id }}
-{{- $record := dict "external-dns.alpha.kubernetes.io/hostname" (printf "pi-node-%s.%s" $id $domain) }}
+{{- $name := printf "pi-node-%s.%s" $id $domain }}
+{{- /* ExternalDNS reads the first key from 0.22 on, and the second one before. */}}
+{{- $record := dict "external-dns.kubernetes.io/hostname" $name "external-dns.alpha.kubernetes.io/hostname" $name }}
 ---
 apiVersion: v1
 kind: Service
@@ -29,6 +31,9 @@ spec:
   # Preserves the gateways' IP addresses, by which a node limits connections.
   externalTrafficPolicy: Local
   loadBalancerSourceRanges: {{ toJson $service.loadBalancerSourceRanges }}
+  {{- with $service.loadBalancerClass }}
+  loadBalancerClass: {{ toJson . }}
+  {{- end }}
   {{- end }}
   # Gateways must reach a new node before it is promoted, and so before it is ready.
   publishNotReadyAddresses: true
