@@ -142,7 +142,8 @@ fn check_gateways(node: &NodeHealth, id: NodeId, region: Region<'_>) -> Option<A
     let text = format!("{missing} of {all} gateways get timeouts when calling node {id}");
     let remedy = format!(
         "check the network of the affected gateways. On those gateways, the metric \
-         pi_gateway_region_nodes_out_of_reach is above 0, or requests take seconds ({GUIDE}){}",
+         pi_gateway_region_nodes_out_of_reach is above 0, or requests take seconds ({GUIDE}){}. If node {id} \
+         leads, they cannot serve the region, so run `pi cluster transfer-leader -r {region}`",
         region.setup.if_out_of_reach()
     );
     Some(alarm(Name::SlowLink, id, text, remedy))
