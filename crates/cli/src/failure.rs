@@ -60,9 +60,11 @@ pub(crate) enum Failure {
     #[error("{0}")]
     OtherCluster(String),
     /// The service returned an error or did not respond.
-    #[error("{}", service_text(source, retry_hint.as_ref()))]
+    #[error("{}{advice}", service_text(source, retry_hint.as_ref()))]
     Service {
         source: Box<pi_client::Error>,
+        /// Further sentences about the command's options, each after a full stop.
+        advice: String,
         /// Instructions for completing a change whose outcome is unknown.
         retry_hint: Option<Hint>,
     },
@@ -182,7 +184,7 @@ impl Failure {
 
 impl From<pi_client::Error> for Failure {
     fn from(source: pi_client::Error) -> Failure {
-        Failure::Service { source: Box::new(source), retry_hint: None }
+        Failure::Service { source: Box::new(source), advice: String::new(), retry_hint: None }
     }
 }
 

@@ -28,13 +28,14 @@ impl KnownOption {
 }
 
 const REGION: KnownOption = KnownOption::with_value("--region", Some('r'));
+const SERVER: KnownOption = KnownOption::with_value("--server", Some('s'));
 const ALL_REGIONS: KnownOption = KnownOption::flag("--all-regions");
 
 /// Options that select the cluster and credential.
 const CONNECTION: [KnownOption; 8] = [
     KnownOption::with_value("--config", None),
     KnownOption::with_value("--context", None),
-    KnownOption::with_value("--server", Some('s')),
+    SERVER,
     KnownOption::with_value("--user", Some('u')),
     KnownOption::with_value("--access-key", Some('e')),
     KnownOption::with_value("--cluster-name", None),
@@ -82,6 +83,8 @@ pub(crate) struct CommandLine {
     pub command: Option<String>,
     /// The connection options, such as `--context staging`.
     connection: String,
+    /// The connection options without `--server`.
+    login: String,
     /// The `--config` option alone, for `pi config …`, which would store the other options.
     config: RefCell<String>,
     /// `--server` with the cluster's address, once it is known.
@@ -101,6 +104,9 @@ impl CommandLine {
         Self {
             command: is_safe.then(|| format!("pi{}", shown(&|part| part.kind == OptionKind::Other))),
             connection: shown(&|part| part.kind == OptionKind::Connection),
+            login: shown(&|part| {
+                part.kind == OptionKind::Connection && !SERVER.matches(&Word::parse(part.words[0]))
+            }),
             config: shown(&|part| Word::parse(part.words[0]).long == "--config").into(),
             server: OnceCell::new(),
         }
@@ -110,7 +116,19 @@ impl CommandLine {
     pub(crate) fn with_config(&self, path: &str) -> Self {
         let option = format!(" --config {}", shell_word(path));
         let connection = format!("{option}{}", self.connection);
-        Self { command: self.command.clone(), connection, config: option.into(), server: OnceCell::new() }
+        let login = format!("{option}{}", self.login);
+        Self {
+            command: self.command.clone(),
+            connection,
+            login,
+            config: option.into(),
+            server: OnceCell::new(),
+        }
+    }
+
+    /// The whole command for another gateway, without its regions.
+    pub(crate) fn through(&self, server: &str) -> String {
+        format!("{}{} --server {}", self.command.as_deref().unwrap_or("pi …"), self.login, shell_word(server))
     }
 
     /// Stores the addresses of the cluster that the command line has selected.

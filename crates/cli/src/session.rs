@@ -10,6 +10,7 @@ mod change;
 mod dry_run;
 mod elsewhere;
 pub(crate) mod fanout;
+mod gateways;
 mod objects;
 mod requests;
 
@@ -22,8 +23,9 @@ use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
 use pi_client::regions::{GetRegionRequest, GetRegionResponse, ListRegionsResponse};
 use pi_client::secrets::Consistency;
 use pi_client::settings::{Regions, Settings, Side};
-use pi_client::{CallOptions, Client, Error};
+use pi_client::{CallOptions, Client, Error, GatewayView, reason};
 use pi_types::RegionName;
+use tokio::sync::OnceCell;
 
 use self::fanout::Targets;
 use self::requests::Query;
@@ -35,12 +37,11 @@ use crate::output::labelled;
 pub(crate) use change::{Completion, ObjectOrigin};
 pub(crate) use dry_run::DryRunRequest;
 pub(crate) use elsewhere::with_advice;
+pub(crate) use gateways::Asking;
 pub(crate) use objects::{Filter, with_typos};
 
 /// The maximum page size, which minimizes the number of list requests.
 pub(crate) const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
-/// Read timeout in a multi-region command for a region that the gateway reports as down.
-const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
 /// The deadline for getting a token from a login command. Longer than that command's own limit.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
@@ -54,7 +55,13 @@ pub(crate) struct Session {
     pub cluster_name: String,
     /// Decides which command is suggested if the outcome of a change is unknown.
     pub source: ObjectOrigin,
-    /// The regions that the gateway reported as down. Their reads get [`DOWN_TIMEOUT`].
+    /// Whether the user could repeat the command with `--stale`.
+    pub offers_stale: bool,
+    asking: Asking,
+    /// The first gateway's regions, if it was asked.
+    listed: Vec<RegionName>,
+    views: OnceCell<Vec<GatewayView>>,
+    /// The regions that are reported as down. Their reads get a short timeout.
     down: Vec<String>,
     /// Set by each outcome of a change, which postpones the note about slow regions.
     pub has_progressed: Cell<bool>,
@@ -72,26 +79,29 @@ impl Session {
         Session::open_as(Side::Tenant, cx).await
     }
 
-    /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
     pub(crate) async fn open_as(side: Side, cx: &Context) -> Result<Session> {
-        let mut session = Session::anonymous(config::complete_settings(side, cx)?, cx)?;
+        Session::open_asking(Asking::FirstGateway, side, cx).await
+    }
 
-        let several = !matches!(session.settings.regions()?, Regions::One(_));
+    /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
+    pub(crate) async fn open_asking(asking: Asking, side: Side, cx: &Context) -> Result<Session> {
+        let mut session = Session { asking, ..Session::anonymous(config::complete_settings(side, cx)?, cx)? };
+
         session.wait_for_dns().await;
         let discovery = session.client.discover(&session.settings, session.settings.read_timeout());
-        let cluster = fanout::wait_for(cx, "the gateway", discovery).await?.unwrap_or_default();
-        let regions = region_names(&cluster)?;
-        if several && !session.settings.has_timeout() {
-            session.down = cluster
-                .regions
-                .into_iter()
-                .filter(|region| !region.available)
-                .map(|region| region.name)
-                .collect();
+        let mut cluster = fanout::wait_for(cx, "the gateway", discovery).await?.unwrap_or_default();
+        session.listed = region_names(&cluster)?;
+        session.sign_in(&cluster.cluster)?;
+        session.targets = Targets::resolve(&session.settings, session.listed.clone())?;
+
+        // Only a target is worth waiting for the other gateways.
+        if asking == Asking::EveryGateway {
+            cluster.regions.retain(|region| session.targets.has(&region.name));
+        }
+        if !matches!(session.settings.regions()?, Regions::One(_)) {
+            session.mark_down(cluster.regions).await;
         }
 
-        session.sign_in(&cluster.cluster)?;
-        session.targets = Targets::resolve(&session.settings, regions)?;
         session.log_in().await?;
         Ok(session)
     }
@@ -126,6 +136,10 @@ impl Session {
             targets: Targets::default(),
             cluster_name: String::new(),
             source: ObjectOrigin::CommandLine,
+            offers_stale: false,
+            asking: Asking::FirstGateway,
+            listed: Vec::new(),
+            views: OnceCell::new(),
             down: Vec::new(),
             has_progressed: Cell::new(false),
         })
@@ -152,13 +166,10 @@ impl Session {
 
     /// The cluster's regions. Shortens the wait for those that are down and are not targets.
     pub(crate) async fn all_regions(&mut self) -> Result<Vec<RegionName>> {
-        let cluster = self.describe_cluster().await?;
+        let mut cluster = self.describe_cluster().await?;
         let names = region_names(&cluster)?;
-        for (name, region) in names.iter().zip(cluster.regions) {
-            if !region.available && !self.targets.regions.contains(name) && !self.settings.has_timeout() {
-                self.down.push(region.name);
-            }
-        }
+        cluster.regions.retain(|region| !self.targets.has(&region.name));
+        self.mark_down(cluster.regions).await;
         Ok(names)
     }
 
@@ -178,7 +189,7 @@ impl<'a> Region<'a> {
         request: R,
     ) -> Result<T> {
         let Session { client, settings, .. } = self.session;
-        Ok(call(client, request, self.within(settings.read_timeout())).await?)
+        call(client, request, self.within(settings.read_timeout())).await.map_err(|error| self.failure(error))
     }
 
     /// Starts a watch. `call` is a method of [`Client`].
@@ -192,11 +203,16 @@ impl<'a> Region<'a> {
         Ok(self.session.client.token(options).await?)
     }
 
-    /// Options with the deadline `usual`, or a shorter one if the region is reported as down.
-    fn within(self, usual: Duration) -> CallOptions {
-        let is_down = self.session.down.contains(&self.to_string());
-        let deadline = if is_down { usual.min(DOWN_TIMEOUT) } else { usual };
-        CallOptions { deadline: Some(deadline), ..CallOptions::default() }
+    /// The failure of a read or a validation, with the options that may get an answer.
+    fn failure(self, error: Error) -> Failure {
+        let mut advice = String::new();
+        if error.retryable() {
+            advice += self.timeout_advice();
+        }
+        if self.session.offers_stale && error.reason() == Some(reason::NO_LEADER) {
+            advice += ". To read data that may be out of date, add --stale";
+        }
+        Failure::Service { source: Box::new(error), advice, retry_hint: None }
     }
 
     /// The region's state, and the caller's roles and quota there. A stale read needs no leader.

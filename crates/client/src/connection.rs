@@ -12,8 +12,8 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use pi_net::{Mismatch, Route, Stream};
-use pi_proto::regions::v1::ListRegionsRequest;
 use pi_proto::regions::v1::regions_client::RegionsClient;
+use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
 use pi_runtime::shutdown::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
@@ -89,10 +89,15 @@ impl Connection {
         !self.is_closed.load(Ordering::Relaxed) && !self.abandoned.is_requested()
     }
 
+    pub(crate) async fn list_regions(&self) -> Result<ListRegionsResponse, Status> {
+        let answer = RegionsClient::new(self.channel.clone()).list_regions(ListRegionsRequest {}).await;
+        answer.map(tonic::Response::into_inner)
+    }
+
     /// The probe: asks for the list of regions, which a gateway answers from memory. A refusal
     /// counts too. Returns `false` if the connection fails. Never returns if the gateway hangs.
     pub(crate) async fn answers(&self) -> bool {
-        let answer = RegionsClient::new(self.channel.clone()).list_regions(ListRegionsRequest {}).await;
+        let answer = self.list_regions().await;
         // Only the errors that tonic creates on this side have a source.
         !answer.is_err_and(|status: Status| std::error::Error::source(&status).is_some())
     }

@@ -6,7 +6,6 @@
 use pi_net::Mismatch;
 use pi_proto::reason;
 
-use crate::attempt::Operation;
 use crate::causes::{gateway_lacks_dns, has_wrong_seeds};
 use crate::error::in_region;
 use crate::origin::EXPLANATION;
@@ -69,8 +68,8 @@ fn unanswered(unavailable: &Unavailable) -> String {
              proxy-url in the configuration"
         ),
         (Some(servers), _) if unavailable.permanent => format!(
-            "cannot connect to {servers}: {cause}. Check --server and --certificate-authority. To see the \
-             configured values: `pi config view`"
+            "cannot connect to {servers}: {cause}. Check the gateway's address and the CA certificate. To see \
+             the configured values: `pi config view`"
         ),
         (Some(servers), _) if let Some(problem) = &unavailable.dns_problem => format!(
             "cannot connect to {servers}: {}. Check this machine's name servers, and \
@@ -89,13 +88,10 @@ fn unanswered(unavailable: &Unavailable) -> String {
         (None, Some(reason::REGION_UNAVAILABLE)) => {
             format!("{cause} (tried for {elapsed}). Nothing was changed")
         }
-        (None, Some(reason::NO_LEADER)) => {
-            let advice = match unavailable.operation {
-                Operation::Lookup(_) => "To read data that may be out of date, add --stale",
-                Operation::Read(_) | Operation::Mutation(_) => "Try again in a few seconds",
-            };
-            format!("region {region} has had no leader for at least {elapsed}. Nothing was changed. {advice}")
-        }
+        (None, Some(reason::NO_LEADER)) => format!(
+            "region {region} has had no leader for at least {elapsed}. Nothing was changed. Try again in a \
+             few seconds"
+        ),
         (None, _) => unavailable.to_string(),
     }
 }
@@ -105,10 +101,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::attempt::Operation;
 
     fn unavailable(reason: Option<&str>, unreached: Option<&str>, cause: &str, permanent: bool) -> String {
         let error = Unavailable {
-            operation: Operation::Lookup("list secrets"),
+            operation: Operation::Read("list secrets"),
             region: "eu".to_owned(),
             reason: reason.map(str::to_owned),
             cause: cause.to_owned(),
@@ -141,7 +138,7 @@ mod tests {
         let down = unavailable(Some(reason::REGION_UNAVAILABLE), None, "x", false);
         assert!(down.starts_with("region eu is down: no node responded within 5.0 s"), "{down}");
         let leaderless = unavailable(Some(reason::NO_LEADER), None, "x", false);
-        assert!(leaderless.contains("no leader") && leaderless.ends_with("--stale"), "{leaderless}");
+        assert!(leaderless.contains("no leader") && !leaderless.contains("--stale"), "{leaderless}");
     }
 
     #[test]

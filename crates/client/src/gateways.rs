@@ -15,7 +15,8 @@ use futures::future::{BoxFuture, Shared, join_all};
 use parking_lot::Mutex;
 use pi_net::race::{HEAD_START, race};
 use pi_net::{Connector, dns};
-use tokio::time::{Instant, sleep, timeout};
+use pi_proto::regions::v1::Region;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::Endpoint;
 
 use crate::connection::{Connection, GatewayAddress};
@@ -35,6 +36,18 @@ type Dial = Shared<BoxFuture<'static, Result<Arc<Connection>, Arc<io::Error>>>>;
 pub(crate) struct ConnectFailure {
     pub server: usize,
     pub error: Arc<io::Error>,
+}
+
+/// The regions as one gateway reports them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GatewayView {
+    /// The configured `host:port`, which several gateways may share.
+    pub server: String,
+    /// The IP address that has answered. `None` behind a proxy.
+    pub address: Option<SocketAddr>,
+    /// The regions that the gateway knows.
+    pub regions: Vec<Region>,
 }
 
 /// The rules of one race.
@@ -92,6 +105,30 @@ impl Gateways {
 
     fn first_hops(&self) -> impl Iterator<Item = String> {
         self.servers.iter().map(|server| self.connector.first_hop(address(server)))
+    }
+
+    /// Asks all gateways concurrently. Leaves out those that fail or need more than `time`.
+    pub(crate) async fn views(&self, time: Duration) -> Vec<GatewayView> {
+        let deadline = Instant::now() + time;
+        let views = (0..self.servers.len()).map(|server| self.views_of_server(server, deadline));
+        join_all(views).await.concat()
+    }
+
+    async fn views_of_server(&self, server: usize, deadline: Instant) -> Vec<GatewayView> {
+        let name = address(&self.servers[server]);
+        let Ok(Ok(routes)) = timeout_at(deadline, self.connector.routes(name)).await else {
+            return Vec::new();
+        };
+        let has_alternative = self.servers.len() > 1 || routes.len() > 1;
+
+        let ask = |route| async move {
+            let connection = self.dial(GatewayAddress { server, route }, has_alternative).await.ok()?;
+            let regions = connection.list_regions().await.ok()?.regions;
+            let address = route.0.filter(|_| self.connector.proxy().is_none());
+            Some(GatewayView { server: name.to_owned(), address, regions })
+        };
+        let answers = join_all(routes.into_iter().map(|route| timeout_at(deadline, ask(route)))).await;
+        answers.into_iter().filter_map(|answer| answer.ok()?).collect()
     }
 
     /// Moves to a gateway that is not among `tried`. Returns `false` if none can be reached.

@@ -91,6 +91,7 @@ pub use clock::new_request_id;
 pub use config_file::ConfigFile;
 pub use credential::Credential;
 pub use error::{Error, Unavailable};
+pub use gateways::GatewayView;
 pub use hidden::Hidden;
 pub use key_file::{Connection, KeyFile, KeyFileError};
 pub use model::entries::EntryKind;
@@ -198,8 +199,13 @@ impl Client {
     /// Returns the cluster's name and regions. Needs no credential.
     pub async fn describe_cluster(&self, options: CallOptions) -> Result<ListRegionsResponse, Error> {
         let send = |channel, request| async move { RegionsClient::new(channel).list_regions(request).await };
-        self.call(Operation::Lookup("list regions"), String::new(), ListRegionsRequest {}, options, send)
-            .await
+        self.call(Operation::Read("list regions"), String::new(), ListRegionsRequest {}, options, send).await
+    }
+
+    /// Asks each address of each server once for its regions, and returns the answers that arrive
+    /// within `deadline`. The client keeps the gateway that it uses.
+    pub async fn ask_every_gateway(&self, deadline: Duration) -> Vec<GatewayView> {
+        self.inner.gateways.views(deadline).await
     }
 
     /// Describes the cluster if the settings lack its name or cover several regions.
@@ -265,14 +271,14 @@ calls! {
     Mutation create = "create secret", SecretsClient.create(
         secrets::CreateRequest) -> secrets::CreateResponse;
     /// Reads a secret's metadata.
-    Lookup get = "get secret", SecretsClient.get(secrets::GetRequest) -> secrets::GetResponse;
+    Read get = "get secret", SecretsClient.get(secrets::GetRequest) -> secrets::GetResponse;
     /// Reads a secret's payload.
     Read access = "access secret", SecretsClient.access(secrets::AccessRequest) -> secrets::AccessResponse;
     /// Finds the credential that pulls an image.
     Read access_image = "find the image's credential", SecretsClient.access_image(
         secrets::AccessImageRequest) -> secrets::AccessImageResponse;
     /// Lists one page of secrets.
-    Lookup list = "list secrets", SecretsClient.list(secrets::ListRequest) -> secrets::ListResponse;
+    Read list = "list secrets", SecretsClient.list(secrets::ListRequest) -> secrets::ListResponse;
     /// A tenant's admin: lists the credentials that fetched a secret.
     Read list_readers = "list readers", ReadersClient.list_readers(
         secrets::ListReadersRequest) -> secrets::ListReadersResponse;
@@ -283,7 +289,7 @@ calls! {
     Mutation delete = "delete secret", SecretsClient.delete(
         secrets::DeleteRequest) -> secrets::DeleteResponse;
     /// Lists the current and the earlier versions of a secret, without payloads.
-    Lookup list_versions = "list versions", HistoryClient.list_versions(
+    Read list_versions = "list versions", HistoryClient.list_versions(
         secrets::ListVersionsRequest) -> secrets::ListVersionsResponse;
     /// Returns a secret to an earlier payload, or restores a deleted one.
     Mutation rollback = "roll back secret", HistoryClient.rollback(
@@ -297,9 +303,9 @@ calls! {
     /// Creates a pod.
     Mutation create_pod = "create pod", PodsClient.create(pods::CreateRequest) -> pods::CreateResponse;
     /// Reads a pod with its manifest and events.
-    Lookup get_pod = "get pod", PodsClient.get(pods::GetRequest) -> pods::GetResponse;
+    Read get_pod = "get pod", PodsClient.get(pods::GetRequest) -> pods::GetResponse;
     /// Lists one page of pods.
-    Lookup list_pods = "list pods", PodsClient.list(pods::ListRequest) -> pods::ListResponse;
+    Read list_pods = "list pods", PodsClient.list(pods::ListRequest) -> pods::ListResponse;
     /// Deletes a pod.
     Mutation delete_pod = "delete pod", PodsClient.delete(pods::DeleteRequest) -> pods::DeleteResponse;
     /// Kubelets: registers a machine.
@@ -312,12 +318,12 @@ calls! {
     Mutation report_pod = "report pod", NodesClient.report_pod(
         nodes::ReportPodRequest) -> nodes::ReportPodResponse;
     /// Operators: lists one page of machines.
-    Lookup list_machines = "list machines", NodesClient.list(nodes::ListRequest) -> nodes::ListResponse;
+    Read list_machines = "list machines", NodesClient.list(nodes::ListRequest) -> nodes::ListResponse;
     /// Operators: deletes a decommissioned machine.
     Mutation delete_machine = "delete machine", NodesClient.delete(
         nodes::DeleteRequest) -> nodes::DeleteResponse;
     /// Reads the caller's quota and usage in a region, and the region's nodes.
-    Lookup get_region = "get region", RegionsClient.get_region(
+    Read get_region = "get region", RegionsClient.get_region(
         regions::GetRegionRequest) -> regions::GetRegionResponse;
     /// Operators: forms a region's Raft group.
     Mutation bootstrap = "bootstrap region", AdminClient.bootstrap(
@@ -326,18 +332,18 @@ calls! {
     Mutation set_quota = "set quota", AdminClient.set_quota(
         admin::SetQuotaRequest) -> admin::SetQuotaResponse;
     /// Operators: reads whether a region keeps earlier payloads.
-    Lookup get_history = "get history", AdminClient.get_history(
+    Read get_history = "get history", AdminClient.get_history(
         admin::GetHistoryRequest) -> admin::GetHistoryResponse;
     /// Operators: turns the keeping of earlier payloads on or off.
     Mutation set_history = "set history", AdminClient.set_history(
         admin::SetHistoryRequest) -> admin::SetHistoryResponse;
     /// Operators: reads one node's status.
-    Lookup status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
+    Read status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
     /// Operators: stores an API credential.
     Mutation create_credential = "create credential", CredentialsClient.create_credential(
         admin::CreateCredentialRequest) -> admin::CreateCredentialResponse;
     /// Operators, and a tenant's admin: lists one page of API credentials.
-    Lookup list_credentials = "list credentials", CredentialsClient.list_credentials(
+    Read list_credentials = "list credentials", CredentialsClient.list_credentials(
         admin::ListCredentialsRequest) -> admin::ListCredentialsResponse;
     /// Operators: disables an API credential, or enables it.
     Mutation set_credential_disabled = "set credential disabled", CredentialsClient.set_credential_disabled(
@@ -352,7 +358,7 @@ calls! {
     Mutation apply_credential = "apply credential", TenantsClient.apply_credential(
         admin::ApplyCredentialRequest) -> admin::ApplyCredentialResponse;
     /// Operators, and a tenant's admin: lists one page of tenants, with their quotas.
-    Lookup list_tenants = "list tenants", TenantsClient.list_tenants(
+    Read list_tenants = "list tenants", TenantsClient.list_tenants(
         admin::ListTenantsRequest) -> admin::ListTenantsResponse;
     /// Reads the caller's own API credential.
     Read get_caller = "get caller", CredentialsClient.get_caller(
@@ -361,7 +367,7 @@ calls! {
     Mutation rotate_key = "rotate key", KeysClient.rotate_key(
         admin::RotateKeyRequest) -> admin::RotateKeyResponse;
     /// Operators: reads a region's seeds and the progress of a rotation.
-    Lookup get_rotation = "get rotation", KeysClient.get_rotation(
+    Read get_rotation = "get rotation", KeysClient.get_rotation(
         admin::GetRotationRequest) -> admin::GetRotationResponse;
     /// Operators: reads the status of every node of a region, and the alarms.
     Read inspect_region = "inspect region", MembersClient.inspect_region(

@@ -30,7 +30,7 @@ const BACKLOG: u32 = 4_096;
 /// One way to a server: an IP address of its name, or of its proxy's name. `None` in a simulated
 /// network, which resolves names itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Route(pub(crate) Option<SocketAddr>);
+pub struct Route(pub Option<SocketAddr>);
 
 /// A simulated network.
 pub trait Network: Send + Sync {

@@ -36,7 +36,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::manifest::access;
 use crate::runner::Done;
-use crate::session::{Completion, Region, Session, required};
+use crate::session::{Asking, Completion, Region, Session, required};
 
 /// The name of the operator credential that a node's `[operator]` section configures.
 const CONFIGURED_OPERATOR: &str = "operator";
@@ -155,18 +155,17 @@ pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
 
     // Only `enable` skips regions that do not know the caller. Other changes may take rights away,
     // so they must report every region in which they were not made.
-    let mut session = open(cx.global.region.clone(), cx).await?;
     if matches!(change, Change::SetDisabled { disabled: false, .. }) {
+        let mut session = open(cx.global.region.clone(), cx).await?;
         keep_own_regions(&mut session, cx).await;
+        return change.run(&named.names, &mut session).await;
     }
 
-    // `disable` may follow a leak, so a region that is down must not stop it in the others.
-    let unanswered = match change {
-        Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
-        _ => Unanswered::Refuse,
-    };
-    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session).await?;
-    change.apply(&credentials, &mut session).await.with_failures_of(lookups).outcome()
+    let regions = cx.in_regions(cx.global.region.clone());
+    let mut session = Session::open_asking(Asking::EveryGateway, Side::Operator, &regions).await?;
+    let outcome = change.run(&named.names, &mut session).await;
+    session.warn_of_further_regions().await;
+    outcome
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
@@ -199,6 +198,17 @@ async fn keep_own_regions(session: &mut Session, cx: &Context) -> bool {
 }
 
 impl Change {
+    /// Finds the named credentials, and changes them.
+    async fn run(self, names: &[CredentialName], session: &mut Session) -> Result {
+        // `disable` may follow a leak, so a region that is down must not stop it in the others.
+        let unanswered = match self {
+            Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
+            _ => Unanswered::Refuse,
+        };
+        let (credentials, lookups) = names::resolve(names, unanswered, session).await?;
+        self.apply(&credentials, session).await.with_failures_of(lookups).outcome()
+    }
+
     /// Changes each credential in each region.
     ///
     /// "Not found" counts as success if another region had the credential, because a credential

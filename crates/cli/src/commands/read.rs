@@ -90,7 +90,9 @@ pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Cont
         return watch::run(names.kind, &watch_args(names.names, read)?, cx).await;
     }
 
-    let query = Query::new(Session::open(cx).await?, names, read);
+    let mut session = Session::open(cx).await?;
+    session.offers_stale = !read.reveal && !read.stale;
+    let query = Query::new(session, names, read);
     let read = &query.read;
     let targets = &query.session.targets;
     let (tally, is_empty_table) = match read.output {

@@ -45,7 +45,8 @@ pub(super) async fn list(format: Option<Format>, cx: &Context) -> Result {
 
 /// Prints region, tenant and quota.
 pub(super) async fn info(format: Option<Format>, stale: bool, cx: &Context) -> Result {
-    let session = Session::open(cx).await?;
+    let mut session = Session::open(cx).await?;
+    session.offers_stale = !stale;
     let (infos, tally) = session.read_each(async |region| region.describe(stale).await).await;
     if stale && tally.done > 0 {
         cx.note(print::STALE_NOTE);

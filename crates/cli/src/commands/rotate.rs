@@ -11,6 +11,7 @@ mod old;
 mod replace;
 
 use clap::Args;
+use pi_client::settings::Side;
 use pi_types::terminal::{escaped, shell_word};
 
 use self::old::Sources;
@@ -27,7 +28,7 @@ use crate::failure::{Failure, Result, Tally};
 use crate::hint::Audience;
 use crate::manifest::import::LIST_COMMAND;
 use crate::object::{Id, Kind};
-use crate::session::{Region, Session};
+use crate::session::{Asking, Region, Session};
 
 /// `pi secret rotate`.
 #[derive(Debug, Args)]
@@ -55,10 +56,26 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
     let server = named_server(&args.credential, cx)?;
     let precheck = Precheck::new(&args.verify, cx)?;
 
-    let mut session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
+    let regions = cx.in_regions(cx.global.region.clone());
+    let mut session = Session::open_asking(Asking::EveryGateway, Side::Tenant, &regions).await?;
     session.warn_of_empty_options();
-    let id = session.id(Kind::Secret, &name);
-    let Copies { copies, tally: found, is_credential_refused } = holders::copies(&mut session, &id).await?;
+
+    let outcome = rotate(&name, server, &precheck, args, &mut session, cx).await;
+    session.warn_of_further_regions().await;
+    outcome
+}
+
+/// Replaces the login that the secret `name` has for the registry `server`.
+async fn rotate(
+    name: &str,
+    server: &str,
+    precheck: &Precheck,
+    args: &SecretRotateArgs,
+    session: &mut Session,
+    cx: &Context,
+) -> Result {
+    let id = session.id(Kind::Secret, name);
+    let Copies { copies, tally: found, is_credential_refused } = holders::copies(session, &id).await?;
     if is_credential_refused {
         return Err(Failure::local(format!(
             "nothing was changed, because the rotation could not finish in every region. To rotate only in \
@@ -68,11 +85,11 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
     }
     let sources = Sources::find(&id, &copies, server)?;
 
-    let new = read_new_login(&args.credential, &sources, &precheck, cx).await?;
+    let new = read_new_login(&args.credential, &sources, precheck, cx).await?;
     let old = sources.old_login(&new.login)?;
 
     // The other secrets are read after the prompt, which may have waited for a long time.
-    let (holders, listed) = holders::all(&session).await;
+    let (holders, listed) = holders::all(session).await;
     let searched = Tally::default().with_failures_of(found).with_failures_of(listed);
 
     let Some(old) = old else {
@@ -87,11 +104,11 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
 
     let (last, first): (Vec<_>, Vec<_>) = affected.into_iter().partition(|it| sources.depend_on(it, old));
     let changes = async {
-        let tally = replace_in(&first, &replacement, &session).await.with_failures_of(searched);
+        let tally = replace_in(&first, &replacement, session).await.with_failures_of(searched);
         if tally.failed > 0 {
             return tally;
         }
-        let named = replace_in(&last, &replacement, &session).await;
+        let named = replace_in(&last, &replacement, session).await;
         Tally { done: tally.done + named.done, ..named }
     };
     let tally = cx.changes.protect(changes).await;

@@ -88,8 +88,10 @@ impl Region<'_> {
         };
 
         match call(client, request, self.within(settings.timeout())).await {
-            Err(Error::Unknown { region, cause, .. }) => Err(Failure::Unvalidated { region, cause }),
-            answer => Ok(answer?),
+            Err(Error::Unknown { region, cause, .. }) => {
+                Err(Failure::Unvalidated { region, cause: cause + self.timeout_advice() })
+            }
+            answer => answer.map_err(|error| self.failure(error)),
         }
     }
 
@@ -111,7 +113,7 @@ impl Region<'_> {
             Err(source @ Error::Unknown { request_id, .. }) => {
                 changes.record_unknown();
                 let retry_hint = completion.and_then(|it| self.session.retry_hint(self.name, request_id, it));
-                Err(Failure::Service { source: Box::new(source), retry_hint })
+                Err(Failure::Service { source: Box::new(source), advice: String::new(), retry_hint })
             }
             answer => Ok(answer.inspect(|_| changes.record())?),
         }

@@ -37,7 +37,7 @@ impl Region<'_> {
                 ));
                 Ok(false)
             }
-            Some(error) => Err(error.into()),
+            Some(error) => Err(self.failure(error)),
         }
     }
 }

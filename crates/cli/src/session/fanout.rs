@@ -44,6 +44,10 @@ impl Targets {
         Ok(region)
     }
 
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.regions.iter().any(|region| region.as_str() == name)
+    }
+
     /// Joins the region names for a message.
     pub(crate) fn join(&self, separator: &str) -> String {
         self.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(separator)

@@ -1,7 +1,7 @@
-//! Checks that every gateway routes to the chosen regions, for `pi cluster form` with several Helm
-//! releases. The operator upgrades each release by itself, and clients take the regions of
-//! whichever gateway they reach for all regions. A gateway that reaches no node of a region cannot
-//! report that to the region, so no alarm shows it.
+//! Checks that every gateway routes to all regions, for `pi cluster form`. A gateway is outdated if
+//! its Helm release was not upgraded, or if its machine has missed a `deploy`. Clients take the
+//! regions of whichever gateway they reach for all regions. A gateway that reaches no node of a
+//! region cannot report that to the region, so no alarm shows it.
 
 use futures::future::join_all;
 use pi_client::regions::ListRegionsResponse;
@@ -64,11 +64,34 @@ pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context)
     }
 }
 
-/// Asks this gateway, whatever servers the configuration of `pi` lists.
+/// On machines with several regions, warns of each gateway that answers and lacks one of them.
+pub(super) async fn warn_of_outdated(file: &ClusterFile<'_>, cx: &Context) {
+    if file.cluster.is_in_kubernetes() || file.all_regions.len() < 2 {
+        return;
+    }
+    let addresses = Vec::from_iter(file.cluster.gateways.iter().map(Gateway::address));
+    let Ok(session) = connect(addresses.join(","), cx) else { return };
+
+    for view in session.views().await {
+        for name in file.all_regions.iter().filter(|name| view.regions.iter().all(|it| it.name != **name)) {
+            cx.warn_once(&format!(
+                "gateway {} does not know region {name}, so its clients would leave that region out. To fix \
+                 that: `pi cluster deploy -f {}`",
+                view.server,
+                file.word()
+            ));
+        }
+    }
+}
+
 async fn ask(gateway: &Gateway, cx: &Context) -> Result<ListRegionsResponse> {
-    let cx = &cx.with_server(gateway.address());
-    let session = Session::anonymous(config::settings(Side::Operator, cx)?, cx)?;
-    Ok(session.describe_cluster().await?)
+    Ok(connect(gateway.address(), cx)?.describe_cluster().await?)
+}
+
+/// A session with these gateways, whatever servers the configuration of `pi` lists.
+fn connect(addresses: String, cx: &Context) -> Result<Session> {
+    let cx = &cx.with_server(addresses);
+    Session::anonymous(config::settings(Side::Operator, cx)?, cx)
 }
 
 /// The cause and the remedy, unless the gateway's answer meets `need` for this region.
