@@ -21,7 +21,7 @@ pub(crate) struct Origin {
     pub regions: Option<String>,
     /// Whether the caller logs in with an issuer's token.
     pub uses_issuer: bool,
-    /// The credential that an issuer's token is meant for.
+    /// The caller's access key, or the credential that an issuer's token is meant for.
     pub name: Option<String>,
 }
 
@@ -49,11 +49,13 @@ impl Origin {
 
         let own = self.regions.as_ref()?;
         let region = refusal.metadata.get("region")?;
+        let source = own.split(',').next()?.trim();
+        let key = self.name.as_deref().unwrap_or("ACCESS_KEY");
         own.split(',').all(|name| name.trim() != region).then(|| {
             format!(
                 "this credential may exist only in {own}, the region in its configuration: {region} does not \
-                 accept it. Use -r {own}, or ask an operator to register the credential's file there: `pi \
-                 credential create --resume FILE -r {region}`"
+                 accept it. Select {own} instead, or ask an operator to copy the credential: `pi credential \
+                 copy {key} --from {source} -r {region}`"
             )
         })
     }

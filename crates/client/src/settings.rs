@@ -289,7 +289,12 @@ impl Settings {
 
         // A token in PI_TOKEN overrides the configured user, but is for that user's credential.
         let configured = self.user.keyless_name();
-        let name = self.workload_name().or(configured).map(str::to_owned);
+        let name = match &self.identity {
+            Identity::Keys { access_key: Some(key), .. } => {
+                key.expose().parse::<AccessKeyId>().ok().map(|key| key.to_string())
+            }
+            _ => self.workload_name().or(configured).map(str::to_owned),
+        };
 
         // The configured regions belong to the configured credential, not to overriding keys.
         let has_configured_keys =

@@ -15,6 +15,8 @@ pub const FORMED: &str = "formed";
 pub const HOSTS: &str = "hosts";
 /// The directory with all keys and certificates.
 pub const KEYS: &str = "keys";
+/// The name of the operator credential of the Helm chart's Jobs, and of its Kubernetes Secret.
+pub const ROLLOUT: &str = "pi-rollout";
 
 /// Maximum length of the name in a gateway's certificate identity.
 const GATEWAY_NAME_BYTES_MAX: usize = 128;

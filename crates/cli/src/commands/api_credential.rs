@@ -2,7 +2,9 @@
 //! so each command sends its request to all regions and prints a line for each. A command can be
 //! repeated until the regions agree.
 
+mod copy;
 pub(super) mod create;
+mod differences;
 mod export;
 pub(super) mod fetch;
 pub(super) mod list;
@@ -25,6 +27,7 @@ use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
+use self::copy::CopyArgs;
 use self::create::ApiCredentialCreateArgs;
 use self::list::ApiCredentialListArgs;
 use self::names::{CredentialName, Resolved, Unanswered};
@@ -50,6 +53,13 @@ pub(crate) enum ApiCredentialCommand {
     /// you save it with --output or --set-credentials. If registration fails in a region, retry
     /// with --resume.
     Create(Box<ApiCredentialCreateArgs>),
+    /// Copy API credentials to a region that lacks them
+    ///
+    /// The holders keep their keys, and you need none of them. Existing records never change, so
+    /// you can repeat the command. Every region must answer. Credentials that have expired or are
+    /// disabled in any region are skipped, as are those of kubelets and of the Helm chart's Jobs.
+    /// Operators are copied only by name.
+    Copy(CopyArgs),
     /// List API credentials
     ///
     /// Operators see all credentials. Users with the role "admin" or "manage" see those of their
@@ -143,6 +153,7 @@ struct Outcomes {
 pub(super) async fn run(command: ApiCredentialCommand, cx: &Context) -> Result {
     let (named, change) = match command {
         ApiCredentialCommand::Create(args) => return create::run(&args, cx).await,
+        ApiCredentialCommand::Copy(args) => return copy::run(&args, cx).await,
         ApiCredentialCommand::List(args) => return list::run(&args, cx).await,
         ApiCredentialCommand::Export { name } => return export::run(&name, cx).await,
         ApiCredentialCommand::Disable(args) => {
@@ -371,6 +382,25 @@ fn grant_of(credential: &Credential) -> Option<Grant> {
             Grant::Restricted { tenant, roles, restrictions: Box::new(limits.clone().try_into().ok()?) }
         }
     })
+}
+
+/// The grant of any credential that `region` stores. `None` if this version does not know it.
+fn grant_in(region: &RegionName, credential: &Credential) -> Option<Grant> {
+    match credential.grant.as_ref()? {
+        admin::credential::Grant::Operator(_) => Some(Grant::Operator),
+        admin::credential::Grant::Kubelet(kubelet) => {
+            Some(Grant::Kubelet { node_name: kubelet.node_name.parse().ok()?, region: region.clone() })
+        }
+        _ => grant_of(credential),
+    }
+}
+
+/// `TENANT:NAME`, or the name of an operator or a kubelet.
+pub(super) fn full_name(credential: &Credential) -> String {
+    match list::user(credential) {
+        Some(user) => format!("{}:{}", user.tenant, credential.principal),
+        None => credential.principal.clone(),
+    }
 }
 
 /// The manifest of a stored credential, if a manifest created it.

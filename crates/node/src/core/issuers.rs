@@ -114,7 +114,8 @@ impl Issuers {
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         let reason = format!(
             "the region has no token issuer {name} (configured issuers: {known}). An operator can add it \
-             under [[issuers]] in each node's configuration, and apply it with `systemctl reload pi-region`"
+             under [[regions.NAME.issuers]] in the cluster file, and deploy that. Without a cluster file, add \
+             it under [[issuers]] on each node, and run `systemctl reload pi-region`"
         );
         Err(Invalid::new("issuer", reason))
     }

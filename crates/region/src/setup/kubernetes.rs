@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::Grant;
 use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
-use pi_cluster_file::layout::{KEYS, KeyPaths};
+use pi_cluster_file::layout::{KEYS, KeyPaths, ROLLOUT};
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
 use pi_runtime::errln;
@@ -29,8 +29,6 @@ use super::pod::FORMAT_UNTIL_FILE;
 use super::stages::{Rotated, is_record};
 use super::{disk, servers};
 
-/// The name of the operator credential that the chart's rollout Jobs use, and of its Secret.
-const ROLLOUT: &str = "pi-rollout";
 /// Prefix of the annotations in which a Secret records each CA's stage in a rotation, by CA id.
 const CA_ANNOTATION: &str = "ca.secrets.pi/";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";

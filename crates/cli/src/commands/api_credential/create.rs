@@ -267,24 +267,8 @@ pub(super) async fn connection(session: &Session) -> Result<Connection> {
 
 /// Registers the credential with all regions. `is_printed`: its keys will go to standard output.
 async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
-    let user = |tenant: &TenantId, roles: &Roles| admin::TenantGrant {
-        tenant: tenant.to_string(),
-        roles: wire_roles(*roles),
-    };
-
     let public_key =
         if new.grant.binding().is_none() { new.public_key().as_bytes().to_vec() } else { Vec::new() };
-    let grant = match &new.grant {
-        Grant::Tenant { tenant, roles } => WireGrant::Tenant(user(tenant, roles)),
-        Grant::Restricted { tenant, roles, restrictions } => WireGrant::Restricted(admin::RestrictedGrant {
-            tenant: Some(user(tenant, roles)),
-            restrictions: Some((&**restrictions).into()),
-        }),
-        Grant::Kubelet { node_name, .. } => {
-            WireGrant::Kubelet(admin::KubeletGrant { node_name: node_name.to_string() })
-        }
-        Grant::Operator => WireGrant::Operator(admin::OperatorGrant {}),
-    };
 
     let work = async |region: Region<'_>| {
         let request = admin::CreateCredentialRequest {
@@ -292,7 +276,7 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
             access_key_id: new.access_key.to_string(),
             public_key: public_key.clone(),
             principal: new.principal.to_string(),
-            grant: Some(grant.clone()),
+            grant: Some(wire_grant(&new.grant)),
         };
         let completion = Completion::Repeat("pi credential create --resume FILE".to_owned());
         required(region.change(completion, create_credential, request).await?.credential, "credential")?;
@@ -308,9 +292,28 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool) -> Tally {
     session.change_once(None, work).await
 }
 
+pub(super) fn wire_grant(grant: &Grant) -> WireGrant {
+    let user = |tenant: &TenantId, roles: &Roles| admin::TenantGrant {
+        tenant: tenant.to_string(),
+        roles: wire_roles(*roles),
+    };
+
+    match grant {
+        Grant::Tenant { tenant, roles } => WireGrant::Tenant(user(tenant, roles)),
+        Grant::Restricted { tenant, roles, restrictions } => WireGrant::Restricted(admin::RestrictedGrant {
+            tenant: Some(user(tenant, roles)),
+            restrictions: Some((&**restrictions).into()),
+        }),
+        Grant::Kubelet { node_name, .. } => {
+            WireGrant::Kubelet(admin::KubeletGrant { node_name: node_name.to_string() })
+        }
+        Grant::Operator => WireGrant::Operator(admin::OperatorGrant {}),
+    }
+}
+
 /// Sends the request. An older region cannot read a restricted grant and reports it as missing, so
 /// that error is replaced by one about its version.
-async fn create_credential(
+pub(super) async fn create_credential(
     client: &Client,
     request: admin::CreateCredentialRequest,
     options: CallOptions,

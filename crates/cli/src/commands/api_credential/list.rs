@@ -10,7 +10,7 @@ use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
 use super::fetch::stored;
-use super::{keep_own_regions, open, restrictions, wire_role};
+use super::{differences, keep_own_regions, open, restrictions, wire_role};
 use crate::args::{Format, formats};
 use crate::context::Context;
 use crate::failure::Result;
@@ -46,6 +46,7 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
 
     let list = async |region: Region<'_>| stored(region, args.tenant.as_ref()).await;
     let (answers, tally) = session.read_each(list).await;
+    differences::warn(&answers, cx);
     let rows = merged(answers);
     let keys = BTreeSet::from_iter(rows.iter().map(|row| &row.credential.access_key_id));
 

@@ -10,6 +10,7 @@ use pi_client::admin::Credential;
 use pi_types::{Namespace, PrincipalName, RegionName, TenantId};
 
 use super::fetch::{only_tenant, stored};
+use super::full_name;
 use super::list::{grant, roles, user};
 use super::restrictions::login;
 use crate::failure::{Failure, Result, Tally};
@@ -160,14 +161,6 @@ pub(crate) fn is_named(credential: &Credential, name: &CredentialName) -> bool {
             credential.principal == name.principal().as_str()
                 && user(credential).is_some_and(|user| user.tenant == name.tenant().as_str())
         }
-    }
-}
-
-/// `TENANT:NAME`, or the name of an operator or a kubelet.
-pub(crate) fn full_name(credential: &Credential) -> String {
-    match user(credential) {
-        Some(user) => format!("{}:{}", user.tenant, credential.principal),
-        None => credential.principal.clone(),
     }
 }
 

@@ -5,9 +5,9 @@ use pi_auth::{DeclaredName, Grant};
 use pi_client::admin::Credential;
 use pi_types::TenantId;
 
-use super::names::{Resolved, full_name};
+use super::names::Resolved;
 use super::resume::excess;
-use super::{fetch, grant_of};
+use super::{fetch, full_name, grant_of};
 use crate::failure::Failure;
 use crate::session::Session;
 

@@ -6,12 +6,11 @@
 use pi_auth::{Grant, Role};
 use pi_client::KeyFile;
 use pi_client::admin::Credential;
-use pi_client::admin::credential::Grant as WireGrant;
 use pi_types::RegionName;
 use pi_types::credential::{Restrictions, Scope};
 
 use super::restrictions::describe;
-use super::{fetch, grant_of};
+use super::{fetch, grant_in};
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
@@ -54,14 +53,7 @@ fn conflict(file: &KeyFile, region: &RegionName, record: &Credential) -> Option<
         ));
     }
 
-    let stored = match &record.grant {
-        Some(WireGrant::Operator(_)) => Some(Grant::Operator),
-        Some(WireGrant::Kubelet(it)) => {
-            it.node_name.parse().ok().map(|node_name| Grant::Kubelet { node_name, region: region.clone() })
-        }
-        _ => grant_of(record),
-    };
-    let Some(stored) = stored else {
+    let Some(stored) = grant_in(region, record) else {
         return Some(format!(
             "credential {key} has rights in {region} that this pi does not know. Upgrade pi"
         ));

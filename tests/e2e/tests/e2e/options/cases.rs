@@ -46,6 +46,7 @@ pub const LINES: &[&str] = &[
     "credential create ci --tenant=acme --role=read",
     "credential create ci --tenant=acme --role=read --offline --output=new",
     "credential list",
+    "credential copy ci --from=us --region=eu",
     "credential disable ci",
     "credential enable ci",
     "credential set-roles ci --role=read",

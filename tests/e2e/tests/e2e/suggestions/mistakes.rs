@@ -107,7 +107,6 @@ pub const MISTAKES: &[Mistake] = &[
         .repaired(),
     // Credentials.
     mistake("pi --config alice.yaml secret list -r eu-west1", 1, "may exist only in us-central1")
-        .with(&[("FILE", "alice.yaml")])
         .repaired(),
     mistake("pi --config gone.yaml secret list", 1, "the credential was deleted"),
     mistake("pi --config anywhere.yaml secret list", 2, "no region specified"),

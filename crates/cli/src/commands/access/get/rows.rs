@@ -7,7 +7,7 @@ use pi_types::TenantId;
 use serde_json::{Value, json};
 
 use crate::commands::api_credential::names::CredentialName;
-use crate::commands::api_credential::{declared, fetch, list, names, restrictions, tenants};
+use crate::commands::api_credential::{declared, fetch, full_name, list, restrictions, tenants};
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{API_VERSION, Declared, Quota};
 use crate::output::or_none;
@@ -95,7 +95,7 @@ impl Row {
 }
 
 fn credential(stored: &Credential, cluster: &str, now_ms: i64) -> Row {
-    let (name, key) = (names::full_name(stored), &stored.access_key_id);
+    let (name, key) = (full_name(stored), &stored.access_key_id);
     let declared = declared(stored).map(Declared::Credential);
     let id = if declared.is_some() { name.clone() } else { key.clone() };
 
