@@ -82,6 +82,13 @@ impl Resource {
         region
     }
 
+    pub(crate) fn create_time_ms(&self) -> i64 {
+        match self {
+            Resource::Secret(secret, _) => secret.create_time_ms,
+            Resource::Pod(pod) => pod.create_time_ms,
+        }
+    }
+
     pub(crate) fn as_secret(&self) -> Option<&Secret> {
         if let Resource::Secret(secret, _) = self { Some(secret) } else { None }
     }

@@ -17,8 +17,8 @@ use pi_client::secrets::{
 use pi_client::{Error, reason};
 use pi_types::SecretName;
 use pi_types::docker_config::{
-    Address, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning, personal_registries,
-    same_registry, typos, write,
+    Address, CREATED_BY_LOGIN, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning,
+    personal_registries, same_registry, typos, write,
 };
 use pi_types::terminal::shell_word;
 use zeroize::Zeroizing;
@@ -28,9 +28,6 @@ use crate::{Fault, warn};
 
 /// Maximum number of attempts when concurrent changes conflict.
 const ATTEMPTS_MAX: usize = 3;
-
-/// The annotation of a secret that `docker login` created. Helpers before 0.4.0 do not set it.
-const CREATED_BY_LOGIN: &str = "secrets.pi/created-by-docker-login";
 
 /// The content of a login secret.
 #[derive(Default)]

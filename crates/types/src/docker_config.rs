@@ -60,5 +60,8 @@ pub const IDENTITY_TOKEN_USER: &str = "<token>";
 /// already served. Such personal logins are chosen last: see [`Offer::deferring`].
 pub const PERSONAL_LOGINS: &str = "secrets.pi/personal-logins";
 
+/// The annotation of a secret that `docker login` created. Helpers before 0.4.0 do not set it.
+pub const CREATED_BY_LOGIN: &str = "secrets.pi/created-by-docker-login";
+
 /// The API's name for the payload field, used in errors.
 pub(crate) const FIELD: &str = "payload";

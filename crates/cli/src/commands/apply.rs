@@ -2,14 +2,15 @@
 //! Every manifest is read and checked before anything is sent. `access` handles credentials and
 //! quotas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use pi_client::secrets::{Secret, UpdateRequest};
 use pi_client::{causes, reason};
 use pi_types::RegionName;
-use pi_types::docker_config::same_registry;
+use pi_types::docker_config::{CREATED_BY_LOGIN, are_all_personal, same_registry};
 
 use super::batch::{Batch, Usage};
 use super::locate::{locate, namespace, other_region};
@@ -110,8 +111,14 @@ pub(super) async fn run(
         warn_of_duplicates(&objects, cx);
     }
 
+    let unsorted = BTreeSet::from_iter(objects.windows(2).filter(|it| it[1].0 < it[0].0).map(|it| &it[1].0));
     let batch = Batch::default();
     let change = async |region: Region<'_>, (id, Document { header, content, .. }): &(Id, &Document)| {
+        // Pulls order the secrets of one millisecond by name, which must not reorder the documents.
+        if unsorted.contains(id) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+
         let outcome = match (content, verb) {
             (_, Verb::Create) if batch.has(region, id) => Err(Failure::local(format!(
                 "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
@@ -202,7 +209,8 @@ async fn write_secret(
                 let usage = Usage { used: created.quota_used, quota: created.quota_limit };
                 batch.count(region, id, usage).await?;
 
-                let warnings = new_warnings(id, created.warnings).collect();
+                let copied_login = copied_login_warning(region, id, secret);
+                let warnings = new_warnings(id, created.warnings).chain(copied_login).collect();
                 break Done { warnings, ..Done::from_secret(created.secret, "created")? };
             }
         }
@@ -212,6 +220,24 @@ async fn write_secret(
         done.object = Some(secret.unsent(Some(&id.namespace), None));
     }
     Ok(done)
+}
+
+/// The warning for a new secret that is a copy of a person's logins. It is still created, because
+/// it may be the namespace's only login.
+fn copied_login_warning(
+    region: Region<'_>,
+    Id { namespace, name, .. }: &Id,
+    secret: &NewSecret,
+) -> Option<String> {
+    let annotations = secret.annotations.as_ref()?.as_map();
+    let is_personal = annotations.contains_key(CREATED_BY_LOGIN)
+        || are_all_personal(secret.payload.summary().registries(), annotations);
+    is_personal.then(|| {
+        format!(
+            "{name}: `docker login` created the original of this secret, and its owner's logout does not erase \
+             this copy. Unless pulls need it, delete it: `pi secret delete {name} --purge -n {namespace} -r {region}`"
+        )
+    })
 }
 
 async fn update(region: Region<'_>, id: &Id, header: &Header, secret: &NewSecret) -> Result<Done> {

@@ -151,7 +151,10 @@ impl Query {
         let Some(path) = &self.read.table.sort_by else { return Ok((found, tally)) };
 
         let with_key = |resource| {
-            Ok((path.first(&self.object(&resource)?.value).cloned().unwrap_or_default(), resource))
+            // Pulls prefer the older secret by milliseconds, and a copy must keep that order.
+            let mut value = self.object(&resource)?.value;
+            value["metadata"]["creationTimestamp"] = resource.create_time_ms().into();
+            Ok((path.first(&value).cloned().unwrap_or_default(), resource))
         };
         let mut keyed = found.into_iter().map(with_key).collect::<Result<Vec<_>>>()?;
         keyed.sort_by(|(a, _), (b, _)| jsonpath::compare(a, b));
