@@ -19,10 +19,10 @@ use pi_client::settings::Side;
 use pi_types::TenantId;
 
 use self::file::ClusterFile;
-use self::file::deploy::DeployArgs;
 use self::file::form::Forming;
-use self::file::restart::RestartArgs;
-use self::file::restore::RestoreArgs;
+use self::file::machines::deploy::DeployArgs;
+use self::file::machines::restart::RestartArgs;
+use self::file::machines::restore::RestoreArgs;
 use self::history::ClusterHistoryArgs;
 use super::api_credential::tenants::NewTenant;
 use crate::args::{self, DataOutput, output_file};
@@ -292,9 +292,9 @@ pub(crate) struct SetQuotaArgs {
 /// Runs `pi cluster …`.
 pub(super) async fn run(command: ClusterCommand, cx: &Context) -> Result {
     match command {
-        ClusterCommand::Deploy(args) => file::deploy::run(&args, cx).await,
-        ClusterCommand::Restart(args) => file::restart::run(&args, cx).await,
-        ClusterCommand::Restore(args) => file::restore::run(&args, cx).await,
+        ClusterCommand::Deploy(args) => file::machines::deploy::run(&args, cx).await,
+        ClusterCommand::Restart(args) => file::machines::restart::run(&args, cx).await,
+        ClusterCommand::Restore(args) => file::machines::restore::run(&args, cx).await,
         ClusterCommand::Form { file: Some(path), again, tenant, wait, .. } => {
             let forming = if again { Forming::Again } else { Forming::New };
             file::form::run(&ClusterFile::load(&path, wait, cx)?, forming, tenant, cx).await

@@ -1,35 +1,34 @@
-//! What the commands with a cluster file share: its regions and machines, and a session for each
-//! region.
+//! The commands that bring a cluster into the state of its cluster file. The crate
+//! `pi-cluster-file` parses that file. This one has its regions, and opens a session for each.
+//!
+//! | module | job |
+//! |---|---|
+//! | `machines` | `deploy`, `restart` and `restore`, for machines that `ssh` reaches |
+//! | `rollout` | the command of the Helm chart's Jobs |
+//! | `form`, `routes`, `credentials` | form regions, check the gateways, create first credentials |
+//! | `apply`, `region` | change a region's members until they match the file |
+//! | `order` | choose the next node to restart, for machines and pods |
+//! | `record`, `same_cluster` | remember a formed region, and recognise another cluster's |
 
-mod accepted;
 pub(super) mod apply;
-mod certificates;
 mod credentials;
-pub(super) mod deploy;
-mod dial;
 pub(super) mod form;
-mod gateways;
-mod installer;
+pub(super) mod machines;
 mod order;
-mod pi_region;
 mod record;
 mod region;
-pub(super) mod restart;
-pub(super) mod restore;
 pub(super) mod rollout;
 mod routes;
-mod ssh;
+mod same_cluster;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pi_client::settings::Side;
 use pi_cluster_file::layout::{CONFIG, KeyPaths};
-use pi_cluster_file::{Cluster, Host, Region};
+use pi_cluster_file::{Cluster, Region};
 use pi_types::terminal::shell_word;
 
-use self::ssh::{GATEWAY, Machine, NODE};
 use super::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -72,26 +71,6 @@ impl<'a> ClusterFile<'a> {
         Ok(Self { path, cluster, all_regions: names, has_several_regions, installs: false, wait })
     }
 
-    /// Like [`Self::load`], for a command that reaches the servers with `ssh`.
-    fn load_for_machines(path: &'a Path, wait: Duration, cx: &Context) -> Result<Self> {
-        let file = Self::load(path, wait, cx)?;
-        if file.cluster.is_in_kubernetes() {
-            return Err(Failure::usage(format!(
-                "{} describes a region in Kubernetes, and this command is for machines. Use the Helm chart's \
-                 commands: /usr/share/doc/pi-secrets/operating/kubernetes.md",
-                path.display()
-            )));
-        }
-        Ok(Self { installs: true, ..file })
-    }
-
-    /// A copy with only the chosen regions.
-    fn only(&self, is_chosen: impl Fn(&Region) -> bool) -> Self {
-        let mut file = self.clone();
-        file.cluster.regions.retain(|_, region| is_chosen(region));
-        file
-    }
-
     /// The path of a generated file or directory.
     fn beside(&self, name: &str) -> PathBuf {
         self.path.with_file_name("").join(name)
@@ -105,47 +84,6 @@ impl<'a> ClusterFile<'a> {
     /// Whether the files show that the region was formed.
     fn is_formed(&self, region: &Region) -> bool {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
-    }
-
-    fn machine<'h>(&self, host: &'h Host) -> Machine<'h>
-    where
-        'a: 'h,
-    {
-        Machine { host, file: self.path, wait: self.wait }
-    }
-
-    /// Every server, as its machine and its systemd unit.
-    fn servers(&self) -> impl Iterator<Item = (&Host, &'static str)> {
-        let nodes = self.cluster.regions.values().flat_map(|region| region.nodes.values());
-        let gateways = self.cluster.gateways.iter().map(|gateway| (&gateway.host, GATEWAY));
-        nodes.map(|node| (&node.host, NODE)).chain(gateways)
-    }
-
-    /// The machines of all servers, each once.
-    fn machines(&self) -> Vec<Machine<'_>> {
-        let hosts: BTreeSet<_> = self.servers().map(|(host, _)| host).collect();
-        hosts.into_iter().map(|host| self.machine(host)).collect()
-    }
-
-    /// The systemd units of one machine's servers.
-    fn units(&self, host: &Host) -> Vec<&'static str> {
-        self.servers().filter(|(of, _)| *of == host).map(|(_, unit)| unit).collect()
-    }
-
-    /// Uses the `config` that `pi-region generate` wrote, unless the user chose a configuration.
-    fn operator_context(&self, cx: &Context) -> Context {
-        let generated = self.beside(CONFIG);
-        let has_chosen = cx.global.config.is_some() || cx.global.context.is_some();
-        if has_chosen || cx.var("PI_CONFIG").is_some() || !generated.exists() {
-            return cx.clone();
-        }
-        cx.with_config(generated)
-    }
-
-    /// Whether the configuration of `pi` exists. A new clone has none before `pi-region generate`.
-    fn is_configured(cx: &Context) -> bool {
-        let chosen = cx.global.config.as_deref().or(cx.var("PI_CONFIG").map(Path::new));
-        chosen.map_or(cx.global.context.is_some(), Path::exists)
     }
 
     /// The prefix for this region's output lines, if any.
@@ -194,6 +132,11 @@ impl<'a> ClusterFile<'a> {
         }
         Ok(session)
     }
+}
+
+/// The text of a certificate's file. Empty if it cannot be read.
+fn read_pem(path: &Path) -> String {
+    pi_runtime::files::read_text(path).unwrap_or_default()
 }
 
 /// The advice for a region that has had data, although its nodes have none.

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 
 use pi_cluster_file::Host;
 
+use super::super::dial;
 use super::super::ssh::{self, Machine, NODE};
-use super::super::{dial, record};
 use super::source::Replaced;
 use super::{Nodes, Restore, start_node};
+use crate::commands::cluster::file::record;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

@@ -27,8 +27,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Extensions, Request};
 
 use super::super::dial::{self, Connection};
-use super::super::{ClusterFile, certificates};
 use super::trust::{self, Trust};
+use crate::commands::cluster::file::{ClusterFile, read_pem};
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -66,7 +66,7 @@ impl<'a> Probe<'a> {
         let is_configured = ClusterFile::is_configured(cx) || file.cas().is_empty();
         let settings = config::settings(Side::Operator, cx).ok().filter(|_| is_configured);
         let pem = match settings.as_ref().and_then(|settings| settings.authority().ok()) {
-            Some(Authority::File(path)) => certificates::read(path),
+            Some(Authority::File(path)) => read_pem(path),
             Some(Authority::Pem(pem)) => String::from_utf8_lossy(pem).into_owned(),
             Some(Authority::None) | None => file.cas(),
         };

@@ -11,8 +11,8 @@ use pi_cluster_file::Host;
 
 use super::super::dial::{self, Error};
 use super::super::gateways::Gateways;
-use super::super::order;
-use super::super::region::FileRegion;
+use crate::commands::cluster::file::order;
+use crate::commands::cluster::file::region::FileRegion;
 use crate::commands::cluster::wait::POLL_EVERY;
 use crate::context::Context;
 use crate::failure::{Failure, Result};

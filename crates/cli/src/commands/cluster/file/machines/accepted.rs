@@ -8,8 +8,8 @@ use futures::future::try_join_all;
 use pi_client::admin::InspectRegionResponse;
 use pi_cluster_file::{Gateway, Host, Region};
 
-use super::ClusterFile;
-use super::region::FileRegion;
+use crate::commands::cluster::file::ClusterFile;
+use crate::commands::cluster::file::region::FileRegion;
 use crate::commands::cluster::wait::{POLL_EVERY, RetryDeadline};
 use crate::context::Context;
 use crate::failure::{Failure, Result};

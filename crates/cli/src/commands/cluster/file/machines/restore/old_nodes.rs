@@ -19,8 +19,9 @@ use tokio::time::timeout;
 use super::super::dial::{self, Connection};
 use super::super::gateways::Gateways;
 use super::super::gateways::trust::Trust;
-use super::super::region::FileRegion;
-use super::super::{ClusterFile, pi_region, record};
+use super::super::pi_region;
+use crate::commands::cluster::file::region::FileRegion;
+use crate::commands::cluster::file::{ClusterFile, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

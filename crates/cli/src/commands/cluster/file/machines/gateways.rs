@@ -13,8 +13,8 @@ use pi_cluster_file::gateways::{Answer, Fault, Round, State, Step, Wait};
 use pi_cluster_file::{Gateway, Host, Region};
 
 use self::probe::Probe;
-use super::ClusterFile;
-use super::region::FileRegion;
+use crate::commands::cluster::file::ClusterFile;
+use crate::commands::cluster::file::region::FileRegion;
 use crate::commands::cluster::wait::POLL_EVERY;
 use crate::config;
 use crate::context::Context;

@@ -19,11 +19,12 @@ use pi_cluster_file::{Gateway, Host, Region, plan};
 
 use self::reach::Routes;
 use super::gateways::Gateways;
-use super::order::{self, Next, Process, Processes};
-use super::region::FileRegion;
 use super::ssh::{self, GATEWAY, Machine, NODE, Unit};
-use super::{ClusterFile, accepted, dial};
+use super::{accepted, dial};
 use crate::args;
+use crate::commands::cluster::file::ClusterFile;
+use crate::commands::cluster::file::order::{self, Next, Process, Processes};
+use crate::commands::cluster::file::region::FileRegion;
 use crate::commands::cluster::wait::RetryDeadline;
 use crate::context::Context;
 use crate::failure::{Failure, Result};

@@ -12,10 +12,10 @@ use pi_cluster_file::Host;
 use pi_cluster_file::layout::{FORMED, HOSTS, KEYS};
 use pi_cluster_file::phrases::{NEXT, NOTHING_CHANGED};
 
-use super::ClusterFile;
 use super::gateways::Gateways;
 use super::pi_region::{self, Installed};
 use super::ssh::{self, GATEWAY, Machine, NODE, Outcomes, Printed, Unit};
+use crate::commands::cluster::file::ClusterFile;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

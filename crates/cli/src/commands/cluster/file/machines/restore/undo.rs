@@ -11,8 +11,8 @@ use pi_cluster_file::Region;
 use pi_cluster_file::restore::Edit;
 use pi_types::terminal::shell_path;
 
-use super::super::ClusterFile;
 use crate::commands::cluster::backup::{Download, failed};
+use crate::commands::cluster::file::ClusterFile;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use pi_cluster_file::restore::Backup;
 use pi_cluster_file::{Host, Region};
 
-use super::super::ClusterFile;
 use super::super::pi_region::{self, NODE_CONFIG};
 use super::super::ssh::{Machine, NODE, Printed};
+use crate::commands::cluster::file::ClusterFile;
 use crate::failure::{Failure, Result};
 
 /// How many times longer than `--wait` a machine may take to receive and restore the backup.
