@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::{Audit, Origin, Queue, Wake, Writer, take};
+use super::thread::{Writer, take};
+use super::{Audit, Origin, Queue, Wake};
 use crate::files::Sink;
 use crate::options::Options;
 
