@@ -87,8 +87,8 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
         measured = async {
             let timed = timed(run, dir.path(), &programs).await?;
             let scenarios = scenarios::measure(run, dir.path()).await?;
-            let cases = measure(run, &loads, dir.path(), &programs, &mut systems).await?;
-            Ok((cases, timed, scenarios))
+            let (idle, cases) = measure(run, &loads, dir.path(), &programs, &mut systems).await?;
+            Ok((idle, cases, timed, scenarios))
         } => measured,
         name = stop.next() => Err(anyhow::anyhow!("interrupted by {name}")),
     };
@@ -103,8 +103,8 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
     if measured.is_err() || run.keep {
         eprintln!("data and logs are kept in {}", dir.keep().display());
     }
-    let (cases, timed, scenarios) = measured?;
-    let report = Report { machine, versions, cases, timed, scenarios };
+    let (idle, cases, timed, scenarios) = measured?;
+    let report = Report { machine, versions, idle, cases, timed, scenarios };
     ended?;
 
     for table in &report.scenarios {
@@ -168,9 +168,9 @@ async fn measure(
     dir: &Path,
     programs: &Programs,
     systems: &mut Vec<System>,
-) -> Result<Vec<report::Case>> {
+) -> Result<(Vec<report::Idle>, Vec<report::Case>)> {
     if loads.is_empty() {
-        return Ok(vec![]);
+        return Ok((vec![], vec![]));
     }
     let mut variants = vec![Variant::Measured];
     variants.extend(run.against.contains(&Against::Insecure).then_some(Variant::Insecure));
@@ -183,10 +183,12 @@ async fn measure(
 
     let peers = Peer::start_all(&run.load_peers(), programs, dir, target::TENANTS).await?;
     systems.extend(peers.into_iter().map(|peer| System::Peer(Box::new(peer))));
+
+    let idle = rounds::idle(systems, run).await?;
     for system in systems.iter() {
         rounds::prepare(system, run).await?;
     }
-    rounds::all(loads, systems, run).await
+    Ok((idle, rounds::all(loads, systems, run).await?))
 }
 
 /// SIGINT and SIGTERM. Unlike with `pi_runtime`'s handlers, a second signal does not exit.

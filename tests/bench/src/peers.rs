@@ -162,10 +162,13 @@ impl Group for Peer {
 
     async fn writer(&self, serial: usize) -> Result<Writer> {
         let service = self.service();
-        let connect = |address| connect::channel(address, service.ca.as_deref(), ATTEMPT_TIMEOUT);
-        let channels = try_join_all(service.endpoints.iter().map(String::as_str).map(connect)).await?;
-        let client = Client::new(&service, channels, 1).await?;
-        Ok(Writer::of_peer(client, service.endpoints.len(), serial))
+        let servers = service.endpoints.len();
+        let client = async move || {
+            let connect = |address| connect::channel(address, service.ca.as_deref(), ATTEMPT_TIMEOUT);
+            let channels = try_join_all(service.endpoints.iter().map(String::as_str).map(connect)).await?;
+            Client::new(&service, channels, 1).await
+        };
+        Writer::of_peer(client, servers, serial)
     }
 
     async fn leader(&self) -> Result<usize> {

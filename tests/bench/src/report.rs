@@ -19,9 +19,18 @@ pub struct Report {
     pub machine: Machine,
     /// The name and version of each program of a peer.
     pub versions: Vec<String>,
+    pub idle: Vec<Idle>,
     pub cases: Vec<Case>,
     pub timed: Vec<Timed>,
     pub scenarios: Vec<crate::scenarios::Table>,
+}
+
+/// The CPU usage of a system before any load.
+#[derive(Serialize)]
+pub struct Idle {
+    pub system: &'static str,
+    /// The sum over its servers.
+    pub cores: f64,
 }
 
 /// Timings of an action that was repeated on an otherwise idle cluster.
@@ -71,8 +80,6 @@ pub struct Round {
     pub parts: Vec<Part>,
     /// CPU time of all other processes, including the idle systems under test.
     pub foreign_cpu_seconds: f64,
-    /// CPU time of each idle system under test.
-    pub idle_cpu_seconds: Vec<(&'static str, f64)>,
 }
 
 /// One server process in one round.
@@ -276,21 +283,12 @@ impl Report {
         table
     }
 
-    /// How much CPU time each system took while another one was measured. `None` for one system.
+    /// How much CPU time each system took before any load. `None` for a run without a load.
     pub fn idle_usage(&self) -> Option<String> {
-        let rounds = || self.cases.iter().flat_map(|case| &case.systems).flat_map(|(_, rounds)| rounds);
-        let usage = |system: &str| {
-            let percent = |round: &Round| {
-                let (_, seconds) = round.idle_cpu_seconds.iter().find(|(name, _)| *name == system)?;
-                Some(seconds / round.measured.seconds * 100.0)
-            };
-            let Spread { median, max, .. } = Spread::of(rounds().filter_map(percent).collect());
-            format!("{system} {median:.1} ({max:.1})")
-        };
-
-        let systems = &self.cases.first()?.systems;
-        let usages: Vec<String> = systems.iter().map(|(system, _)| usage(system)).collect();
-        (usages.len() > 1).then(|| format!("Idle CPU in % of one core, median (max): {}.", usages.join(", ")))
+        let usages =
+            Vec::from_iter(self.idle.iter().map(|it| format!("{} {:.1}", it.system, it.cores * 100.0)));
+        (!usages.is_empty())
+            .then(|| format!("Idle CPU before any load, in % of one core: {}.", usages.join(", ")))
     }
 
     /// Warnings about the validity of the results.
@@ -376,15 +374,15 @@ mod tests {
     }
 
     #[test]
-    fn idle_usage_comes_from_the_rounds_of_other_systems() {
-        let beside = |system, seconds| Round { idle_cpu_seconds: vec![(system, seconds)], ..round(1.0, 0) };
-        let ours = vec![beside("etcd", 0.02), beside("etcd", 0.5), beside("etcd", 0.03)];
-        let mut report = report(ours, vec![beside("pi", 0.01)]);
-        let expected = "Idle CPU in % of one core, median (max): pi 1.0 (1.0), etcd 3.0 (50.0).";
-        assert_eq!(report.idle_usage().as_deref(), Some(expected));
-
-        report.cases[0].systems.pop();
+    fn idle_usage_is_also_shown_for_a_single_system() {
+        let mut report = report(vec![], vec![]);
         assert_eq!(report.idle_usage(), None);
+
+        report.idle.push(Idle { system: "pi", cores: 0.025 });
+        assert_eq!(
+            report.idle_usage().as_deref(),
+            Some("Idle CPU before any load, in % of one core: pi 2.5.")
+        );
     }
 
     #[test]

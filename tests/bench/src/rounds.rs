@@ -2,7 +2,7 @@
 //! turn, so noise that lasts longer than a round affects all systems.
 
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
@@ -12,7 +12,7 @@ use tokio::process::{ChildStdout, Command};
 use crate::args::{Load, Operation, Run};
 use crate::load::{BEGIN, END, Measured};
 use crate::proc;
-use crate::report::{Case, Part, Round};
+use crate::report::{Case, Idle, Part, Round};
 use crate::servers::{Server, System};
 
 /// Number of clients that create the secrets for accesses.
@@ -21,6 +21,26 @@ const PREPARE_CLIENTS: usize = 64;
 const REST: Duration = Duration::from_millis(700);
 /// Time that a load process may take beyond warmup and measurement.
 const LOAD_SLACK: Duration = Duration::from_secs(30);
+
+/// Measures the CPU time of systems that have had no load yet, for as long as a case's rounds last.
+pub async fn idle(systems: &[System], run: &Run) -> Result<Vec<Idle>> {
+    let servers = try_join_all(systems.iter().map(System::servers)).await?;
+    let time = Duration::from_secs_f64(run.seconds * f64::from(run.rounds));
+
+    // The first wait lets the work of starting and of creating the tenants end.
+    tokio::time::sleep(time).await;
+    let (begin, before) = (Instant::now(), Cpu::now(&servers)?);
+    tokio::time::sleep(time).await;
+    let (after, seconds) = (Cpu::now(&servers)?, begin.elapsed().as_secs_f64());
+
+    let used =
+        |index: usize| after.servers[index].iter().sum::<f64>() - before.servers[index].iter().sum::<f64>();
+    Ok(systems
+        .iter()
+        .enumerate()
+        .map(|(index, it)| Idle { system: it.name(), cores: used(index) / seconds })
+        .collect())
+}
 
 /// Creates the secrets that accesses will read.
 pub async fn prepare(system: &System, run: &Run) -> Result<()> {
@@ -103,11 +123,7 @@ async fn measure_round(systems: &[System], index: usize, load: &Load) -> Result<
         .collect::<Result<Vec<Part>>>()?;
     let known = parts.iter().map(|part| part.cpu_seconds).sum::<f64>() + measured.load_cpu_seconds;
     let foreign_cpu_seconds = (after.machine - before.machine - known).max(0.0);
-
-    let others = (0..systems.len()).filter(|other| *other != index);
-    let total = |other: usize| (0..servers[other].len()).map(|at| used(other, at)).sum();
-    let idle_cpu_seconds = others.map(|other| (systems[other].name(), total(other))).collect();
-    Ok(Round { measured, parts, foreign_cpu_seconds, idle_cpu_seconds })
+    Ok(Round { measured, parts, foreign_cpu_seconds })
 }
 
 /// CPU time taken so far.
