@@ -113,20 +113,20 @@ mod promised_times {
         shortest_ms
     }
 
-    /// `docs/operating/restarting.md` promises less than 0.1 s. A real machine needs the margin.
+    /// The followers notice the closed connections, and wait for no election timeout.
     #[test]
     fn writes_wait_at_most_60_ms_for_a_killed_leader() {
         check("killed-leader", 3, ..=60);
     }
 
-    /// `docs/operating/restarting.md` promises about 0.6 s, and twice that after a split vote.
+    /// The followers wait for one election timeout, and for a second one after a split vote.
     #[test]
     fn writes_wait_600_ms_for_a_frozen_leader_and_at_most_one_more_election() {
         let shortest_ms = check("frozen-leader", 2, ..=1_200);
         assert!(shortest_ms <= 600, "{shortest_ms} ms");
     }
 
-    /// `docs/operating/restarting.md` promises less than 0.1 s when the leader is restarted.
+    /// The leader hands over before it stops, so no election timeout passes.
     #[test]
     fn writes_wait_at_most_80_ms_during_a_rolling_restart() {
         check("rolling-restart", 5, ..=80);

@@ -325,8 +325,8 @@ impl Verifier {
         let without_image = || self.ask(&image.registry, None, login);
         let remedy = match code {
             401 | 403 if without_image().await == Ok(Checked::Accepted) => {
-                "Check the image's name, the user's permissions and the registry's policies. The registry \
-                 accepts the login without an image, but some registries then accept any password"
+                "Check the password, the image's name, the user's permissions and the registry's policies. \
+                 The registry accepts the login without an image, but some registries then accept any password"
             }
             401 | 403 | 404 | 429 | 500.. => return Refused::Status(code),
             _ if matches!(without_image().await, Ok(_) | Err(Refused::Status(401 | 403))) => {

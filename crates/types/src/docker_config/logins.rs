@@ -98,7 +98,8 @@ impl Logins {
         self.merge_where(new, |_, _| true);
     }
 
-    /// Like [`Self::merge`], but leaves the entries of other users unchanged.
+    /// Adds the entries of `new`. An entry with exactly the same address is replaced, whatever its
+    /// user. Another spelling of the registry gets the new login only if it has the same user.
     pub fn merge_passwords(&mut self, new: &Self) {
         self.merge_where(new, |old, new| old.username == new.username);
     }

@@ -49,8 +49,9 @@ fn if_down(failure: Failure) -> Failure {
         && !causes::has_wrong_seeds(unavailable)
     {
         return Failure::local(format!(
-            "{}. Check the nodes with `systemctl status pi-region`. If they are running, `seeds` in the \
-             gateway's configuration must list their client addresses (usually port 7101)",
+            "{}. Check the nodes with `systemctl status pi-region`, or their pods in Kubernetes. If they \
+             are running, `seeds` in the gateway's configuration must lead to their client addresses (usually \
+             port 7101), so also check DNS records and load balancers",
             unavailable.cause
         ));
     }

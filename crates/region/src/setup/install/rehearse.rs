@@ -101,7 +101,9 @@ fn check_installable(key_dir: &Path) -> Result<()> {
 
 /// Refuses a port that another program than the `installed` node uses.
 fn check_ports(config: &Checked, installed: &Path) -> Result<()> {
-    // A configuration that a person has written may leave a port to its default.
+    // The installed node may still run, and its ports become free when it stops. A generated
+    // configuration has an intact stamp, and spells out each address as "HOST:PORT". One that a
+    // person has written or edited may leave a port to its default, so any port may be its own.
     let installed = disk::read_if_exists(installed)?;
     let is_own = |port| {
         installed.as_ref().is_some_and(|it| !STAMP.is_intact(it) || it.contains(&format!(":{port}\"")))

@@ -6,6 +6,8 @@ use pi_state::{Caller, Command, CommandKind, PAYLOAD_HISTORY, Read, Rollback, Tx
 use super::{assert_golden, hex};
 use crate::support::{EPOCH_MS, labels, parse, payload, request_id, uid};
 
+/// Each successful change is one revision, from 1 on. A rollback names the wanted revision (`None`
+/// for the previous payload), the revision that first stored that payload, and its sealed copy.
 fn kinds() -> Vec<CommandKind> {
     let roll_back = |to_revision, source, payload| {
         let (namespace, name) = (parse("ns"), parse("db"));
@@ -30,9 +32,13 @@ fn kinds() -> Vec<CommandKind> {
         create(1),
         delete.clone(),
         create(2),
+        // Revision 4 gives the second secret the payload of the first.
         roll_back(None, 1, Some(payload(uid(2), 2, 2, 3))),
         delete,
+        // Revision 6 restores the deleted secret, under a new uid.
         roll_back(Some(4), 4, Some(payload(uid(3), 1, 2, 3))),
+        // The next three rollbacks change nothing, and only store their answers: for the current
+        // revision, for a payload without a sealed copy, and while the history is off.
         roll_back(Some(6), 0, None),
         roll_back(Some(1), 0, None),
         CommandKind::SetHistory { enabled: false },

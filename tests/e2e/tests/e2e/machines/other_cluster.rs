@@ -107,15 +107,19 @@ async fn a_real_restore_from_a_new_clone_needs_a_configuration_or_stopped_nodes(
     back_up(&machines, "us.pibackup").await;
     shell(&machines, "cp -a . ../production; rm config");
 
-    cluster.write_file("nodes = { 4 = '@4' }\nremoved = [1, 2, 3]").unwrap();
+    // Two of the three machines are kept, for which `generate` refuses the edited file.
+    let edited = "nodes = { 4 = '@4', 5 = '@1', 6 = '@2' }\nremoved = [1, 2, 3]";
+    cluster.write_file(edited).unwrap();
     let printed = assert_changes_nothing(&machines, CONFIRMED, 1).await;
     assert_has(&printed, &[UNREADABLE, "Add --config", "`systemctl disable --now pi-region`"]);
-    assert_has(&printed, &["`pi-region generate cluster.toml`"]);
+    assert_has(&printed, &["`pi-region generate cluster.toml`", "as it was before your edit"]);
 
     let printed = run(&machines, &format!("{CONFIRMED} --dry-run --config ../production/config"), 0).await;
     assert_has(&printed, &["still serves", "would be restored"]);
 
+    cluster.write_file(THREE_NODES).unwrap();
     assert_eq!(cluster.generate(&[]).await.unwrap().code, 0);
+    cluster.write_file(edited).unwrap();
     assert_has(&run(&machines, &format!("{CONFIRMED} --dry-run"), 0).await, &["would be restored"]);
     shell(&machines, "rm config");
 

@@ -98,6 +98,7 @@ impl Login {
         // Docker falls back to plain HTTP on loopback, where the password cannot be overheard.
         if may_be_plain && is_loopback(without_port(&target.host)) {
             let plain = self.try_at(target, wanted, vec![target.host.clone()], cx).await;
+            // An HTTPS port answers plain HTTP with 400, which must not hide the first error.
             if !matches!(plain, Err(Refused::Failed(_) | Refused::Status(400))) {
                 outcome = plain;
             }
