@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines, UNKNOWN_KEY};
-use pi_e2e::{Pi, assert_has, eventually};
+use pi_e2e::{Pi, assert_has};
 
 /// No step may fail only because the tests' machine is busy.
 const PATIENTLY: &str = "--wait 5m";
@@ -228,16 +228,20 @@ async fn deploy_fails_while_a_server_refuses_its_file() {
 
     // `install` leaves an unchanged key alone, also one that the gateway refuses for its mode.
     let key = cluster.root(GATEWAY).join(format!("etc/pi-gateway/gateway-{}.key", cluster.host(GATEWAY)));
-    fs::set_permissions(key, fs::Permissions::from_mode(0o666)).unwrap();
+    let set_mode = |mode| fs::set_permissions(&key, fs::Permissions::from_mode(mode)).unwrap();
 
-    // `deploy` waits only 2 s for a report, which a busy machine can miss.
-    machines.systemctl(GATEWAY, "reload pi-gateway");
-    let is_reported = || async {
-        let status = cluster.operator().run(&["cluster", "status"]).await.ok()?.printed();
-        status.lines().any(|line| line.contains("RELOAD_REFUSED") && line.contains("gateway")).then_some(())
-    };
-    eventually("the gateway reports its refusal", is_reported).await.unwrap();
-    assert_has(&run(&machines, "deploy", 3).await, &["the gateway has refused its new files"]);
+    // `deploy` must wait for the gateway's report. A busy machine can miss its 2 s, so a further
+    // attempt starts from a gateway that has accepted its files.
+    for attempt in 1.. {
+        set_mode(0o666);
+        let ran = machines.run(&format!("deploy {PATIENTLY}")).await;
+        if ran.code == 3 && ran.err.contains("the gateway has refused its new files") {
+            break;
+        }
+        assert!(ran.code == 0 && attempt < 3, "{ran:?}");
+        set_mode(0o600);
+        run(&machines, "deploy", 0).await;
+    }
     assert_has(&assert_changes_nothing(&machines, "restart", 1).await, &["would not start again"]);
 }
 

@@ -231,6 +231,7 @@ async fn the_check_without_the_image_does_not_hide_a_wrong_password() {
 
     for (name, address, password, expected) in [
         ("wrong", &lenient, "wrong", "some registries then accept any password"),
+        ("advice", &lenient, "wrong", "Check the password, "),
         ("expired", &lenient, &token(-60), "401 Unauthorized: the password expired"),
         ("slow", &hanging, "wrong", "401 Unauthorized: the registry rejects the login"),
     ] {

@@ -6,6 +6,7 @@ use std::process::Command;
 use pi_e2e::command::succeed;
 use pi_e2e::files::files_below;
 use pi_e2e::generated::GATEWAY;
+use pi_e2e::generated::THREE_NODES;
 use pi_e2e::ssh::{Fault, Machines};
 use pi_e2e::{Generated, assert_has};
 
