@@ -17,6 +17,7 @@ mod manual;
 mod moving;
 mod output;
 mod page;
+mod regions;
 mod rotation;
 mod runner;
 mod shell;

@@ -2,7 +2,8 @@
 
 use anyhow::{Context as _, Result};
 
-const PAGES: [&str; 3] = [
+const PAGES: [&str; 4] = [
+    include_str!("../../../../../docs/operating/regions.md"),
     include_str!("../../../../../docs/operating/kubernetes.md"),
     include_str!("../../../../../docs/operating/kubernetes-backups.md"),
     include_str!("../../../../../docs/operating/kubernetes-keys.md"),

@@ -33,7 +33,12 @@ async fn add(site: &mut Site<'_>) -> Result<()> {
     site.follow(REGIONS, 1).await?;
     site.follow(REGIONS, 2).await?;
     site.await_one_gateway().await?;
-    site.follow(REGIONS, 3).await.map(drop)
+
+    // The checklist copies quotas and credentials, and then the secrets.
+    for index in [0, 1] {
+        site.run(&guide::block("Add", "sh", index)?).await?;
+    }
+    Ok(())
 }
 
 async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {

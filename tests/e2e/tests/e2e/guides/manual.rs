@@ -28,6 +28,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/single-sign-on.md", "an identity provider"),
     ("operating/production.md", "several machines: see `tests/machines/check.sh`"),
     ("operating/emergencies.md", "several machines: see `tests/machines/check.sh`"),
+    ("operating/regions.md", "a cluster file: see `regions.rs`"),
     ("operating/scaling.md", "further machines: see `tests/machines/check.sh`"),
 ];
 
@@ -142,4 +143,7 @@ fn follow_with_python(page: &str, reader: &mut Shell, home: &Path, python: &Path
     reader.substitute("venv/bin/python", python.to_str().unwrap());
     reader.must_run("export TMPDIR=~/tmp");
     follow(page, reader);
+
+    // grpcurl needs these two values.
+    reader.must_run("openssl s_client -alpn h2 -verify_return_error -CAfile api-ca.crt -connect $GATEWAY");
 }
