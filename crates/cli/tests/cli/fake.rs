@@ -33,6 +33,10 @@ type State = BTreeMap<String, Region>;
 pub struct Fake {
     state: Arc<Mutex<State>>,
     pub credentials: Arc<Mutex<crate::fake_credentials::Stored>>,
+    /// The region of each list of credentials, without the later pages.
+    pub credential_lists: Arc<Mutex<Vec<String>>>,
+    /// If set, creating a credential deletes it in all other regions, like a concurrent revocation.
+    pub revokes_originals: Arc<AtomicBool>,
     /// The number of membership change steps requested.
     pub steps: Arc<Mutex<u64>>,
     /// The regions whose history was turned off.

@@ -1,6 +1,7 @@
 //! The fake gateway's services `Credentials` and `Tenants`. Only the operator `ops` may call them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pi_proto::admin::v1::credentials_server::Credentials;
@@ -50,6 +51,9 @@ impl Credentials for Fake {
         request: Request<CreateCredentialRequest>,
     ) -> Reply<CreateCredentialResponse> {
         let new = request.get_ref().clone();
+        if self.revokes_originals.load(Ordering::Relaxed) {
+            self.credentials.lock().unwrap().values_mut().for_each(|it| _ = it.remove(&new.access_key_id));
+        }
         self.admin(&request, &new.region, |stored| {
             let grant = new.grant.map(|grant| match grant {
                 create_credential_request::Grant::Tenant(it) => credential::Grant::Tenant(it),
@@ -83,6 +87,9 @@ impl Credentials for Fake {
         request: Request<ListCredentialsRequest>,
     ) -> Reply<ListCredentialsResponse> {
         let message = request.get_ref().clone();
+        if message.page_token.is_empty() {
+            self.credential_lists.lock().unwrap().push(message.region.clone());
+        }
         self.admin(&request, &message.region, |stored| {
             let of_tenant = |it: &&Credential| {
                 message.tenant.is_empty()

@@ -182,3 +182,46 @@ fn write_keeps_the_files_acl_and_inherits_none() {
         assert_eq!(access(), before, "{attribute}");
     }
 }
+
+#[test]
+fn write_warns_unless_the_helper_itself_has_a_region() {
+    let warns = |home: &Home, options: &str| {
+        let ran = home.run(&format!("integrate docker --write r.io{options}"));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran.err.contains("has no region") && ran.err.contains("PI_REGION")
+    };
+    let home = Home::new();
+    let config = "kind: Config\ncurrent-context: c\ncontexts: [{name: c, context: {region: eu}}]\n";
+    home.file("other", config, 0o600);
+    for options in ["", " -r eu", " --config other"] {
+        assert!(warns(&home, options), "{options}");
+    }
+
+    home.file(".pi/config", config, 0o600);
+    assert!(!warns(&home, ""));
+    assert!(!warns(&Home::new().var("PI_REGION", "eu"), ""));
+}
+
+#[test]
+fn a_kubelet_gets_the_gateways_only_if_the_user_lists_several() {
+    let configured = Home::new();
+    configured.file(
+        ".pi/config",
+        "kind: Config\nclusters: [{name: c, cluster: {server: 'a:1,b:1'}}]\n",
+        0o600,
+    );
+    let exported = Home::new().var("PI_SERVER", "a:1, b:1");
+
+    for (home, options, is_written) in [
+        (&configured, "", false),
+        (&configured, " --server a:1,b:1", true),
+        (&exported, "", true),
+        (&exported, " --server 127.0.0.1:1", false),
+    ] {
+        let ran = home.run(&format!("integrate kubelet r.io -r us,eu{options}"));
+        let config: Value = serde_saphyr::from_str(&ran.out).unwrap();
+        let expected = is_written.then(|| json!({"name": "PI_SERVER", "value": "a:1,b:1"}));
+        assert_eq!(config["providers"][0]["env"].get(3), expected.as_ref());
+        assert_eq!(ran.err.contains("sets PI_SERVER=a:1,b:1"), is_written, "{ran:?}");
+    }
+}

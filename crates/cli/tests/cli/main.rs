@@ -3,12 +3,14 @@
 
 mod changes;
 mod config_writes;
+mod credential_copy;
 mod credentials;
 mod docker;
 mod docker_config;
 mod fake;
 mod fake_credentials;
 mod fake_members;
+mod gateways;
 mod habits;
 mod help;
 mod home;

@@ -51,14 +51,15 @@ const CHANGES: &[(&str, &str)] = &[
     ("cluster history", "off"),
 ];
 
-/// The commands that need machines. `machines.rs` tries their dry runs.
-const ON_MACHINES: [&str; 2] = ["cluster deploy", "cluster restore"];
+/// The commands that need machines or two regions. `machines.rs` and the tests of `pi-cli` try
+/// their dry runs.
+const ELSEWHERE: [&str; 3] = ["cluster deploy", "cluster restore", "credential copy"];
 
 #[test]
 fn every_command_with_a_dry_run_is_tried() {
     let sections = REFERENCE.split("## `pi ").skip(1).filter(|section| section.contains("`--dry-run"));
     let commands: BTreeSet<&str> = sections.filter_map(|section| section.split('`').next()).collect();
-    assert_eq!(commands, CHANGES.iter().map(|(command, _)| *command).chain(ON_MACHINES).collect());
+    assert_eq!(commands, CHANGES.iter().map(|(command, _)| *command).chain(ELSEWHERE).collect());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -187,3 +187,34 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
     );
     assert!(canary::PASSWORDS.in_dir(machine.home.path()).unwrap().leaks.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_lookup_passes_over_an_unknown_region() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("removed");
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
+    let mut machine = Machine::in_regions(&cluster, &tenant, "admin", &format!("{US},{EU}")).await;
+    let get = ["docker-credential-pi", "get"];
+
+    machine.env.retain(|(name, _)| *name != "PI_REGION");
+    let cause = machine.fault(&get, "r.example.com").await;
+    assert!(cause.contains("Set PI_REGION") && !cause.contains(" -"), "{cause}");
+
+    machine.env.push(("PI_REGION", "gone,lost".to_owned()));
+    assert_eq!(machine.run(&get, "r.example.com").await.out, NOT_FOUND);
+    assert!(!machine.at("docker-credential-pi").exists(), "a hint of an outage was written");
+
+    machine.env.extend([("PI_REGION", format!("gone,{US}")), ("PI_LOGIN_SECRET", "mine".to_owned())]);
+    for verb in ["get", "list"] {
+        let ran = machine.run(&["docker-credential-pi", verb], "r.example.com").await;
+        assert!(ran.out.contains(USER) && ran.err.contains("gone: it is removed or misspelt"), "{ran:?}");
+    }
+    assert_eq!(machine.ask_provider(&[], "r.example.com/app").await.auth.unwrap().len(), 1);
+
+    let login = r#"{"ServerURL":"r.example.com","Username":"me","Secret":"personal"}"#;
+    assert!(machine.fault(&["docker-credential-pi", "store"], login).await.contains("unknown region"));
+
+    machine.ok(&["pi", "integrate", "docker", "--write", "r.example.com"], "").await;
+    let check = machine.run(&["pi", "integrate", "docker", "--check"], "").await;
+    assert!(check.code == 1 && check.out.contains("the gateway has no region gone"), "{check:?}");
+}

@@ -69,6 +69,7 @@ async fn a_domain_exposes_only_each_nodes_client_port_to_listed_addresses() {
         let annotations = &external["metadata"]["annotations"];
         let name = format!("pi-node-{id}.us.nodes.example.com");
         assert_eq!(annotations["external-dns.alpha.kubernetes.io/hostname"], name);
+        assert_eq!(annotations["external-dns.kubernetes.io/hostname"], name);
         assert_eq!(annotations["scheme"], "internal");
 
         let spec = &external["spec"];
@@ -129,4 +130,23 @@ async fn uninstalling_deletes_the_services_that_only_a_failed_revision_had() {
 
     release.kube.helm(&["uninstall", "pi", "-n", &release.namespace]).await.unwrap().succeeded();
     assert_eq!(release.services().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_nodes_load_balancers_have_only_their_own_class() {
+    const OWN: &str = "--set=node.externalService.loadBalancerClass=pi.test/nodes";
+    const GATEWAYS: &str = "--set=gateway.service.loadBalancerClass=pi.test/gateways";
+    let Some(release) = Release::new().await else { return };
+    release.add_domain().await;
+
+    // With `--reuse-values`, a release of an earlier chart lacks the value.
+    for (verb, options, class) in [
+        ("install", &["--set=node.externalService.loadBalancerClass=null"][..], Value::Null),
+        ("upgrade", &[OWN, "--set=node.externalService.type=ClusterIP"], Value::Null),
+        ("upgrade", &[OWN], json!("pi.test/nodes")),
+    ] {
+        release.helm(verb, &[&["--no-hooks", RANGES, GATEWAYS], options].concat()).await.succeeded();
+        let service = release.get("api/v1", "services/pi-node-1-external").await;
+        assert_eq!(service["spec"]["loadBalancerClass"], class, "{options:?}");
+    }
 }

@@ -153,3 +153,29 @@ async fn a_region_changes_its_members_and_seal_key_and_is_restored_while_the_oth
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_reaches_a_region_whose_leader_the_first_gateway_misses() {
+    in_sandbox(async |sandbox| {
+        let mut cluster = Releases::in_sandbox(sandbox);
+        cluster.write_file(&[(US, &[1]), (EU, &[1, 2, 3])]);
+        cluster.withhold_record(EU, 3);
+        cluster.form().await;
+        make_leader_of_eu(&cluster, 3).await;
+
+        let transfer = format!("cluster transfer-leader -r {EU}");
+        cluster
+            .await_printed(&format!("pi cluster status -r {EU} --server {EU_GATEWAY}:7100"), &transfer)
+            .await;
+        cluster
+            .await_printed("pi credential disable acme:admin", "eu-west1: credential/acme:admin disabled")
+            .await;
+
+        // The alarm's advice works.
+        cluster.await_printed(&format!("pi {transfer} && echo transferred-ok"), "transferred-ok").await;
+        cluster
+            .await_printed(&format!("pi credential list -r {EU} --server {US_GATEWAY}:7100"), "disabled")
+            .await;
+    })
+    .await;
+}

@@ -105,7 +105,14 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi --config alice.yaml secret create third --from-file=login.json", 1, "2 of 2 secrets")
         .after("[ -e full ] || pi cluster set-quota $TENANT --secrets 2 >full")
         .repaired(),
+    mistake(
+        "pi secret create mine --from-file=login.json --annotation secrets.pi/created-by-docker-login= \
+         --dry-run=client -o yaml | pi apply -n people -r eu-west1 -f -",
+        0,
+        "logout does not erase this copy",
+    ),
     // Credentials.
+    mistake("pi credential copy --from us-central1 -r eu-west1 --tenant absent", 1, "found no credential"),
     mistake("pi --config alice.yaml secret list -r eu-west1", 1, "may exist only in us-central1")
         .repaired(),
     mistake("pi --config gone.yaml secret list", 1, "the credential was deleted"),

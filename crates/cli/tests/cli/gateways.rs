@@ -1,0 +1,89 @@
+//! Commands whose gateways disagree about the regions.
+
+use std::net::TcpListener;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::fake::Fake;
+use crate::home::{Home, Ran, client_of, home_of};
+use crate::logins::{logins, store};
+
+const BOTH: [&str; 2] = ["eu-west1", "us-central1"];
+const ROTATE: &str = "secret rotate regcred --docker-server=r.test --docker-password-stdin";
+const SHORT_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// A gateway whose available regions have the secret `regcred`.
+fn gateway(regions: &[&str], down: &[&str]) -> Fake {
+    let fake = Fake::start(regions, down);
+    fake.fails_fast.store(true, Ordering::Relaxed);
+    for region in regions.iter().filter(|it| !down.contains(it)) {
+        store(&home_of(&fake), &format!("regcred -r {region}"), &["r.test=bob:old-pw"]);
+    }
+    fake
+}
+
+fn run(home: &Home, line: &str, first: &Fake, second: &str) -> Ran {
+    home.run_stdin(&format!("{line} --server {},{second}", first.address), "new-pw\n")
+}
+
+#[test]
+fn a_rotation_shortens_the_timeout_only_if_no_gateway_has_the_region() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (second, is_short) in [
+        (gateway(&BOTH, &[]).address, false),
+        (gateway(&BOTH, &["eu-west1"]).address, true),
+        (silent.local_addr().unwrap().to_string(), true),
+    ] {
+        let first = gateway(&BOTH, &["eu-west1"]);
+        let ran = run(&home_of(&first), ROTATE, &first, &second);
+        let timeout = first.down_timeouts.lock().unwrap()[0];
+        assert_eq!((timeout <= SHORT_TIMEOUT, ran.code != 0), (is_short, is_short), "{ran:?}");
+    }
+}
+
+#[test]
+fn other_commands_explain_the_short_timeout_and_only_reads_advise_stale() {
+    let home = home_of(&gateway(&BOTH, &["eu-west1"]));
+    for line in ["secret list", "secret delete --all", "label secret regcred a=b"] {
+        let ran = home.run(&format!("{line} --all-regions"));
+        ran.reports("one gateway's view. To wait longer, add --request-timeout");
+
+        let patient = home.run(&format!("{line} -r eu-west1"));
+        assert!(!patient.err.contains("--request-timeout"), "{patient:?}");
+        assert_eq!(patient.err.contains("--stale"), line == "secret list", "{patient:?}");
+    }
+}
+
+#[test]
+fn a_rotation_prints_the_command_for_a_region_that_only_another_gateway_has() {
+    let (outdated, current) = (gateway(&["us-central1"], &[]), gateway(&BOTH, &[]));
+    let home = home_of(&outdated);
+
+    let command = format!("{ROTATE} --server {} -r eu-west1", current.address);
+    assert_eq!(run(&home, ROTATE, &outdated, &current.address).reports(&format!("`pi {command}`")).code, 0);
+    assert_eq!(logins(&home_of(&current), "regcred -r eu-west1"), ["r.test=bob:old-pw"]);
+    assert_eq!(home.run_stdin(&command, "new-pw\n").code, 0);
+    assert_eq!(logins(&home_of(&current), "regcred -r eu-west1"), ["r.test=bob:new-pw"]);
+
+    let chosen = run(&home, &format!("{ROTATE} -r us-central1"), &outdated, &current.address);
+    let retired = run(&home, ROTATE, &outdated, &gateway(&BOTH, &["eu-west1"]).address);
+    assert!(!format!("{chosen:?}{retired:?}").contains("eu-west1"), "{chosen:?}\n{retired:?}");
+}
+
+#[test]
+fn every_revocation_warns_of_a_further_region_also_if_it_fails() {
+    let (outdated, current) = (Fake::start(&["us-central1"], &[]), Fake::start(&BOTH, &[]));
+    let home = client_of(&outdated).var("PI_TOKEN", "insecure-operator:ops");
+    assert_eq!(home.run("credential create ci --tenant acme --role admin").code, 0);
+
+    for (words, code) in
+        [("set-roles ci --role read", 0), ("disable ci", 0), ("delete ci", 0), ("disable ci", 1)]
+    {
+        let ran = run(&home, &format!("credential {words}"), &outdated, &current.address);
+        let command = format!("`pi credential {words} --server {} -r eu-west1`", current.address);
+        assert_eq!(ran.reports(&command).code, code);
+    }
+
+    let copy = run(&home, "credential copy ci --from us-central1 -r eu-west1", &outdated, &current.address);
+    copy.fails(1, &format!("with --server {}", current.address));
+}
