@@ -192,7 +192,10 @@ impl Settings {
     pub fn authority(&self) -> Result<&Authority, Unusable> {
         self.authority.as_ref().ok_or_else(|| {
             let (name, set) = match self.entry.as_str() {
-                "" => (String::new(), "--certificate-authority FILE".to_owned()),
+                "" => (
+                    String::new(),
+                    "PI_CERTIFICATE_AUTHORITY=FILE, or for `pi` also --certificate-authority FILE".to_owned(),
+                ),
                 entry => (
                     format!(" for cluster {entry:?}"),
                     format!("`pi config set-cluster {} --certificate-authority FILE`", shell_word(entry)),

@@ -18,8 +18,8 @@ const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
 pub(crate) const UNREACHABLE: &str = "none of the region's nodes is reachable";
 /// The advice for a server that is no node of the region. `pi` recognizes it by "`seeds`".
 pub(crate) const CHECK_SEEDS: &str = "In the gateway's configuration, `seeds` must list the client addresses of this \
-     region's own nodes, and [tls] their CA. Check the DNS records of those addresses. Otherwise correct the \
-     cluster file and deploy it, or without one, correct the configuration and reload the gateway";
+     region's own nodes, and [tls] their CA. Check the DNS records of those addresses. If a setting is wrong, \
+     correct it and reload the gateway. With a cluster file, correct and deploy that instead";
 /// Describes a region whose nodes the gateway [ignores](State::Ignored).
 pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from before the region was \
      restored or recovered. The gateway ignores these nodes";

@@ -102,7 +102,7 @@ fn missing_settings(settings: &Settings) -> String {
 
     let (setting, variables) = match settings.endpoints() {
         Ok(_) => ("credential", "PI_ACCESS_KEY and PI_SECRET_KEY, or PI_TOKEN"),
-        Err(_) => ("server", "PI_SERVER"),
+        Err(_) => ("server", "PI_SERVER, PI_CERTIFICATE_AUTHORITY, PI_REGION and the credential's variables"),
     };
     format!(
         "not configured: {setting}. If you have a credential file, run `pi config import FILE`. Otherwise set \

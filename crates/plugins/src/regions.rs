@@ -1,4 +1,4 @@
-//! Asks the configured regions in order, and moves on only from one that is unavailable.
+//! Asks the configured regions in order, and moves on only from an unavailable or unknown one.
 //!
 //! The next region is asked if the gateway does not know a region, if the gateways report it as
 //! down, or if it has not answered within its share of the time. Every answer of a region is final,

@@ -57,8 +57,10 @@ impl Session {
                 // A DNS name that also leads to a gateway without the region would not help.
                 let mut namesakes = views.iter().filter(|other| other.server == view.server);
                 let is_ambiguous = namesakes.any(|other| other.regions.iter().all(|it| it.name != *name));
-                let address = view.address.filter(|_| is_ambiguous).map(|address| address.to_string());
-                further.entry(name.as_str()).or_insert(address.unwrap_or_else(|| view.server.clone()));
+                match view.address.filter(|_| is_ambiguous) {
+                    Some(address) => _ = further.entry(name.as_str()).or_insert(address.to_string()),
+                    None => _ = further.insert(name.as_str(), view.server.clone()),
+                }
             }
         }
         further
@@ -95,14 +97,17 @@ impl Region<'_> {
     }
 
     /// The sentences that follow the error of an unanswered request with the short timeout.
-    pub(super) fn timeout_advice(self) -> &'static str {
+    pub(crate) fn timeout_advice(self) -> &'static str {
         match self.session.asking {
             _ if !self.is_reported_down() => "",
             Asking::FirstGateway => {
                 ". The wait was short because the region is reported as down, but that is one gateway's view. \
                  To wait longer, add --request-timeout 10s"
             }
-            Asking::EveryGateway => ". No gateway reports the region as available",
+            Asking::EveryGateway => {
+                ". No gateway that answered reports the region as available. To try another one, add --server. \
+                 To wait longer, add --request-timeout 10s"
+            }
         }
     }
 }

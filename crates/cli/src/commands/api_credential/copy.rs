@@ -228,8 +228,8 @@ async fn check_source(sent: &[Original<'_>], source: Region<'_>, to: &RegionName
     // The failure is not quoted, because its "Nothing was changed" would seem to be about the copy.
     let records = stored(source, None).await.map_err(|_| {
         Failure::local(format!(
-            "cannot read {source} again, so {to} may have a key that was revoked during the copy. Compare the \
-             regions later: `pi credential list -r {source},{to}`"
+            "cannot read {source} again, so {to} may have a key that was revoked during the copy. Later, \
+             disable each copied key that {source} lacks or has disabled: `pi credential list -r {source},{to}`"
         ))
     })?;
 

@@ -1,5 +1,5 @@
 //! The commands that bring a cluster into the state of its cluster file. The crate
-//! `pi-cluster-file` parses that file. This one has its regions, and opens a session for each.
+//! `pi-cluster-file` parses that file. [`ClusterFile`] opens a session for each of its regions.
 //!
 //! | module | job |
 //! |---|---|

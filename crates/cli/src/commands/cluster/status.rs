@@ -18,7 +18,7 @@ use crate::session::{Region, Session};
 
 /// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
 pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: &Session) -> Result {
-    let inspect = async |region: Region<'_>| region.inspect().await.map_err(if_down);
+    let inspect = async |region: Region<'_>| region.inspect().await.map_err(|it| if_down(it, region));
 
     let (regions, tally) = session.read_each(inspect).await;
     let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, &session.cx)).collect();
@@ -43,7 +43,7 @@ pub(super) async fn run(format: Option<Format>, ignore_warnings: bool, session: 
 
 /// Rewords "the region is down" for an operator: with the gateway's own cause, which lists the
 /// addresses that it tried.
-fn if_down(failure: Failure) -> Failure {
+fn if_down(failure: Failure, region: Region<'_>) -> Failure {
     if let Some(Error::Unavailable(unavailable)) = failure.service()
         && failure.is(reason::REGION_UNAVAILABLE)
         && !causes::has_wrong_seeds(unavailable)
@@ -51,8 +51,9 @@ fn if_down(failure: Failure) -> Failure {
         return Failure::local(format!(
             "{}. Check the nodes with `systemctl status pi-region`, or their pods in Kubernetes. If they \
              are running, `seeds` in the gateway's configuration must lead to their client addresses (usually \
-             port 7101), so also check DNS records and load balancers",
-            unavailable.cause
+             port 7101), so also check DNS records and load balancers{}",
+            unavailable.cause,
+            region.timeout_advice()
         ));
     }
     failure

@@ -80,11 +80,17 @@ impl Pods {
     fn regions(&self, cx: &Context) -> Result<Vec<RegionName>> {
         match &self.region {
             Some(only) if cx.global.region.iter().all(|given| given == only.as_str()) => {
+                if cx.global.region.is_empty() && cx.var("PI_REGION").is_some_and(|list| list.contains(',')) {
+                    cx.warn(&format!(
+                        "PI_REGION is ignored, and pods do not fail over, because the file of --pods is valid only \
+                         in region {only}. Export it again when the other regions have the credential"
+                    ));
+                }
                 Ok(vec![only.clone()])
             }
             Some(only) => Err(Failure::usage(format!(
                 "--pods points to a credential file that is valid only in region {only}. To use several \
-                 regions, create a credential with -r FIRST,SECOND"
+                 regions, create a credential with -r FIRST,SECOND, or copy this one and export it again"
             ))),
             None => match config::settings(Side::Tenant, cx)?.regions()?.clone() {
                 Regions::One(region) => Ok(vec![region]),

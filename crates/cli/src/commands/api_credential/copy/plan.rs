@@ -76,8 +76,9 @@ impl<'a> Plan<'a> {
                 plan.present += 1;
             } else if let Some(key) = records.replacements.get(&holder(record)) {
                 let why = format!(
-                    "{} has that name under the key {key}, which may have replaced it. {COMPARE}",
-                    route.to
+                    "{to} has that name under the key {key}, which may have replaced it. {COMPARE}. If that key is \
+                     the obsolete one, as after a restore: `pi credential delete {key} -r {to}`",
+                    to = route.to
                 );
                 plan.refused.push((record, why));
             } else {

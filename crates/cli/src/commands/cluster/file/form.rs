@@ -51,12 +51,11 @@ pub(crate) async fn run(
         return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
     }
     routes::wait_until(Need::Knows, file, cx).await?;
+    routes::warn_of_outdated(file, cx).await;
 
     // A region that fails does not stop the others, nor their Jobs.
     let mut tally = Tally::default();
     let formed = form_each(file, forming, &mut tally, cx).await?;
-    routes::warn_of_outdated(file, cx).await;
-
     let mut registered = Ok(());
     for region in formed.into_iter().filter(|region| region.kubernetes.is_some()) {
         registered = registered.and(credentials::register_jobs(file, region, cx).await);

@@ -235,8 +235,8 @@ impl<'a> OldNodes<'a> {
                 "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, but its \
                  members cannot be read, so it may be left from a practice: {cause}\nNothing was changed. Add \
                  --config with the configuration of an operator whom those gateways accept. In a new clone, run \
-                 `pi-region generate {}` instead, with the file as it was before your edit. Do not deploy: repeat \
-                 the edit and the restore. Without a route to the gateways, also open a tunnel, and name it with \
+                 `pi-region generate {}` instead, with the file as it was before your edit. Then repeat the edit \
+                 and the restore, but do not deploy. Without a route to the gateways, also open a tunnel, and name it with \
                  --server. Or, to really replace the region on those machines, take a backup, run `systemctl \
                  disable --now pi-region` there, and repeat the command",
                 file.word()
