@@ -15,7 +15,7 @@ use super::{Region, Session};
 /// Read timeout in a multi-region command for a region that is reported as down.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
 /// The time for asking all gateways, so that a silent one delays a command by less than 2 s.
-const VIEWS_TIMEOUT: Duration = Duration::from_millis(1_900);
+const VIEWS_TIMEOUT: Duration = Duration::from_millis(1_800);
 
 /// The gateways that must report a region as down before it gets [`DOWN_TIMEOUT`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,11 +75,14 @@ impl Session {
 
         let input = if self.cx.has_read_stdin() { " with the same standard input" } else { "" };
         for (region, server) in self.further_regions().await {
+            let is_configured = self.views().await.iter().any(|view| view.server == server);
+            let own_name = ". If that gateway's certificate lacks this IP address, use its own DNS name";
             self.cx.show(&format!(
                 "Warning: this command left out region {region}. Its gateway does not know that region, but \
                  gateway {server} serves it, so one of them is outdated. Unless the region was removed, run \
-                 `{} -r {region}`{input}",
-                self.cx.typed.through(&server)
+                 `{} -r {region}`{input}{}",
+                self.cx.typed.through(&server),
+                if is_configured { "" } else { own_name }
             ));
         }
     }
