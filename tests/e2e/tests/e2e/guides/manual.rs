@@ -145,5 +145,7 @@ fn follow_with_python(page: &str, reader: &mut Shell, home: &Path, python: &Path
     follow(page, reader);
 
     // grpcurl needs these two values.
-    reader.must_run("openssl s_client -alpn h2 -verify_return_error -CAfile api-ca.crt -connect $GATEWAY");
+    reader.must_run(
+        "openssl s_client -alpn h2 -verify_return_error -CAfile api-ca.crt -connect $GATEWAY >/dev/null",
+    );
 }
