@@ -80,6 +80,9 @@ pub struct Round {
     pub parts: Vec<Part>,
     /// CPU time of all other processes, including the idle systems under test.
     pub foreign_cpu_seconds: f64,
+    /// CPU time of each other system under test. Unlike [`Idle`], it includes work that is left
+    /// from that system's last load.
+    pub idle_cpu_seconds: Vec<(&'static str, f64)>,
 }
 
 /// One server process in one round.
@@ -371,6 +374,13 @@ mod tests {
         let table = report(vec![round(25_000.0, 0)], vec![round(1_000.0, 0)]).table();
         let widths: Vec<usize> = table.lines().map(|line| line.chars().count()).collect();
         assert_eq!(widths, [widths[0]; 4], "{table}");
+    }
+
+    #[test]
+    fn json_has_the_idle_time_of_other_systems_in_each_round() {
+        let ours = Round { idle_cpu_seconds: vec![("etcd", 0.5)], ..round(1.0, 0) };
+        let json = serde_json::to_string(&report(vec![ours], vec![])).expect("JSON");
+        assert!(json.contains(r#""idle_cpu_seconds":[["etcd",0.5]]"#), "{json}");
     }
 
     #[test]

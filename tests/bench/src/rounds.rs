@@ -123,7 +123,11 @@ async fn measure_round(systems: &[System], index: usize, load: &Load) -> Result<
         .collect::<Result<Vec<Part>>>()?;
     let known = parts.iter().map(|part| part.cpu_seconds).sum::<f64>() + measured.load_cpu_seconds;
     let foreign_cpu_seconds = (after.machine - before.machine - known).max(0.0);
-    Ok(Round { measured, parts, foreign_cpu_seconds })
+
+    let others = (0..systems.len()).filter(|other| *other != index);
+    let total = |other: usize| (0..servers[other].len()).map(|at| used(other, at)).sum();
+    let idle_cpu_seconds = others.map(|other| (systems[other].name(), total(other))).collect();
+    Ok(Round { measured, parts, foreign_cpu_seconds, idle_cpu_seconds })
 }
 
 /// CPU time taken so far.

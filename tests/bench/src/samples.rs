@@ -24,7 +24,7 @@ pub fn round(per_second: f64, failures: u64) -> Round {
         resident_bytes: megabytes * 1_000_000,
     };
     let parts = vec![part("gateway", false, 999), part("leader", true, 30), part("follower", true, 10)];
-    Round { measured, parts, foreign_cpu_seconds: 0.0 }
+    Round { measured, parts, foreign_cpu_seconds: 0.0, idle_cpu_seconds: vec![] }
 }
 
 /// A report of creates by 64 clients, for `pi` and `etcd`.
