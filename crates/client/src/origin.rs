@@ -54,8 +54,8 @@ impl Origin {
         own.split(',').all(|name| name.trim() != region).then(|| {
             format!(
                 "this credential may exist only in {own}, the region in its configuration: {region} does not \
-                 accept it. Select that region (--region or PI_REGION), or ask an operator to copy the credential: `pi credential \
-                 copy {key} --from {source} -r {region}`"
+                 accept it. Select that region (--region or PI_REGION), or ask an operator to copy the \
+                 credential: `pi credential copy {key} --from {source} -r {region}`"
             )
         })
     }

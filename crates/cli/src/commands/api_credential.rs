@@ -403,6 +403,11 @@ pub(super) fn full_name(credential: &Credential) -> String {
     }
 }
 
+/// The access key with the full name, for messages.
+fn label(credential: &Credential) -> String {
+    format!("{} ({})", credential.access_key_id, full_name(credential))
+}
+
 /// The manifest of a stored credential, if a manifest created it.
 pub(super) fn declared(credential: &Credential) -> Option<access::Credential> {
     let grant = grant_of(credential)?;

@@ -115,6 +115,35 @@ fn a_revocation_during_the_copy_fails_it_with_the_command_that_disables_the_key(
 }
 
 #[test]
+fn a_copy_warns_only_of_selected_keys_that_differ() {
+    let (home, _fake) = cluster();
+    succeed(&home, "credential create old --tenant shop --role pull -r us,eu");
+    succeed(&home, "credential disable old -r us");
+
+    let warns =
+        |choice| home.run(&format!("{COPY} {choice} --dry-run")).err.contains("differ between regions");
+    assert_eq!(["old", "--tenant shop", "--all-tenants"].map(warns), [true; 3]);
+    assert_eq!(["web", "--tenant acme", "--tenant absent"].map(warns), [false; 3]);
+
+    succeed(&home, "credential disable old --all-regions");
+    assert!(!warns("--all-tenants"));
+}
+
+#[test]
+fn a_key_from_before_a_restore_is_replaced_by_following_the_refusal() {
+    let (home, fake) = cluster();
+    succeed(&home, "credential create ci --tenant acme --role pull -r eu");
+
+    let refused = home.run(&format!("{COPY} ci"));
+    assert_eq!(refused.reports("eu has that name under the key").code, 1);
+    succeed(&home, refused.err.rsplit('`').nth(1).unwrap().trim_start_matches("pi "));
+
+    succeed(&home, &format!("{COPY} --all-tenants --yes"));
+    let stored = fake.credentials.lock().unwrap();
+    assert_eq!(stored["eu"], stored["us"]);
+}
+
+#[test]
 fn list_warns_once_of_up_to_ten_keys_that_differ_but_not_of_absent_ones() {
     let (home, _fake) = cluster();
     assert!(!home.run("credential list").err.contains("Warning"));

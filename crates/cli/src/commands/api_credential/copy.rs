@@ -7,6 +7,7 @@
 mod plan;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args};
 use pi_client::admin::{CreateCredentialRequest, Credential};
@@ -18,7 +19,7 @@ use super::create::{create_credential, wire_grant};
 use super::fetch::stored;
 use super::names::{self, Answers, CredentialName};
 use super::restrictions::describe;
-use super::{differences, full_name, list};
+use super::{differences, full_name, label, list};
 use crate::commands::input;
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
@@ -58,13 +59,14 @@ pub(super) async fn run(args: &CopyArgs, cx: &Context) -> Result {
     everywhere.global.request_id = None;
     let mut session = Session::open_asking(Asking::EveryGateway, Side::Operator, &everywhere).await?;
     let answers = read_all(from, to, &session).await?;
-    differences::warn(&answers, cx);
 
     session.targets.regions = vec![from.clone()];
     let source = Answers::from_iter(answers.iter().find(|(region, _)| region == from).cloned());
+    let chosen = choose(args, &source, &session)?;
+    warn_of_differences(&chosen, &answers, cx);
+
     let choice = if args.names.is_empty() { Choice::ByTenant } else { Choice::ByName };
-    let plan =
-        Plan::new(&choose(args, &source, &session)?, choice, Route { from, to }, &answers, cx.now_ms());
+    let plan = Plan::new(&chosen, choice, Route { from, to }, &answers, cx.now_ms());
     let refusals = show(&plan, choice, to, cx)?;
     if plan.missing.is_empty() || cx.dry_run.is_set() {
         return refusals.outcome();
@@ -81,7 +83,7 @@ pub(super) async fn run(args: &CopyArgs, cx: &Context) -> Result {
 
 /// The region of `-r`. A default region must not get credentials by mistake.
 fn destination(args: &CopyArgs, cx: &Context) -> Result<RegionName> {
-    let [name] = cx.global.region.as_slice() else {
+    let Some(name) = input::explicit_region(cx) else {
         return Err(Failure::usage("specify the one region that gets the credentials with -r REGION"));
     };
     let to = input::region(name)?;
@@ -137,6 +139,13 @@ fn choose<'a>(args: &CopyArgs, source: &'a Answers, session: &Session) -> Result
     Ok(own)
 }
 
+/// The plan skips a key that one region has disabled, and does not show that another accepts it.
+fn warn_of_differences(chosen: &[&Credential], answers: &Answers, cx: &Context) {
+    let keys = BTreeSet::from_iter(chosen.iter().map(|it| &it.access_key_id));
+    let records = answers.iter().flat_map(|(_, records)| records);
+    differences::warn(records.filter(|it| keys.contains(&it.access_key_id)), cx);
+}
+
 /// Prints the plan, and counts its refusals. A credential that is named but skipped counts too.
 fn show(plan: &Plan<'_>, choice: Choice, to: &RegionName, cx: &Context) -> Result<Tally> {
     let mut tally = Tally::default();
@@ -164,10 +173,6 @@ fn show(plan: &Plan<'_>, choice: Choice, to: &RegionName, cx: &Context) -> Resul
         cx.dry_run.suffix()
     ));
     cx.check_output().map(|()| tally)
-}
-
-fn label(record: &Credential) -> String {
-    format!("{} ({})", record.access_key_id, full_name(record))
 }
 
 fn confirm(from: &RegionName, to: &RegionName, cx: &Context) -> Result {

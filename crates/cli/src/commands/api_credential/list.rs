@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &ApiCredentialListArgs, cx: &Context) -> Result {
 
     let list = async |region: Region<'_>| stored(region, args.tenant.as_ref()).await;
     let (answers, tally) = session.read_each(list).await;
-    differences::warn(&answers, cx);
+    differences::warn(answers.iter().flat_map(|(_, records)| records), cx);
     let rows = merged(answers);
     let keys = BTreeSet::from_iter(rows.iter().map(|row| &row.credential.access_key_id));
 

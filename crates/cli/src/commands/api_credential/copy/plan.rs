@@ -16,7 +16,7 @@ use pi_types::RegionName;
 
 use super::super::names::Answers;
 use super::super::resume::excess;
-use super::super::{CONFIGURED_OPERATOR, full_name, grant_in, list};
+use super::super::{CONFIGURED_OPERATOR, grant_in, label, list};
 
 /// How the command line has selected the credentials.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -153,8 +153,7 @@ impl<'a> Records<'a> {
         self.with_access_key(record).chain(with_public_key).find_map(|(region, other)| {
             let Some(other_grant) = grant_in(region, other) else { return Some(unknown_grant(region)) };
             let difference = other_identity(record, grant, other).or_else(|| excess(grant, &other_grant))?;
-            let (key, name) = (&other.access_key_id, full_name(other));
-            Some(format!("it has {difference} than credential {key} ({name}) in {region}. {COMPARE}"))
+            Some(format!("it has {difference} than credential {} in {region}. {COMPARE}", label(other)))
         })
     }
 }
