@@ -235,7 +235,8 @@ fn copied_login_warning(
     is_personal.then(|| {
         format!(
             "{name}: `docker login` created the original of this secret, and its owner's logout does not erase \
-             this copy. Unless pulls need it, delete it: `pi secret delete {name} --purge -n {namespace} -r {region}`"
+             a copy in another region or namespace. Unless pulls need this one, delete it: `pi secret delete \
+             {name} --purge -n {namespace} -r {region}`"
         )
     })
 }

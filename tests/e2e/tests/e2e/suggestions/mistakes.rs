@@ -109,7 +109,7 @@ pub const MISTAKES: &[Mistake] = &[
         "pi secret create mine --from-file=login.json --annotation secrets.pi/created-by-docker-login= \
          --dry-run=client -o yaml | pi apply -n people -r eu-west1 -f -",
         0,
-        "logout does not erase this copy",
+        "logout does not erase a copy in another region",
     ),
     // Credentials.
     mistake("pi credential copy --from us-central1 -r eu-west1 --tenant absent", 1, "found no credential"),
