@@ -38,4 +38,9 @@ async fn form_warns_of_a_gateway_that_lacks_a_region_but_not_of_one_that_is_down
 
     cluster.stop(OUTDATED);
     assert!(!pi.line(&form, 0).await.contains("Warning"));
+
+    // `deploy` installs the same bundle.
+    cluster.install(OUTDATED, &cluster.bundle(OUTDATED), &[]).await.unwrap().succeeded();
+    cluster.start(OUTDATED).await.unwrap();
+    assert!(!pi.line(&form, 0).await.contains("Warning"));
 }

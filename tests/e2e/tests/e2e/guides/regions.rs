@@ -130,6 +130,7 @@ impl Site {
                 (pulled, timed_out) = (pulled + 1, timed_out + ran.failures.len());
             }
             println!("{pulled} pulls during the removal, of which {timed_out} timed out");
+            assert!(timed_out < pulled);
             await_success(&mut forgotten, PULL)
         });
 

@@ -61,7 +61,10 @@ async fn the_check_does_not_trip_a_limit_on_logins() {
     for _ in 0..5 {
         let before = machines.calls(GATEWAY).len();
         run(&machines, RESTART_REGION, 0).await;
-        if machines.calls(GATEWAY).len() == before {
+
+        let calls = machines.calls(GATEWAY).len() - before;
+        assert!(calls < 6, "{calls} calls");
+        if calls == 0 {
             return;
         }
     }

@@ -155,7 +155,7 @@ async fn a_region_changes_its_members_and_seal_key_and_is_restored_while_the_oth
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revocation_reaches_a_region_whose_leader_the_first_gateway_misses() {
+async fn a_transfer_of_leadership_helps_a_gateway_that_misses_the_leader() {
     in_sandbox(async |sandbox| {
         let mut cluster = Releases::in_sandbox(sandbox);
         cluster.write_file(&[(US, &[1]), (EU, &[1, 2, 3])]);
