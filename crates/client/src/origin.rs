@@ -55,7 +55,8 @@ impl Origin {
             format!(
                 "this credential may exist only in {own}, the region in its configuration: {region} does not \
                  accept it. Select that region (--region or PI_REGION), or ask an operator to copy the \
-                 credential: `pi credential copy {key} --from {source} -r {region}`"
+                 credential: `pi credential copy {key} --from {source} -r {region}`. If {source} was \
+                 removed, ask for a new credential instead"
             )
         })
     }

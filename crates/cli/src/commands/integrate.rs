@@ -258,8 +258,9 @@ impl Inputs {
         (self.regions.len() > 1).then(|| {
             let list = self.region_list();
             format!(
-                "to let the credential helper fail over between regions, set PI_REGION={list} or run `pi \
-                 config set-context --current -r {list}`"
+                "the credential helper fails over between the regions of PI_REGION or of the current context. \
+                 If neither lists them yet, set PI_REGION={list} or run `pi config set-context --current -r \
+                 {list}`"
             )
         })
     }

@@ -110,8 +110,8 @@ async fn read_all(from: &RegionName, to: &RegionName, session: &Session) -> Resu
     if tally.failed > 0 {
         return Err(Failure::local(format!(
             "nothing was copied. Every region must answer and accept your credential, because any of them may \
-             have disabled a key. During an outage, register a holder's file instead: `pi credential create \
-             --resume FILE -r {to}`"
+             have disabled a key. If a region is lost for good, remove it from the cluster first. During an \
+             outage, register a holder's file instead: `pi credential create --resume FILE -r {to}`"
         )));
     }
     Ok(answers)
