@@ -15,6 +15,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use self::release::Release;
 use crate::setup::tools;
+use crate::stages;
 use crate::step::{self, Profile};
 use crate::summary::Summary;
 
@@ -27,7 +28,7 @@ const REQUIRED: [&str; 5] = ["pi", "pi-region", "pi-gateway", "pi-kubelet", "pi-
 /// # Errors
 /// The release cannot be found or built, or a check failed.
 pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
-    // The build of a release reuses the dependencies of this one.
+    // The build of a release reuses RocksDB from this one.
     step::build(&["--bins", Profile::Quick.option()])?;
 
     let programs = match args {
@@ -72,8 +73,9 @@ pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result
         summary.skip_check(".proto files of the previous release", "it needs buf or micromamba on PATH");
     }
 
-    let current = api::describe(&step::root(), &step::target_dir()?, &[profile.option().to_owned()])?;
-    api::compare(&release.api(), &current)?;
+    let tool = tools::semver_checks()?;
+    let current = api::describe(&step::root(), &step::target_dir()?, &["--workspace", profile.option()])?;
+    stages::timed("compare the Rust API", || api::compare(&tool, &release.api(), &current))?;
     Ok(Some(release.programs()))
 }
 

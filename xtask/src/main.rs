@@ -13,6 +13,7 @@ mod package;
 mod planted;
 mod setup;
 mod sim;
+mod stages;
 mod static_clients;
 mod step;
 mod summary;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use crate::jobs;
+use crate::{jobs, stages};
 
 /// How often a long step reports that it still runs.
 pub const PROGRESS_EVERY: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ pub fn run(what: &str, command: &mut Command) -> Result<()> {
                 eprintln!("    {what}: {} min so far", begun.elapsed().as_secs() / 60);
             }
         });
-        command.status()
+        stages::timed(what, || command.status())
     });
     let status = status.with_context(|| format!("{what}: cannot start {:?}", command.get_program()))?;
     let seconds = begun.elapsed().as_secs_f64();
@@ -125,10 +125,15 @@ pub fn text(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output(command)?)?.trim_end().to_owned())
 }
 
+/// Repeats a finished `build`, and returns all of cargo's messages.
+pub fn messages(build: &mut Command) -> Result<Vec<Value>> {
+    let lines = String::from_utf8(output(build.arg("--message-format=json"))?)?;
+    Ok(lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+}
+
 /// Repeats a finished `build`, and returns cargo's message about each library and program.
 pub fn artifacts(build: &mut Command) -> Result<Vec<Value>> {
-    let messages = String::from_utf8(output(build.arg("--message-format=json"))?)?;
-    let mut messages = messages.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+    let mut messages = messages(build)?;
     messages.retain(|message| message["reason"] == "compiler-artifact");
     Ok(messages)
 }

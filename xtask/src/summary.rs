@@ -1,9 +1,11 @@
 //! Reads the output of test programs, and prints the last lines of a run: what was skipped and why,
 //! and what failed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::process::Output;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use pi_test_report::{NOTE, SKIPPED};
@@ -14,6 +16,8 @@ pub struct Outcome {
     pub program: String,
     /// The names of the failed tests, or the exit status of a program that crashed.
     pub failures: Vec<String>,
+    /// The name and duration of each test.
+    pub durations: Vec<(String, Duration)>,
     /// Tests that ran completely and passed.
     passed: usize,
     /// Tests that skipped all or some of their checks.
@@ -55,7 +59,7 @@ impl Outcome {
         let skipped = skipped.len();
         let passed = passed_or_skipped.saturating_sub(skipped);
 
-        Self { program, failures, passed, skipped, skips, notes: reported(NOTE) }
+        Self { program, failures, durations: Vec::new(), passed, skipped, skips, notes: reported(NOTE) }
     }
 }
 
@@ -116,6 +120,11 @@ impl Summary {
         self.outcomes.push(outcome);
     }
 
+    /// Adds the checks that `other` has skipped.
+    pub fn add_checks(&mut self, other: Self) {
+        self.skipped_checks.extend(other.skipped_checks);
+    }
+
     /// Lists a check that could not run. Like a skipped test, it fails a run in CI.
     pub fn skip_check(&mut self, check: &str, reason: &str) {
         self.skipped_checks.push(format!("{check}: {reason}"));
@@ -132,9 +141,16 @@ impl Summary {
         failures.map(String::as_str).filter(|failure| !failure.contains(' '))
     }
 
-    /// The number of tests that were started.
-    pub fn tests_run(&self) -> usize {
-        self.sum(|outcome| outcome.passed + outcome.skipped + outcome.failures.len())
+    /// The `count` slowest tests, each after the name of its program.
+    pub fn slowest(&self, count: usize) -> Vec<(String, Duration)> {
+        let mut tests = Vec::new();
+        for Outcome { program, durations, .. } in &self.outcomes {
+            tests.extend(durations.iter().map(|(test, took)| (format!("{program}, {test}"), *took)));
+        }
+
+        tests.sort_by_key(|(_, took)| Reverse(*took));
+        tests.truncate(count);
+        tests
     }
 
     /// Prints the summary.

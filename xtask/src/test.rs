@@ -5,6 +5,8 @@ mod program;
 mod quick;
 mod runner;
 pub mod search;
+mod timing;
+mod whole;
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -17,9 +19,11 @@ use self::runner::Job;
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
 use crate::summary::{SkipPolicy, Summary};
-use crate::{compat, verify};
+use crate::{compat, stages};
 
 const USAGE: &str = "cargo xtask test [--all] [--nocapture] [--seed N] [FILTER…]";
+/// How many of the slowest tests a run lists.
+const SLOWEST: usize = 10;
 
 /// The command line of the task.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -76,37 +80,28 @@ pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     let profile = options.set_up()?;
 
-    // The checks come first, because they fail sooner than the build of all tests. Their results
-    // depend on the version of Rust, so the quick tests leave them out.
     let mut summary = Summary::default();
-    let is_whole_run = options.filters.is_empty();
-    if is_whole_run && options.all {
-        verify::check(profile, &mut summary)?;
-        verify::documentation(profile)?;
-    }
+    let finished = if !options.filters.is_empty() {
+        let jobs = select(&Program::build_all(profile)?, &options)?;
+        stages::timed("tests", || runner::run(jobs, &mut summary))
+    } else if options.all {
+        whole::run(&options, &mut summary)
+    } else {
+        quick::run(&options, &mut summary)
+    };
 
-    let programs = Program::build_all(profile)?;
-    let mut jobs = select(&programs, &options)?;
-    if is_whole_run && options.all {
-        let doctests = ["test", "--quiet", "--workspace", "--doc", "--locked", profile.option()];
-        step::run("doctests", &mut step::cargo(&doctests))?;
-
-        if let Some(released) = compat::check_previous_release(profile, &mut summary)? {
-            use_release(&mut jobs, &released);
-        }
-    }
-
-    runner::run(jobs, &mut summary)?;
-
-    eprintln!("\nThe run took {}.", step::minutes_and_seconds(begun.elapsed()));
-    if is_whole_run && !options.all {
-        let total: usize = programs.iter().map(|program| program.count(&Selection::default())).sum();
-        let left = total - summary.tests_run();
+    eprintln!("\nThe stages:\n{}", stages::report());
+    eprintln!("The slowest tests:\n{}", stages::table(&summary.slowest(SLOWEST)));
+    eprintln!("The run took {}.", step::minutes_and_seconds(begun.elapsed()));
+    if options.filters.is_empty() && !options.all {
         eprintln!(
-            "`cargo xtask test --all` adds {left} slower tests, and checks format, lints and documentation."
+            "`cargo xtask test --all` adds the slower tests, and checks format, lints and documentation."
         );
     }
-    summary.conclude(SkipPolicy::from_environment())
+
+    // A check can fail while the tests run, and must not hide their results.
+    let concluded = summary.conclude(SkipPolicy::from_environment());
+    finished.and(concluded)
 }
 
 /// `cargo xtask compat`: runs the checks and tests against the release that `args` name.
@@ -160,27 +155,30 @@ fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
         } else {
             quick::selection(program)?
         };
-        let Some(selection) = selection else { continue };
-        if program.count(&selection) == 0 {
-            continue;
-        }
-
-        let mut job = Job::new(program, &selection);
-        if options.show_output {
-            job.show_output();
-        }
-        if let Some(seed) = options.seed {
-            job.command
-                .envs([pi_test_report::SEED, "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
-        }
-        if !options.all {
-            // Tests with thousands of random cases run fewer in unoptimised programs.
-            job.command.env("PI_TEST_QUICK", "1");
-        }
-        jobs.push(job);
+        jobs.extend(selection.and_then(|selection| job(program, &selection, options)));
     }
     ensure!(!jobs.is_empty(), "no test has {} in its name", options.filters.join(" or "));
     Ok(jobs)
+}
+
+/// The job that runs `selection`, unless `program` has no such test.
+fn job(program: &Program, selection: &Selection, options: &Options) -> Option<Job> {
+    if program.count(selection) == 0 {
+        return None;
+    }
+
+    let mut job = Job::new(program, selection);
+    if options.show_output {
+        job.show_output();
+    }
+    if let Some(seed) = options.seed {
+        job.command.envs([pi_test_report::SEED, "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
+    }
+    if !options.all {
+        // Tests with thousands of random cases run fewer in unoptimised programs.
+        job.command.env("PI_TEST_QUICK", "1");
+    }
+    Some(job)
 }
 
 #[cfg(test)]

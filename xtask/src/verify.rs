@@ -12,21 +12,22 @@ use crate::summary::{SkipPolicy, Summary};
 /// A firewall may drop the download of the advisories without an answer.
 const FETCH_TIMEOUT: &str = "60s";
 
-/// `cargo xtask verify`: runs [`check`], and lists what it has skipped.
+/// `cargo xtask verify`: runs [`sources`] and [`lints`], and lists what it has skipped.
 ///
 /// # Errors
 /// A check failed, or was skipped in CI.
 pub fn run() -> Result<()> {
     let mut summary = Summary::default();
-    check(Profile::Quick, &mut summary)?;
+    sources(&mut summary)?;
+    lints(Profile::Quick)?;
     summary.conclude_checks(SkipPolicy::from_environment())
 }
 
-/// Checks format, repository rules, workflows, dependencies and lints.
+/// Checks format, repository rules, workflows and dependencies. That takes seconds.
 ///
 /// # Errors
 /// A check failed.
-pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
+pub fn sources(summary: &mut Summary) -> Result<()> {
     step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))?;
 
     // Only this package, whose dependencies `cargo xtask` has already built with the same features.
@@ -34,8 +35,14 @@ pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
     step::run("repository rules (xtask/tests/tidy)", &mut step::cargo(&tidy))?;
 
     workflows(summary)?;
-    dependencies(summary)?;
+    dependencies(summary)
+}
 
+/// Runs the linter on all code.
+///
+/// # Errors
+/// It warns.
+pub fn lints(profile: Profile) -> Result<()> {
     // Clippy needs the output of build scripts, RocksDB included. It shares them with `profile`.
     step::announce_slow_build();
     let clippy =
@@ -43,7 +50,7 @@ pub fn check(profile: Profile, summary: &mut Summary) -> Result<()> {
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))
 }
 
-/// Builds the API documentation. After [`check`] with the same profile, no dependency is compiled.
+/// Builds the API documentation. After [`lints`] with the same profile, no dependency is compiled.
 ///
 /// # Errors
 /// Rustdoc warns, for example about a broken link.

@@ -10,7 +10,6 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use super::exposed;
-use crate::setup::tools;
 use crate::step;
 
 /// The crate whose API is promised.
@@ -26,23 +25,21 @@ const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_a
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
 
-/// Describes each crate of the workspace in `source` in a JSON file, and returns their directory.
-/// `options` are those of its build, so that no dependency is compiled again.
-pub fn describe(source: &Path, target: &Path, options: &[String]) -> Result<PathBuf> {
-    let mut doc =
-        step::cargo(&["doc", "--quiet", "--workspace", "--lib", "--no-deps", "--locked", "--target-dir"]);
+/// Describes crates of the workspace in `source`, each in a JSON file, and returns their directory.
+/// `options` select the crates and the profile.
+pub fn describe(source: &Path, target: &Path, options: &[&str]) -> Result<PathBuf> {
+    let mut doc = step::cargo(&["doc", "--quiet", "--lib", "--no-deps", "--locked", "--target-dir"]);
     doc.arg(target).args(options).current_dir(source);
     doc.env("RUSTDOC", step::root().join(".cargo/rustdoc-json")).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     step::run("describe the Rust API (rustdoc)", &mut doc)?;
     Ok(target.join("doc"))
 }
 
-/// Compares two directories of [`describe`].
+/// Compares two directories of [`describe`]. `tool` is the path of cargo-semver-checks.
 ///
 /// # Errors
 /// A program that compiles with the released API may not compile with the current one.
-pub fn compare(released: &Path, current: &Path) -> Result<()> {
-    let tool = tools::semver_checks()?;
+pub fn compare(tool: &Path, released: &Path, current: &Path) -> Result<()> {
     eprintln!("\n==> Rust API of pi-client against the release (cargo semver-checks)");
 
     let mut broken = Vec::new();
@@ -50,7 +47,7 @@ pub fn compare(released: &Path, current: &Path) -> Result<()> {
         let baseline = current.join(format!("released-{name}.json"));
         fs::write(&baseline, description.to_string())?;
 
-        let mut check = Command::new(&tool);
+        let mut check = Command::new(tool);
         check.args(["semver-checks", "--release-type=minor", "--color=never", "--baseline-rustdoc"]);
         check.arg(&baseline).arg("--current-rustdoc").arg(current.join(format!("{name}.json")));
         let output = check.output().context("cannot start cargo-semver-checks")?;

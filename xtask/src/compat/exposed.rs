@@ -160,9 +160,11 @@ mod tests {
         }
         step::output(step::cargo(&["generate-lockfile", "--offline"]).current_dir(root)).unwrap();
 
-        let crates =
-            by(&["client", "types::write::write"], &api::describe(root, &root.join("target"), &[]).unwrap())
-                .unwrap();
+        let crates = by(
+            &["client", "types::write::write"],
+            &api::describe(root, &root.join("target"), &["--workspace"]).unwrap(),
+        )
+        .unwrap();
 
         let names = |name: &str| Vec::from_iter(importable(&crates[name], &crates[name]["root"]));
         assert_eq!(names("client"), ["Exported", "Key"]);

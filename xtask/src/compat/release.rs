@@ -1,5 +1,6 @@
 //! Builds a released commit once, and keeps its programs and the description of its API.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,8 +11,7 @@ use super::api;
 use crate::dev::PROGRAMS;
 use crate::step::{self, Profile};
 
-/// The profile `quick` for releases that lack it. It gives RocksDB the same compiler flags as
-/// `cargo xtask dev`, so ccache supplies it.
+/// The profile `quick` for releases that lack it.
 const QUICK_PROFILE: &str = r#"
 [profile.quick]
 inherits = "dev"
@@ -30,7 +30,7 @@ pub struct Release {
 impl Release {
     /// Builds the commit unless the cache has it. Returns `None` if the clone lacks the commit.
     ///
-    /// The build is quickest if this checkout was built with `profile`.
+    /// The build takes RocksDB from this checkout, whose programs must be built with `profile`.
     pub fn find(name: &str, profile: Profile) -> Result<Option<Self>> {
         let parsed = step::output(git().args(["rev-parse", "--verify", &format!("{name}^{{commit}}")]));
         let Ok(commit) = parsed else { return Ok(None) };
@@ -66,45 +66,64 @@ impl Release {
         self.dir.join("api")
     }
 
+    /// Builds the release with its own locked dependencies, and without optimisation.
     fn build(&self, commit: &str, profile: Profile) -> Result<()> {
         step::remove_dir(&self.dir)?;
         let (source, target) = (self.source(), self.dir.join("target"));
-        copy_compiled_crates(profile, &target)?;
         unpack(commit, &source)?;
 
-        // The release's own crates are not optimised, which would take three times as long.
-        let metadata = step::metadata(&source)?;
-        let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
-        let names = packages.iter().filter_map(|package| package["name"].as_str());
-        let mut options = vec![profile.option().to_owned(), format!("--config=build.build-dir={target:?}")];
-        options.extend(names.map(|name| format!("--config=profile.dev.package.{name}.opt-level=0")));
+        // The directory cannot be shared: cargo would take the release's crates for ours.
+        let own_directory = format!("--config=build.build-dir={target:?}");
+        let options = [Profile::Quick.option(), &own_directory];
 
-        let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
-        let programs: Vec<&str> = targets
-            .filter_map(|target| target["name"].as_str())
-            .filter(|name| PROGRAMS.contains(name))
-            .collect();
+        let programs = programs_of(&source)?;
         let mut build = step::build_command(&["--quiet", "--target-dir"]);
-        build.arg(&target).args(&options).args(programs.iter().flat_map(|name| ["--bin", name]));
+        build.arg(&target).args(options).args(programs.iter().flat_map(|name| ["--bin", name]));
+        if let Some(dir) = compiled_rocksdb(&source, profile)? {
+            build.env("ROCKSDB_LIB_DIR", dir).env("ROCKSDB_STATIC", "1");
+        }
         step::run("build the release", build.current_dir(&source))?;
 
         fs::create_dir_all(self.programs())?;
         for name in programs {
-            fs::copy(target.join(profile.dir()).join(name), self.programs().join(name))?;
+            fs::copy(target.join(Profile::Quick.dir()).join(name), self.programs().join(name))?;
         }
+
+        let client = client_packages(&source)?;
+        let options: Vec<&str> = client.iter().map(String::as_str).chain(options).collect();
         fs::rename(api::describe(&source, &target, &options)?, self.api())?;
         Ok(fs::remove_dir_all(target)?)
     }
 }
 
-/// Starts the directory `target` as a copy of this checkout's, so that cargo finds the dependencies
-/// that both have. It cannot be shared: cargo would take the release's crates for ours.
-fn copy_compiled_crates(profile: Profile, target: &Path) -> Result<()> {
-    let metadata = step::metadata(&step::root())?;
-    let compiled = Path::new(step::field(&metadata, "/build_directory")?).join(profile.dir());
+/// Those of [`PROGRAMS`] that the workspace in `source` has.
+fn programs_of(source: &Path) -> Result<Vec<&'static str>> {
+    let metadata = step::metadata(source)?;
+    let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
+    let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
 
-    fs::create_dir_all(target)?;
-    step::output(Command::new("cp").args(["--archive", "--reflink=auto"]).arg(compiled).arg(target)).map(drop)
+    let names: BTreeSet<&str> = targets.filter_map(|target| target["name"].as_str()).collect();
+    Ok(PROGRAMS.into_iter().filter(|name| names.contains(name)).collect())
+}
+
+/// Cargo's options that select `pi-client` and the crates of ours that it uses.
+fn client_packages(source: &Path) -> Result<BTreeSet<String>> {
+    let mut tree =
+        step::cargo(&["tree", "--locked", "--package=pi-client", "--edges=normal", "--prefix=none"]);
+    let tree = step::text(tree.current_dir(source))?;
+
+    let names = tree.lines().filter_map(|line| line.split(' ').next());
+    Ok(names.filter(|name| name.starts_with("pi-")).map(|name| format!("--package={name}")).collect())
+}
+
+/// The directory of this checkout's compiled RocksDB, if the release in `source` has the same
+/// version. ccache cannot supply it, because the compiler's flags differ.
+fn compiled_rocksdb(source: &Path, profile: Profile) -> Result<Option<PathBuf>> {
+    let released = step::text(step::cargo(&["pkgid", "--locked", "librocksdb-sys"]).current_dir(source))?;
+
+    let messages = step::messages(&mut step::build_command(&["--bins", profile.option()]))?;
+    let mut of_package = messages.iter().filter(|message| message["package_id"] == released);
+    Ok(of_package.find_map(|message| message["out_dir"].as_str()).map(PathBuf::from))
 }
 
 /// Writes the files of a commit to `source`.
@@ -112,11 +131,10 @@ fn unpack(commit: &str, source: &Path) -> Result<()> {
     fs::create_dir_all(source)?;
     let archive = source.with_extension("tar");
     step::output(git().args(["archive", commit, "--output"]).arg(&archive))?;
-    // With the current time (-m), the files are newer than our copied crates, and get compiled.
-    step::output(Command::new("tar").arg("-xmf").arg(&archive).current_dir(source))?;
+    step::output(Command::new("tar").arg("-xf").arg(&archive).current_dir(source))?;
     fs::remove_file(archive)?;
 
-    // With other compiler flags than ours, cargo would compile all dependencies again.
+    // Older releases lack our compiler settings, which shorten the build.
     step::output(Command::new("cp").arg("-r").arg(step::root().join(".cargo")).arg(source))?;
 
     let manifest = fs::read_to_string(source.join("Cargo.toml"))?;

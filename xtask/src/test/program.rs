@@ -56,9 +56,19 @@ impl Program {
         let targets = ["--bins", "--examples", "--tests", profile.option()];
         step::build(&targets)?;
         let artifacts = step::artifacts(&mut step::build_command(&targets))?;
-        let bin_dir = step::bin_dir(profile.dir())?;
-        link_static_clients(&artifacts, &bin_dir)?;
+        link_static_clients(&artifacts, &step::bin_dir(profile.dir())?)?;
+        Self::list_in(&artifacts, profile)
+    }
 
+    /// Builds `targets` without optimisation, as the step `what`. Returns their test programs.
+    pub fn build_quickly(what: &str, targets: &[&str]) -> Result<Vec<Self>> {
+        let build = || step::build_command(&[targets, &[Profile::Quick.option()]].concat());
+        step::run(what, &mut build())?;
+        Self::list_in(&step::artifacts(&mut build())?, Profile::Quick)
+    }
+
+    fn list_in(artifacts: &[Value], profile: Profile) -> Result<Vec<Self>> {
+        let bin_dir = step::bin_dir(profile.dir())?;
         let tests = artifacts.iter().filter(|artifact| artifact["profile"]["test"] == true);
         let mut programs =
             tests.map(|test| Self::from_artifact(test, &bin_dir)).collect::<Result<Vec<_>>>()?;
@@ -94,9 +104,14 @@ impl Program {
         format!("{} {}", self.package.display(), self.target)
     }
 
+    /// The names of its tests in `selection`.
+    pub fn selected(&self, selection: &Selection) -> impl Iterator<Item = &String> {
+        self.tests.iter().filter(|test| selection.contains(test))
+    }
+
     /// The number of its tests in `selection`.
     pub fn count(&self, selection: &Selection) -> usize {
-        self.tests.iter().filter(|test| selection.contains(test)).count()
+        self.selected(selection).count()
     }
 
     /// Starts the program like `cargo test`, in its package's directory.

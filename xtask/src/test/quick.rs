@@ -1,4 +1,4 @@
-//! Which tests `cargo xtask test` runs without `--all`.
+//! Which tests `cargo xtask test` builds and runs without `--all`.
 //!
 //! These tests need no root, no Docker and no package beyond those of `cargo xtask dev`, and they
 //! are fast enough without optimisation.
@@ -6,6 +6,14 @@
 use anyhow::{Result, ensure};
 
 use super::program::{Program, Selection};
+use super::{Options, runner, select};
+use crate::summary::Summary;
+use crate::{stages, step};
+
+/// The packages without quick tests. `xtask/tests/tidy` checks that leaving them out changes no
+/// feature of a dependency, which would compile it a second time.
+const NOT_BUILT: [&str; 4] =
+    ["--exclude=pi-bench", "--exclude=pi-chaos", "--exclude=pi-fuzz", "--exclude=pi-sim"];
 
 /// The quick tests outside `crates/`: a program's name, and parts of the names of its tests.
 const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
@@ -46,6 +54,28 @@ const LEFT_OUT: &[(&str, &[&str])] = &[
     // It reads rustdoc's JSON, which any version of Rust may change.
     ("xtask unit", &["compat::exposed::"]),
 ];
+
+/// Builds and runs the quick tests. The integration tests mostly wait, so the unit tests are
+/// compiled meanwhile.
+///
+/// # Errors
+/// A build failed.
+pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
+    let build = |what, targets| Program::build_quickly(what, &[&NOT_BUILT[..], &[targets]].concat());
+
+    step::announce_slow_build();
+    let integration = build("build the integration tests", "--test=*")?;
+    let jobs = select(&integration, options)?;
+    let (ran, all) = stages::beside(
+        || stages::timed("integration tests", || runner::run(jobs, summary)),
+        || build("build the unit tests", "--tests"),
+    );
+    ran?;
+
+    let unit: Vec<Program> = all?.into_iter().filter(|program| program.target == "unit").collect();
+    let jobs = select(&unit, options)?;
+    stages::timed("unit tests", || runner::run(jobs, summary))
+}
 
 /// The quick tests of a program, or `None` if it has none.
 ///

@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 
 use super::program::{Program, Selection};
+use super::timing::Timing;
 use crate::jobs::cores;
 use crate::step;
 use crate::summary::{Outcome, Summary};
@@ -18,7 +19,7 @@ use crate::summary::{Outcome, Summary};
 const LONGEST: &str = "tests/e2e e2e";
 
 /// A program that uses all cores. It runs alone, because it would starve tests with deadlines.
-const ALONE: &str = "tests/sim sim";
+pub const ALONE: &str = "tests/sim sim";
 
 /// One run of a test program.
 pub struct Job {
@@ -26,24 +27,27 @@ pub struct Job {
     pub name: String,
     /// The program with its filters and environment.
     pub command: Command,
-    /// The number of tests that the program must run.
-    selected: usize,
+    /// The tests that the program must run, in the harness's order.
+    pub selected: Vec<String>,
+    /// How many of them run concurrently.
+    threads: usize,
     shows_output: bool,
 }
 
 impl Job {
     /// A run of some tests of `program`.
     pub fn new(program: &Program, selection: &Selection) -> Self {
-        let selected = program.count(selection);
-        let mut job =
-            Self { name: program.name(), command: program.command(), selected, shows_output: false };
-        job.command.args(selection.options());
+        let name = program.name();
 
         // The harness runs one test for each core, but these tests mostly wait for their clusters.
-        if job.name == LONGEST && std::env::var_os("RUST_TEST_THREADS").is_none() {
-            job.command.arg(format!("--test-threads={}", (3 * cores()).div_ceil(2)));
-        }
-        job
+        let usual_threads = if name == LONGEST { (3 * cores()).div_ceil(2) } else { cores() };
+        let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
+        let threads = threads.unwrap_or(usual_threads);
+
+        let mut command = program.command();
+        command.args(selection.options()).arg(format!("--test-threads={threads}"));
+        let selected = program.selected(selection).cloned().collect();
+        Self { name, command, selected, threads, shows_output: false }
     }
 
     /// Prints the output of the program even if it passes.
@@ -54,8 +58,10 @@ impl Job {
 
     fn run(mut self) -> Result<Outcome> {
         let begun = Instant::now();
-        let output = self.output().with_context(|| format!("cannot run {}", self.name))?;
-        let outcome = Outcome::read(self.name, self.selected, &output);
+        let mut timing = Timing::new(self.selected.clone(), self.threads);
+        let output = self.output(&mut timing).with_context(|| format!("cannot run {}", self.name))?;
+        let mut outcome = Outcome::read(self.name, self.selected.len(), &output);
+        outcome.durations = timing.finished;
 
         if self.shows_output || !outcome.failures.is_empty() {
             println!(
@@ -70,7 +76,8 @@ impl Job {
 
     /// Collects the program's output. Slow and failed tests are named immediately, so that the log
     /// of an aborted run has them too.
-    fn output(&mut self) -> io::Result<Output> {
+    fn output(&mut self, timing: &mut Timing) -> io::Result<Output> {
+        let begun = Instant::now();
         let mut child = self.command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).split(b'\n');
         let mut errors = child.stderr.take().expect("stderr is piped");
@@ -82,6 +89,7 @@ impl Job {
         let mut stdout = Vec::new();
         for line in lines {
             let line = line?;
+            timing.read(&String::from_utf8_lossy(&line), begun.elapsed());
             if line.ends_with(b" ... FAILED") || line.ends_with(b" has been running for over 60 seconds") {
                 eprintln!("    {}: {}", self.name, String::from_utf8_lossy(&line));
             }

@@ -124,25 +124,40 @@ fn types_and_state_reach_nothing_that_does_io() {
     report("pi-types and pi-state are pure", wrong);
 }
 
+/// Each package of a build with its features. `options` select the packages and dependencies.
+fn features(options: &[&str]) -> BTreeSet<String> {
+    let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    tree.args(["tree", "--workspace", "--locked", "--prefix=none", "--format={p} {f}"]).args(options);
+    let output = tree.current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
 /// Cargo unifies features over all targets of a build. If tests enable more features than programs,
 /// most packages compile twice. To fix that, enable them in `tests/sim/Cargo.toml` too.
 #[test]
 fn programs_and_tests_enable_the_same_features() {
-    let features = |edges: &str| -> BTreeSet<String> {
-        let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        tree.args(["tree", "--workspace", "--locked", "--prefix=none", "--format={p} {f}", "--edges", edges]);
-        let output = tree.current_dir(root()).output().expect("cargo runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let text = String::from_utf8_lossy(&output.stdout);
-        text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-    };
-    let of_tests = features("normal,dev");
-    let of_programs = features("normal");
+    let of_tests = features(&["--edges=normal,dev"]);
+    let of_programs = features(&["--edges=normal"]);
     assert!(of_programs.len() > 100, "{of_programs:?}");
     report(
         "`cargo test` wants other features of these",
         of_programs.difference(&of_tests).cloned().collect(),
     );
+}
+
+/// The quick tests leave out some packages. If only those enable a feature, the quick tests cannot
+/// use the build of `cargo xtask dev`. To fix that, enable it in `tests/support/Cargo.toml` too.
+#[test]
+fn the_quick_tests_enable_the_same_features_as_all_tests() {
+    let source = read("xtask/src/test/quick.rs");
+    let excluded: Vec<&str> = source.split('"').filter(|text| text.starts_with("--exclude=")).collect();
+    assert!(!excluded.is_empty());
+
+    let (of_quick, of_all) = (features(&excluded), features(&[]));
+    report("the quick tests want fewer features of these", of_quick.difference(&of_all).cloned().collect());
 }
 
 #[test]
