@@ -10,14 +10,15 @@ use crate::region::{ImageLogin, Region};
 use crate::regions::Regions;
 use crate::{Fault, explain, warn};
 
-/// Like [`Regions::find`]. For a check, it also reports the regions that would not give that login.
+/// Like [`Regions::find`]. For a check, it keeps an expired token, which must fail the check, and
+/// reports the regions that would not give that login.
 pub(crate) async fn find(regions: &Regions, image: &ImageName) -> Result<ImageLogin, Fault> {
     if !explain::is_wanted() || regions.all().len() == 1 {
         return regions.find(image).await;
     }
 
     let answers = join_all(regions.all().iter().map(|region| ask(region, image)));
-    let (found, answers) = tokio::join!(regions.find(image), answers);
+    let (found, answers) = tokio::join!(regions.find_first(image), answers);
 
     let answers = regions.all().iter().zip(answers);
     let faults = answers.filter_map(|(region, answer)| judge(region, answer, found.as_ref().ok()));
@@ -98,6 +99,5 @@ fn is_same(one: &ImageLogin, other: &ImageLogin) -> bool {
 
 /// Whether both logins are unexpired tokens with the same username.
 fn are_tokens_of_one_user(one: &ImageLogin, other: &ImageLogin) -> bool {
-    let is_valid_token = |login: &ImageLogin| login.expire_time_ms.is_some() && !login.is_expired();
-    one.username == other.username && is_valid_token(one) && is_valid_token(other)
+    one.username == other.username && one.is_valid_token() && other.is_valid_token()
 }

@@ -14,6 +14,7 @@
 
 mod arguments;
 pub mod docker;
+mod expired;
 mod explain;
 mod failover;
 mod hints;

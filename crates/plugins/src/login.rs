@@ -14,7 +14,7 @@ use pi_client::secrets::{
     AccessRequest, CreateRequest, DeleteRequest, ListVersionsRequest, ListVersionsResponse, Secret,
     StringMap, UpdateRequest,
 };
-use pi_client::{Error, reason};
+use pi_client::{Error, causes, reason};
 use pi_types::SecretName;
 use pi_types::docker_config::{
     Address, CREATED_BY_LOGIN, ImageName, Login, Logins, PERSONAL_LOGINS, missing_auth_warning,
@@ -121,8 +121,9 @@ pub(crate) async fn store(
         warn_of_replacement(region, secret, &login.server, &other_personal);
     }
 
-    // A personal login overlaps with another secret on purpose, so skip the region's warnings.
-    let warnings = changed.filter(|_| !is_personal).map(|it| it.warnings).unwrap_or_default();
+    // A personal login overlaps with another secret on purpose, so skip the warnings about that.
+    let mut warnings = changed.map(|it| it.warnings).unwrap_or_default();
+    warnings.retain(|warning| !is_personal || causes::is_about_a_removed_date(warning));
     typos(&write(login)).iter().filter(|typo| !warnings.contains(typo)).for_each(warn);
     warnings.iter().for_each(warn);
     Ok(())

@@ -48,6 +48,11 @@ impl ImageLogin {
     pub(crate) fn is_expired(&self) -> bool {
         self.expire_time_ms.is_some_and(|time| time <= now_ms())
     }
+
+    /// Whether the password has a known expiry, which is in the future.
+    pub(crate) fn is_valid_token(&self) -> bool {
+        self.expire_time_ms.is_some() && !self.is_expired()
+    }
 }
 
 impl Region {

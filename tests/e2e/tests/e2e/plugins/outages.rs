@@ -74,6 +74,41 @@ async fn a_later_region_is_not_asked_after_not_found_or_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("expired-first");
+    let token = |expiry: u64| {
+        let claims = URL_SAFE_NO_PAD.encode(json!({ "exp": expiry }).to_string());
+        format!("{}.{claims}.x", canary::PASSWORD)
+    };
+    let (expired, also_expired, valid) = (token(1_600_000_000), token(1_700_000_000), token(9_000_000_000));
+    let in_us = ["renewed.test", "expired.test", "password.test", "absent.test"].map(|it| (it, &*expired));
+    let in_eu = [("renewed.test", &*valid), ("expired.test", &*also_expired), ("password.test", "undated")];
+    store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&in_us)).await;
+    store(&cluster.client(&tenant, EU).await.unwrap(), "regcred", payload(&in_eu)).await;
+    let machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
+    let get = async |registry| machine.run(&["docker-credential-pi", "get"], registry).await;
+
+    let renewed = get("renewed.test").await;
+    let warning = "Warning: the token for renewed.test in secret regcred has expired in region us-central1, \
+                   so the login is from region eu-west1\n";
+    assert!(renewed.out.contains(&valid) && renewed.err == warning, "{renewed:#?}");
+    let answer = machine.ask_provider(&[], "renewed.test/app").await;
+    assert_eq!((answer.password(), answer.cache_s()), (Some(&*valid), 10));
+
+    machine.ok(&["pi", "integrate", "docker", "--write", "renewed.test"], "").await;
+    let check = machine.run(&["pi", "integrate", "docker", "--check"], "").await;
+    assert!(check.code == 1 && check.out.contains("the password expired"), "{check:#?}");
+
+    for registry in ["expired.test", "password.test", "absent.test"] {
+        let kept = get(registry).await;
+        assert!(kept.out.contains(&expired) && kept.err.contains("has expired"), "{kept:#?}");
+    }
+    Pi::configured(cluster.dir()).ok(&["credential", "disable", &machine.access_key(), "-r", EU]).await;
+    assert!(get("renewed.test").await.out.contains(&expired));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_fault_of_the_first_region_leads_to_the_second_regions_password() {
     let mut cluster =
         TestCluster::start("paused", |spec| (spec.nodes, spec.gateways) = (3, 1)).await.unwrap();
