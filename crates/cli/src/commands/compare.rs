@@ -27,11 +27,14 @@ use crate::session::{Filter, Region, Session};
 #[derive(Debug, Args)]
 pub(crate) struct SecretCompareArgs {
     /// Name of the secret. Default: all secrets with a login for --registry
-    #[arg(value_name = "NAME", required_unless_present = "registry")]
+    #[arg(value_name = "NAME", required_unless_present_any = ["registry", "all"])]
     name: Option<String>,
     /// Compare only the logins for this registry
     #[arg(long, value_name = "REGISTRY")]
     registry: Option<String>,
+    /// Compare each secret only with its namesakes in the other regions
+    #[arg(long, conflicts_with_all = ["name", "registry"])]
+    all: bool,
     #[command(flatten)]
     output: DataOutput,
 }
@@ -41,6 +44,15 @@ struct Selection<'a> {
     name: Option<String>,
     namespace: Option<&'a str>,
     registry: Option<ImageName>,
+}
+
+/// The logins for the same registry with which a login is compared.
+#[derive(Clone, Copy, PartialEq)]
+enum Peers {
+    /// Those of every selected secret.
+    Selected,
+    /// Those of the secrets with the same namespace and name.
+    Namesakes,
 }
 
 /// A login of one secret in one region.
@@ -71,8 +83,9 @@ pub(super) async fn run(args: &SecretCompareArgs, cx: &Context) -> Result {
 
     let session = Session::open(&cx.in_regions(cx.global.region.clone())).await?;
     let (answers, tally) = session.read_each(async |region| selection.read(region).await).await;
-    let rows = rows(&answers);
-    if rows.is_empty() {
+    let peers = if args.all { Peers::Namesakes } else { Peers::Selected };
+    let rows = rows(&answers, peers);
+    if rows.is_empty() && !args.all {
         return Err(Failure::local(
             "found no login to compare. To see the secrets and their registries: `pi secret list -A`",
         ));
@@ -86,12 +99,28 @@ pub(super) async fn run(args: &SecretCompareArgs, cx: &Context) -> Result {
         .column("LOGIN", |row| row.login.map_or("<missing>".to_owned(), letters))
         .column("UPDATED", |row| row.update_time_ms.map_or("<none>".to_owned(), |it| age(cx.now_ms() - it)));
     Report::new(Envelope::Key("logins"), rows.iter().map(value))
-        .text(table.render())
+        .text(table.render_rows(false))
         .print(args.output.format, cx)?;
 
     tally.outcome()?;
-    let are_equal = rows.iter().all(|row| row.login == Some(0));
+    if rows.is_empty() {
+        cx.note("note: found no secret to compare");
+    }
+    let are_equal = match peers {
+        Peers::Selected => rows.iter().all(|row| row.login == Some(0)),
+        Peers::Namesakes => is_each_login_everywhere(&rows, answers.len()),
+    };
     if are_equal { Ok(()) } else { Err(Failure::Findings(EXIT_DIFFERS)) }
+}
+
+/// Whether all regions have each login. The letter need not be A, because a secret can have
+/// different logins under two spellings of one registry.
+fn is_each_login_everywhere(rows: &BTreeSet<Row<'_>>, regions: usize) -> bool {
+    let mut holders = BTreeMap::<_, usize>::new();
+    for row in rows {
+        *holders.entry((&row.registry, row.secret, row.login)).or_default() += 1;
+    }
+    holders.values().all(|count| *count == regions)
 }
 
 impl Selection<'_> {
@@ -113,6 +142,7 @@ impl Selection<'_> {
                     });
                 }
             }
+            region.session.has_progressed.set(true);
         }
 
         if self.namespace.is_none() {
@@ -158,17 +188,18 @@ async fn warn_of_hidden_namespaces(region: Region<'_>) {
 }
 
 /// A row for each login, and for each region that has answered and lacks another region's login.
-fn rows(answers: &[(RegionName, Vec<Stored>)]) -> BTreeSet<Row<'_>> {
+fn rows(answers: &[(RegionName, Vec<Stored>)], peers: Peers) -> BTreeSet<Row<'_>> {
     let mut all =
         Vec::from_iter(answers.iter().flat_map(|(region, all)| all.iter().map(move |it| (region, it))));
     all.sort_by_key(|(_, stored)| Reverse(stored.update_time_ms));
 
     let mut rows = BTreeSet::new();
-    let mut different = BTreeMap::<String, Vec<&OpaqueLogin>>::new();
+    let mut different = BTreeMap::<_, Vec<&OpaqueLogin>>::new();
     let mut holders = BTreeMap::<_, Vec<&RegionName>>::new();
     for (region, Stored { secret, login, update_time_ms }) in all {
         let registry = login.registry();
-        let known = different.entry(registry.clone()).or_default();
+        let own_letters = (peers == Peers::Namesakes).then_some(secret);
+        let known = different.entry((registry.clone(), own_letters)).or_default();
         let number = known.iter().position(|other| other.same_as(login)).unwrap_or(known.len());
         if number == known.len() {
             known.push(login);

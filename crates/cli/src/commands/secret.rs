@@ -115,6 +115,9 @@ pub(crate) enum SecretCommand {
     /// The exit code is 7 if logins differ, or if a region lacks one. For a secret that belongs in
     /// only some regions, name those regions with -r.
     ///
+    /// With --all, each secret has its own letters, and every payload is read. Regional secrets,
+    /// personal logins and renewed tokens may rightly differ.
+    ///
     /// Requires the "access" role, and "read" unless you give a name and -n. The reads are audited.
     Compare(SecretCompareArgs),
     /// Show which clients fetched a secret, when, and which payload they got

@@ -2,6 +2,7 @@
 //! tests use the in-memory gateway in `fake`.
 
 mod changes;
+mod compare;
 mod config_writes;
 mod credential_copy;
 mod credentials;

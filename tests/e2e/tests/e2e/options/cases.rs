@@ -19,6 +19,7 @@ pub const LINES: &[&str] = &[
     "secret rollback db",
     "secret verify db",
     "secret compare db",
+    "secret compare --all",
     "secret readers db",
     "secret watch",
     "pod create web --image=web",
