@@ -147,6 +147,8 @@ struct Outcomes {
     in_manifests: BTreeSet<DeclaredName>,
     /// The changed credentials that may have lost rights.
     reduced: Vec<Reduced>,
+    /// Whether one of the command's regions is down.
+    is_outage: bool,
 }
 
 /// Runs `pi credential …`.
@@ -214,6 +216,7 @@ impl Change {
         // `disable` may follow a leak, so a region that is down must not stop it in the others.
         let unanswered = match self {
             Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
+            Change::Delete { .. } => Unanswered::RefuseDeletion,
             _ => Unanswered::Refuse,
         };
         let (credentials, lookups) = names::resolve(names, unanswered, session).await?;
@@ -252,7 +255,7 @@ impl Change {
                     outcomes.missing.push((region.name.clone(), credential, failure));
                     return Ok(None);
                 }
-                stored => stored?,
+                stored => stored.inspect_err(|failure| outcomes.is_outage |= failure.retryable())?,
             };
             outcomes.in_manifests.extend(declared(&stored).map(|it| it.name));
             outcomes.reduced.extend(self.reduction(&credential, old, &stored));
@@ -273,7 +276,10 @@ impl Change {
 
         let tally = session.change_found(find, None, change).await;
         let outcomes = outcomes.take();
-        remaining::warn(&outcomes.reduced, session).await;
+        let is_other_down = remaining::warn(&outcomes.reduced, session).await;
+        if matches!(self, Change::Delete { .. }) && (is_other_down || outcomes.is_outage) {
+            remaining::warn_of_missed_deletion(&outcomes.reduced, &session.cx);
+        }
         self.report(outcomes, tally, session)
     }
 
@@ -317,7 +323,10 @@ impl Change {
     /// Points out a change that the credential's manifest would undo.
     fn note_manifest(self, name: &DeclaredName, cx: &Context) {
         let effect = match self {
-            Change::SetDisabled { .. } => return,
+            Change::SetDisabled { disabled: false, .. } => return,
+            Change::SetDisabled { disabled: true, .. } => {
+                "can create it, enabled, in a region that lacks it. Remove it from the manifest"
+            }
             Change::SetRoles(_) => "restores its roles. Change them there too",
             Change::Delete { .. } => "creates it again, enabled. Remove it there too",
         };

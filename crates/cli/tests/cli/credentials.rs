@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use crate::fake::Fake;
-use crate::home::Home;
+use crate::home::{Home, Ran};
 
 /// Starts `eu-west1` and `us-central1` and configures an operator context. The current context
 /// belongs to a tenant without permission to manage credentials.
@@ -349,6 +349,31 @@ fn while_a_region_is_down_a_name_can_only_be_disabled() {
     let ran = home.pi(&["credential", "disable", "ci", "--request-timeout=60s"]);
     assert!(ran.code == 3 && ran.err.contains("error: eu-west1: "), "{ran:?}");
     assert_eq!(disabled(&fake), [key]);
+}
+
+#[test]
+fn a_deletion_during_an_outage_advises_disabling_and_the_advice_works() {
+    let (home, fake) = operator(&[]);
+    let keys = ["ci", "by-key", "in-us", "healthy"].map(|name| create(&home, name, &["--tenant=acme"]));
+    assert_eq!(home.run("credential delete healthy").err, "");
+    let follow = |advised: Ran| {
+        let command = advised.err.split('`').find(|it| it.starts_with("pi credential disable "));
+        let ran = home.run(&command.unwrap_or_else(|| panic!("{advised:?}"))["pi ".len()..]);
+        assert_eq!(ran.code, 0, "{ran:?}");
+    };
+
+    fake.down("eu-west1");
+    let deletions = ["ci", &keys[1], "in-us -r us-central1"];
+    let [refused, by_key, in_us] = deletions.map(|it| home.run(&format!("credential delete {it}")));
+    assert_eq!([refused.code, by_key.code, in_us.code], [1, 3, 0]);
+    follow(refused);
+
+    fake.up("eu-west1");
+    follow(by_key);
+    follow(in_us);
+    let mut revoked = keys[..3].to_vec();
+    revoked.sort();
+    assert_eq!(disabled(&fake), revoked);
 }
 
 #[test]

@@ -212,6 +212,35 @@ async fn apply_never_enables_what_an_operator_disabled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disabled_credential_does_not_reach_another_region_without_a_warning() {
+    const COPY: &str = "credential copy --from us-central1 -r eu-west1";
+    let Some(mut site) = Site::start("access-revived").await else { return };
+    let named = |name: &str| ACCESS.replace("name: ci", &format!("name: {name}"));
+    for name in ["ci", "web", "app"] {
+        site.with(&format!("apply -r {US}"), &named(name), 0).await;
+    }
+    assert_has(&site.run("credential disable zeta:ci", 0).await, &["Remove it from the manifest"]);
+    assert_has(&site.run(&format!("{COPY} zeta:ci"), 1).await, &["Remove it from its manifest"]);
+
+    // One warning names the issuer of both copies, and only while there is something to copy.
+    for (option, warnings) in [("--dry-run", 1), ("--yes", 1), ("--yes", 0)] {
+        let printed = site.run(&format!("{COPY} --tenant zeta {option}"), 0).await;
+        assert_has(&printed, &["(zeta:ci): it is disabled in us-central1. Remove it from its manifest"]);
+        assert_eq!(printed.matches("these issuers: github. ").count(), warnings, "{printed}");
+    }
+
+    site.cluster.kill(pi_dev::Role::Region, US, 1).await.unwrap();
+    let warning = ["could not ask us-central1", "may be disabled there: zeta:ci."];
+    assert_has(&site.with(&format!("apply -r {EU} --dry-run=server"), ACCESS, 0).await, &warning);
+    assert_has(&site.with("apply --all-regions", ACCESS, 3).await, &warning);
+
+    let unchanged = site.with("apply --all-regions", &named("web"), 3).await;
+    assert!(!unchanged.contains("Warning"), "{unchanged}");
+    let deleted = site.with("delete --all-regions", ACCESS, 3).await;
+    assert_has(&deleted, &["zeta:ci deleted", "disable credentials instead"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_applies_manifests_but_cannot_plant_a_key_under_a_declared_name() {
     let Some(site) = Site::start("access-planted").await else { return };
     let path = |name: &str| site.cluster.dir().join(name).display().to_string();

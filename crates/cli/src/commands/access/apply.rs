@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use pi_auth::{DeclaredName, oidc};
 use pi_client::Client;
+use pi_types::RegionName;
 
 use super::plan::{self, Plan, Step, Survey};
 use super::{completion, in_document, object, open};
@@ -34,6 +35,7 @@ pub(crate) async fn run(
     }
 
     let mut session = open(cx).await?;
+    let selected = session.targets.regions.clone();
     let (survey, lookups) = Survey::take(declarations, &mut session).await?;
 
     // The notes at the end name each credential and tenant once, however many regions changed.
@@ -76,8 +78,8 @@ pub(crate) async fn run(
 
     remaining::warn(&reduced.take(), &mut session).await;
     let created = created.take();
-    if !created.is_empty() && !cx.global.all_regions {
-        warn_of_disabled(&created, &mut session).await;
+    if !created.is_empty() {
+        warn_of_disabled(&created, &selected, &mut session).await;
     }
     if let Ok(cluster) = session.cluster_name.parse() {
         for name in created {
@@ -105,10 +107,27 @@ fn grant(declared: &Declared) -> String {
     }
 }
 
-/// Warns of new credentials that are disabled in a region that the plan has not read.
-async fn warn_of_disabled(created: &BTreeSet<DeclaredName>, session: &mut Session) {
+/// Warns of new credentials that are disabled, or may be, in a region that the plan has not read.
+/// `selected` are the command's regions, including those that have failed.
+async fn warn_of_disabled(created: &BTreeSet<DeclaredName>, selected: &[RegionName], session: &mut Session) {
+    let names = Vec::from_iter(created.iter().map(ToString::to_string)).join(", ");
+    let unanswered = |regions: &str| {
+        format!(
+            "could not ask {regions}. The file creates these credentials enabled, but they may be disabled \
+             there: {names}. Check that later with `pi credential list`, or ask an operator"
+        )
+    };
+
+    // The plan has already asked every region, and the session has kept those that answered.
+    if session.cx.global.all_regions {
+        for failed in selected.iter().filter(|region| !session.targets.regions.contains(region)) {
+            session.cx.warn(&unanswered(failed.as_str()));
+        }
+        return;
+    }
+
     let tenant = fetch::only_tenant(created.iter().map(|name| Some(name.tenant())));
-    for (region, record) in fetch::everywhere(session, tenant).await {
+    for (region, record) in fetch::in_all_but(&[], session, tenant, |regions, _| unanswered(regions)).await {
         let name = declared(&record).map(|it| it.name);
         if let Some(name) = name.filter(|name| record.disabled && created.contains(name)) {
             session.cx.warn(&format!(

@@ -51,6 +51,10 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
         Declared::Credential(credential) => Some(Reduced::declared(&credential.name, None)),
         Declared::Quota(_) => None,
     });
-    remaining::warn(&Vec::from_iter(deleted), &mut session).await;
+    let deleted = Vec::from_iter(deleted);
+    let is_other_down = remaining::warn(&deleted, &mut session).await;
+    if tally.done > 0 && (is_other_down || lookups.failed > 0) {
+        remaining::warn_of_missed_deletion(&deleted, cx);
+    }
     tally.with_failures_of(lookups).outcome()
 }

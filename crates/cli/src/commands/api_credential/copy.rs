@@ -18,7 +18,7 @@ use self::plan::{Choice, Original, Plan, Route};
 use super::create::{create_credential, wire_grant};
 use super::fetch::stored;
 use super::names::{self, Answers, CredentialName};
-use super::restrictions::describe;
+use super::restrictions::{self, describe};
 use super::{differences, full_name, label, list};
 use crate::commands::input;
 use crate::context::Context;
@@ -68,6 +68,7 @@ pub(super) async fn run(args: &CopyArgs, cx: &Context) -> Result {
     let choice = if args.names.is_empty() { Choice::ByTenant } else { Choice::ByName };
     let plan = Plan::new(&chosen, choice, Route { from, to }, &answers, cx.now_ms());
     let refusals = show(&plan, choice, to, cx)?;
+    warn_of_issuers(&plan.missing, from, to, cx);
     if plan.missing.is_empty() || cx.dry_run.is_set() {
         return refusals.outcome();
     }
@@ -173,6 +174,21 @@ fn show(plan: &Plan<'_>, choice: Choice, to: &RegionName, cx: &Context) -> Resul
         cx.dry_run.suffix()
     ));
     cx.check_output().map(|()| tally)
+}
+
+/// A record has only its issuer's name. Comparing the regions' settings would prove nothing,
+/// because every Kubernetes cluster has the same addresses from inside.
+fn warn_of_issuers(missing: &[Original<'_>], from: &RegionName, to: &RegionName, cx: &Context) {
+    let issuers =
+        BTreeSet::from_iter(missing.iter().filter_map(|it| restrictions::of(it.record)?.issuer.as_deref()));
+    if !issuers.is_empty() {
+        cx.warn(&format!(
+            "the credentials to copy name these issuers: {}. If a name means another issuer in {to} than in \
+             {from}, such as another Kubernetes cluster, the tokens of that issuer can log in. Check both \
+             regions' issuers in the cluster file",
+            Vec::from_iter(issuers).join(", ")
+        ));
+    }
 }
 
 fn confirm(from: &RegionName, to: &RegionName, cx: &Context) -> Result {

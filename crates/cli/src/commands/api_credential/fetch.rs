@@ -21,7 +21,7 @@ pub(crate) async fn stored(region: Region<'_>, tenant: Option<&TenantId>) -> Res
 }
 
 /// Like [`stored`] for all regions of the cluster, also those that the command does not act in.
-pub(crate) async fn everywhere(
+pub(super) async fn everywhere(
     session: &mut Session,
     tenant: Option<&TenantId>,
 ) -> Vec<(RegionName, Credential)> {
@@ -33,7 +33,7 @@ pub(crate) async fn everywhere(
 
 /// Like [`stored`] for the regions that are not `skipped`. A region that fails only gets a
 /// `warning`, because its outage must not stop the work in the others.
-pub(super) async fn in_all_but(
+pub(crate) async fn in_all_but(
     skipped: &[RegionName],
     session: &mut Session,
     tenant: Option<&TenantId>,

@@ -68,6 +68,8 @@ pub(crate) struct Resolved {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unanswered {
     Refuse,
+    /// Refuse, and advise disabling the credentials instead.
+    RefuseDeletion,
     /// Continue without the region, and count it as failed.
     Skip,
 }
@@ -113,14 +115,24 @@ pub(crate) async fn look_up(
     }
 
     session.targets.regions.retain(|region| answers.iter().any(|(answered, _)| answered == region));
-    if tally.failed > 0 && unanswered == Unanswered::Refuse {
-        return Err(Failure::local(format!(
-            "nothing was changed, because the name could mean another credential in a region that failed. \
-             Use the access key, or select the other regions: -r {}",
-            session.targets.join(",")
-        )));
+    if tally.failed == 0 || unanswered == Unanswered::Skip {
+        return Ok((answers, tally));
     }
-    Ok((answers, tally))
+
+    let regions = session.targets.join(",");
+    let advice = if unanswered == Unanswered::RefuseDeletion {
+        let names = Vec::from_iter(names.iter().map(ToString::to_string)).join(" ");
+        format!(
+            "During an outage, disable credentials instead, because only a disabled record shows what a \
+             region has missed: `pi credential disable {names} -r {regions}`. To delete them anyway, use"
+        )
+    } else {
+        "Use".to_owned()
+    };
+    Err(Failure::local(format!(
+        "nothing was changed, because the name could mean another credential in a region that failed. \
+         {advice} the access key, or select the other regions: -r {regions}"
+    )))
 }
 
 /// The one credential that `name` means, as the first region that has it stores it.

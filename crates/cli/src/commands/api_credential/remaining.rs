@@ -1,6 +1,9 @@
 //! Warns of the regions that still grant what a command has taken away in others. Each region has
 //! its own record of a credential, so a revocation in some of them leaves it working in the rest.
 
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
 use pi_auth::{DeclaredName, Grant};
 use pi_client::admin::Credential;
 use pi_types::TenantId;
@@ -8,6 +11,7 @@ use pi_types::TenantId;
 use super::names::Resolved;
 use super::resume::excess;
 use super::{fetch, full_name, grant_of};
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -43,12 +47,19 @@ impl Reduced {
 }
 
 /// Asks the regions that the command has left out. Call it after the change, which must not wait.
-pub(crate) async fn warn(reduced: &[Reduced], session: &mut Session) {
+/// Returns whether one of them is down.
+pub(crate) async fn warn(reduced: &[Reduced], session: &mut Session) -> bool {
     if reduced.is_empty() || session.cx.global.all_regions {
-        return;
+        return false;
     }
+
+    let is_outage = Cell::new(false);
+    let warning = |regions: &str, failure: Failure| {
+        is_outage.set(is_outage.get() || failure.retryable());
+        unanswered(regions, failure)
+    };
     let tenant = fetch::only_tenant(reduced.iter().map(|it| it.tenant.as_ref()));
-    let records = fetch::in_all_but(&session.targets.regions.clone(), session, tenant, unanswered).await;
+    let records = fetch::in_all_but(&session.targets.regions.clone(), session, tenant, warning).await;
 
     let cx = &session.cx;
     for one in reduced {
@@ -68,6 +79,22 @@ pub(crate) async fn warn(reduced: &[Reduced], session: &mut Session) {
             regions.join(",")
         ));
     }
+    is_outage.get()
+}
+
+/// Warns of a deletion that a region has missed. Only a disabled record would show that later.
+pub(crate) fn warn_of_missed_deletion(deleted: &[Reduced], cx: &Context) {
+    let keys = BTreeSet::from_iter(deleted.iter().map(|it| it.credential.key.as_str()));
+    if keys.is_empty() {
+        return;
+    }
+
+    let keys = Vec::from_iter(keys).join(" ");
+    cx.warn(&format!(
+        "during an outage, disable credentials instead of deleting them. A deletion leaves no record, so Pi \
+         cannot warn later that a region has missed it. When all regions answer, run `pi credential disable \
+         {keys} --all-regions`"
+    ));
 }
 
 /// Does not quote the failure, whose "Nothing was changed" would seem to be about the revocation.
