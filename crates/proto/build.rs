@@ -9,6 +9,7 @@ const FILES: &[&str] = &[
     "pi/errors/v1/errors.proto",
     "pi/secrets/v1/secrets.proto",
     "pi/secrets/v1/readers.proto",
+    "pi/secrets/v1/audit.proto",
     "pi/pods/v1/pods.proto",
     "pi/nodes/v1/nodes.proto",
     "pi/regions/v1/regions.proto",

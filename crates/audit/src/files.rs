@@ -6,6 +6,7 @@
 //! | `reserve` | preallocated space for the next segment |
 //! | `cut-….bytes` | invalid lines that were truncated at startup, kept as evidence |
 //! | `forwarded` | the last record that was sent to the log receiver |
+//! | `names` | the fingerprint of how the last process named secrets |
 //! | `LOCK` | locked by the writing process, and synced to time the disk |
 //!
 //! `fallocate` preallocates space without changing a file's length, so a segment has no padding. A
@@ -31,6 +32,8 @@ use crate::options::Options;
 
 /// The file with the number and the hash of the last record that was sent to the log receiver.
 pub const FORWARDED: &str = "forwarded";
+/// The file with the [fingerprint](crate::Names::fingerprint) of the last start.
+pub const NAMES: &str = "names";
 const PREFIX: &str = "audit-";
 const SUFFIX: &str = ".jsonl";
 const RESERVE: &str = "reserve";
@@ -61,7 +64,11 @@ pub fn segments(dir: &Path) -> io::Result<Vec<Segment>> {
         let name = entry.file_name();
         let digits = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX));
         let Some(first) = digits.and_then(|digits| digits.parse().ok()) else { continue };
-        let metadata = entry.metadata()?;
+        let metadata = match entry.metadata() {
+            // Retention has just deleted the file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            metadata => metadata?,
+        };
         let bytes = metadata.len();
         let modified = metadata.modified()?;
         found.push(Segment { first, path: entry.path(), bytes, modified });

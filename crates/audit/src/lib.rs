@@ -28,6 +28,7 @@ pub mod names;
 pub mod options;
 pub mod record;
 mod refusals;
+pub mod search;
 pub mod verify;
 pub mod writer;
 

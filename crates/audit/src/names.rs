@@ -8,6 +8,8 @@ use zeroize::Zeroizing;
 
 /// Hashes are truncated to this many bytes.
 const HASH_BYTES: usize = 16;
+/// The fingerprint of [`Names::Clear`].
+pub(crate) const CLEAR: &str = "clear";
 
 /// The key with which names are hashed. No `Debug`; wiped when dropped.
 #[derive(Clone)]
@@ -44,6 +46,11 @@ impl Names {
         }
         let hex = hasher.finalize().to_hex();
         Some(format!("h:{}", &hex[..2 * HASH_BYTES]))
+    }
+
+    /// A text that changes with the key, and does not reveal it: the hash of an impossible name.
+    pub fn fingerprint(&self) -> String {
+        self.hashed("", "", "").map_or_else(|| CLEAR.to_owned(), |hash| hash.replace("h:", ""))
     }
 }
 

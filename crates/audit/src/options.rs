@@ -38,6 +38,11 @@ pub struct Options {
     pub leave_free_bytes: u64,
     /// Where records are also sent.
     pub forward: Option<Forward>,
+    /// The [fingerprint](crate::Names::fingerprint) of the names, for the record `audit_started`.
+    pub names_fingerprint: Option<String>,
+    /// The fingerprint of the previous start, if it is known. With it, that one record shows a
+    /// change of the key, even if a search skips the previous start or retention has deleted it.
+    pub previous_names_fingerprint: Option<String>,
 }
 
 /// Where records are forwarded to.
@@ -65,6 +70,8 @@ impl Options {
             linger: Duration::from_millis(10),
             leave_free_bytes: 0,
             forward: None,
+            names_fingerprint: None,
+            previous_names_fingerprint: None,
         }
     }
 }

@@ -15,7 +15,7 @@ use serde_json::ser::Formatter;
 /// A longer record loses its detail, then its principal and resource. Normal ones are far shorter.
 const BODY_BYTES_MAX: usize = 8 * 1024;
 /// Fits a typical record, so that formatting allocates once.
-const BODY_BYTES_USUAL: usize = 448;
+const BODY_BYTES_USUAL: usize = 512;
 
 /// One event. Absent members are left out of the JSON.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -29,9 +29,12 @@ pub struct Event<'a> {
     pub node: u64,
     /// The caller, such as `tenant:acme/ci`; `null` if unauthenticated.
     pub principal: Option<&'a str>,
-    /// The access key of the credential that fetched a payload or a login.
+    /// The access key of the caller's credential.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<&'a str>,
+    /// The address from which the caller connected to the gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<IpAddr>,
     /// The operation, such as `access_secret`.
     pub action: &'a str,
     /// The target of the operation.
@@ -39,6 +42,9 @@ pub struct Event<'a> {
     pub resource: Resource<'a>,
     /// `OK`, or the reason of the refusal.
     pub outcome: &'a str,
+    /// Whether the request only asked what a change would do.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// The request's id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<&'a str>,
@@ -156,6 +162,7 @@ mod tests {
         node: 2,
         principal: Some("tenant:acme/ci"),
         access_key: None,
+        client: None,
         action: "access_secret",
         resource: Resource {
             tenant: Some("acme"),
@@ -166,6 +173,7 @@ mod tests {
             credential: None,
         },
         outcome: "OK",
+        dry_run: false,
         request_id: Some("0190163d-8694-739b-aea5-966c26f8ad91"),
         revision: Some(7),
         generation: None,

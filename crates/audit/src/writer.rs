@@ -4,6 +4,7 @@ mod stepped;
 mod thread;
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -21,6 +22,9 @@ use crate::forward::{Forwarder, Progress};
 use crate::options::Options;
 use crate::record::Body;
 use crate::refusals::{Refusal, Refusals};
+
+/// How often [`Audit::catch_up`] checks the writer.
+const CATCH_UP_EVERY: Duration = Duration::from_millis(2);
 
 /// The node that owns a trail. Every record names it.
 #[derive(Clone, Debug)]
@@ -90,6 +94,7 @@ pub struct Audit {
 }
 
 struct Handle {
+    dir: PathBuf,
     queue: SyncSender<Item>,
     shared: Arc<Shared>,
     wake: Wake,
@@ -163,7 +168,7 @@ impl Audit {
         origin: Origin,
         launch: impl FnOnce(Writer<S>, Queue) -> io::Result<(Wake, T)>,
     ) -> io::Result<(Self, T)> {
-        let queue_records_max = options.queue_records_max;
+        let (dir, queue_records_max) = (options.dir.clone(), options.queue_records_max);
         let (queue, items) = sync_channel(queue_records_max);
         let shared = Arc::new(Shared { probe: Some(sink.probe()), ..Shared::default() });
         let denials_per_s = options.denials_per_second_max as usize;
@@ -172,7 +177,7 @@ impl Audit {
         writer.try_open();
         let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
         let (wake, launched) = launch(writer, items)?;
-        let handle = Handle { queue, shared, wake, forwarder, denials_per_s, queue_records_max };
+        let handle = Handle { dir, queue, shared, wake, forwarder, denials_per_s, queue_records_max };
         Ok((Self { handle: Some(Arc::new(handle)) }, launched))
     }
 
@@ -233,6 +238,22 @@ impl Audit {
             (handle.wake)();
         }
         done.await.unwrap_or_else(|_| Err(Unavailable { cause: "the audit trail was closed".to_owned() }))
+    }
+
+    /// Waits until the writer has taken the records that are queued now, and has ended that write.
+    pub async fn catch_up(&self) {
+        let Some(handle) = &self.handle else { return };
+        // The write that is running may have begun before those records were queued.
+        let enough = self.status().syncs + 2;
+        let is_busy = || handle.shared.queued.load(Ordering::Relaxed) > 0 || !self.pending_write().is_zero();
+        while is_busy() && self.status().syncs < enough {
+            tokio::time::sleep(CATCH_UP_EVERY).await;
+        }
+    }
+
+    /// The trail's directory; `None` if auditing is disabled.
+    pub fn dir(&self) -> Option<&Path> {
+        self.handle.as_ref().map(|handle| &*handle.dir)
     }
 
     /// The current state and counters.

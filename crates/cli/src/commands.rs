@@ -4,6 +4,7 @@
 mod access;
 mod api_credential;
 mod apply;
+mod audit;
 mod batch;
 mod cluster;
 mod compare;

@@ -42,6 +42,7 @@ pub(crate) struct Context {
     streams: Rc<RefCell<Streams>>,
     stdin_is_terminal: bool,
     out_is_terminal: bool,
+    err_is_terminal: bool,
     /// The permissions of standard output, if it is a regular file.
     out_file_mode: Option<u32>,
 }
@@ -79,6 +80,7 @@ impl Context {
                 .collect(),
             stdin_is_terminal: io::stdin().is_terminal(),
             out_is_terminal: io::stdout().is_terminal(),
+            err_is_terminal: io::stderr().is_terminal(),
             out_file_mode: out_file_mode(),
             ..Context::with(Box::new(io::stdin()), Box::new(io::stdout()), Box::new(io::stderr()))
         }
@@ -256,6 +258,18 @@ impl Context {
     /// Like [`Context::note`], but changes no command in the text.
     pub(crate) fn show(&self, text: &str) {
         let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(&self.changes.corrected(text)));
+    }
+
+    /// If standard error is a terminal, overwrites its last line with a text of the same length.
+    pub(crate) fn show_progress(&self, text: &str) {
+        if self.err_is_terminal && !text.is_empty() {
+            let _ = write!(self.streams.borrow_mut().err, "{}\r", escaped(text));
+        }
+    }
+
+    /// Erases what [`Context::show_progress`] has written.
+    pub(crate) fn erase_progress(&self, text: &str) {
+        self.show_progress(&" ".repeat(text.len()));
     }
 
     pub(crate) fn warn(&self, text: &str) {

@@ -80,6 +80,7 @@ use pi_proto::nodes::v1::nodes_client::NodesClient;
 use pi_proto::pods::v1::pods_client::PodsClient;
 use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
+use pi_proto::secrets::v1::audit_client::AuditClient;
 use pi_proto::secrets::v1::history_client::HistoryClient;
 use pi_proto::secrets::v1::readers_client::ReadersClient;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
@@ -282,6 +283,9 @@ calls! {
     /// A tenant's admin: lists the credentials that fetched a secret.
     Read list_readers = "list readers", ReadersClient.list_readers(
         secrets::ListReadersRequest) -> secrets::ListReadersResponse;
+    /// A tenant's admin: searches one page of the audit trails for the records of a secret.
+    Read list_audit_rows = "search the audit trail", AuditClient.list_audit_rows(
+        secrets::ListAuditRowsRequest) -> secrets::ListAuditRowsResponse;
     /// Replaces payload, labels or annotations.
     Mutation update = "update secret", SecretsClient.update(
         secrets::UpdateRequest) -> secrets::UpdateResponse;

@@ -2,7 +2,7 @@
 
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use pi_proto::metadata::{self, CLIENT_ADDRESS, LEADER, NOT_PROPOSED, NOT_PROPOSED_YES};
+use pi_proto::metadata::{self, AUDITED_ADDRESS, CLIENT_ADDRESS, LEADER, NOT_PROPOSED, NOT_PROPOSED_YES};
 
 pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static(pi_proto::timeout::HEADER);
 pub(crate) const AUTHORIZATION: HeaderName = HeaderName::from_static(metadata::AUTHORIZATION);
@@ -53,14 +53,16 @@ pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
 /// The headers for the node: the client's `request_id` or a new one, and a few other headers of the
 /// client. Attempts add `grpc-timeout`.
 pub(crate) fn for_node(mut client: HeaderMap, request_id: Option<HeaderValue>) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(4);
+    let mut headers = HeaderMap::with_capacity(5);
     if let Some(mut authorization) = client.remove(AUTHORIZATION) {
         authorization.set_sensitive(true);
         headers.insert(AUTHORIZATION, authorization);
     }
     headers.insert(REQUEST_ID, request_id.unwrap_or_else(new_request_id));
-    if let Some(address) = client.remove(CLIENT_ADDRESS) {
-        headers.insert(CLIENT_ADDRESS, address);
+    for name in [CLIENT_ADDRESS, AUDITED_ADDRESS] {
+        if let Some(address) = client.remove(name) {
+            headers.insert(name, address);
+        }
     }
     for name in pi_net::trace::HEADERS {
         for value in client.get_all(name) {

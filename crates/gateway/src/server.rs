@@ -14,7 +14,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pi_net::{Acceptor, Listener, Socket, Stream};
-use pi_proto::metadata::CLIENT_ADDRESS;
+use pi_proto::metadata::{AUDITED_ADDRESS, CLIENT_ADDRESS};
 use pi_runtime::permits::Permit;
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::telemetry::LogThrottle;
@@ -117,11 +117,12 @@ fn builder(limits: &Limits) -> http2::Builder<TokioExecutor> {
 /// The [`CLIENT_ADDRESS`] header for a client on another machine. Nodes may accept unsigned tokens
 /// from loopback, and without the header every client of a local gateway would look local.
 fn outside_address(remote: Option<IpAddr>) -> Option<HeaderValue> {
-    if remote.is_some_and(|remote| remote.is_loopback()) {
-        return None;
-    }
+    remote.is_none_or(|remote| !remote.is_loopback()).then(|| address_header(remote))
+}
+
+fn address_header(remote: Option<IpAddr>) -> HeaderValue {
     let address = remote.and_then(|remote| remote.to_string().parse().ok());
-    Some(address.unwrap_or(HeaderValue::from_static("unknown")))
+    address.unwrap_or(HeaderValue::from_static("unknown"))
 }
 
 /// `None` if the client sends nothing or fails the handshake.
@@ -175,10 +176,13 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
     let peer = stream.info().remote;
     let remote = peer.map(|remote| remote.ip());
     let (outside, source) = (outside_address(remote), SourceAddress::of(remote));
+    let audited = address_header(remote);
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
     let client = gateway.clients.add(source, peer);
     let closing = client.closing.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        // This replaces every value that the client has sent.
+        request.headers_mut().insert(AUDITED_ADDRESS, audited.clone());
         if let Some(address) = &outside {
             request.headers_mut().insert(CLIENT_ADDRESS, address.clone());
         }

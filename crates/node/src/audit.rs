@@ -5,6 +5,7 @@
 //! | accesses a payload or a login | if granted or rejected | if granted |
 //! | changes a secret or the region | if applied, rejected or of unknown outcome | no |
 //! | reads metadata | no | no |
+//! | is a dry run | if it compares a password, or is refused, unless its secret is absent | no |
 //! | is unauthenticated, denied or invalid | up to a rate limit, then counted | no |
 //! | is refused for overload or an outage | counted | no |
 //!
@@ -18,6 +19,7 @@
 //! `pi-audit` writes and verifies the trail. `operations::anchor` commits its last hash to the log.
 
 pub(crate) mod config;
+pub(crate) mod search;
 mod start;
 
 use std::sync::Arc;
@@ -84,16 +86,8 @@ pub(crate) struct Notes {
     pub shown_key: Option<AccessKeyId>,
     /// The generation of the payload that the request fetches or writes.
     pub generation: Option<u64>,
-    /// Set if the answer contains a payload or a login.
-    pub fetch: Option<Fetch>,
-}
-
-/// Which secret a request fetches, and with which credential.
-#[derive(Clone, Copy)]
-pub(crate) struct Fetch {
-    pub uid: Uid,
-    /// `None` for an unsigned token.
-    pub access_key: Option<AccessKeyId>,
+    /// The secret whose payload or login the answer contains.
+    pub fetch: Option<Uid>,
 }
 
 /// How a successful request is audited.
@@ -134,6 +128,7 @@ impl Policy {
             | Action::ListSecrets
             | Action::WatchSecrets
             | Action::ListReaders
+            | Action::SearchAudit
             | Action::GetPod
             | Action::ListPods
             | Action::WatchPods
@@ -190,6 +185,8 @@ impl Trace {
             }
             _ if context.caller.is_none() => return None,
 
+            // `pi` looks for a secret with a dry run, because its user may lack the role `read`.
+            Failure::Rejected(Reject::NotFound) if context.info.is_dry_run => return None,
             Failure::Propose(ProposeError::Unknown(_)) if !is_read => Self::Record,
             Failure::Rejected(_) | Failure::NoCredentialForImage { .. } | Failure::DoesNotOpen(_)
                 if !is_read =>
@@ -352,8 +349,10 @@ impl Recorder {
         });
         let event = Event {
             principal: principal.as_deref(),
-            access_key: notes.fetch.as_ref().and_then(|it| it.access_key.as_ref()).map(AccessKeyId::as_str),
+            access_key: caller.and(info.access_key.as_ref()).map(AccessKeyId::as_str),
+            client: info.client,
             outcome,
+            dry_run: info.is_dry_run,
             generation: notes.generation,
             request_id: info.request_id.as_deref(),
             revision,
@@ -366,21 +365,8 @@ impl Recorder {
     }
 
     fn event<'a>(&'a self, action: &'a str, resource: Resource<'a>) -> Event<'a> {
-        Event {
-            time_ms: now_ms(),
-            region: &self.0.region,
-            node: self.0.node,
-            principal: None,
-            access_key: None,
-            action,
-            resource,
-            outcome: "OK",
-            request_id: None,
-            revision: None,
-            generation: None,
-            peer: None,
-            detail: None,
-        }
+        let Inner { region, node, .. } = &*self.0;
+        Event { time_ms: now_ms(), region, node: *node, action, resource, outcome: "OK", ..Event::default() }
     }
 }
 

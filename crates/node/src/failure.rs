@@ -203,6 +203,12 @@ pub struct RequestInfo {
     pub leader: Option<NodeId>,
     /// The caller's IP address.
     pub peer: Option<IpAddr>,
+    /// The address of the gateway's client. It is only for the audit record.
+    pub client: Option<IpAddr>,
+    /// The access key of the caller's credential, once the token is verified.
+    pub access_key: Option<pi_auth::AccessKeyId>,
+    /// Whether the audit record marks the request as a dry run.
+    pub is_dry_run: bool,
     /// The skew between the clocks of the region's nodes, if it exceeds the limit.
     pub clocks_differ_by: Option<Duration>,
     /// The region's time when the request arrived, in milliseconds since 1970.

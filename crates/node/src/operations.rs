@@ -5,6 +5,7 @@
 
 mod admin;
 pub(crate) mod anchor;
+mod audit_search;
 pub(crate) mod backup;
 pub(crate) mod bootstrap;
 mod condition;
@@ -22,12 +23,14 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pi_net::Security;
 use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1::SearchAuditResponse;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
-use pi_transport::{IncomingData, Network, OperationsHandler, SecretPath, StatusDetail};
+use pi_transport::{AuditSearch, IncomingData, Network, OperationsHandler, SecretPath, StatusDetail};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -57,6 +60,8 @@ pub(crate) struct Operations {
     meters: Meters,
     started: Instant,
     backups: Arc<Backups>,
+    /// How often each node commits the head of its audit trail.
+    anchor_every: Duration,
 }
 
 /// The resources of this node that can fail while the node keeps running.
@@ -91,6 +96,7 @@ impl Operations {
             meters: Meters::default(),
             started: Instant::now(),
             backups,
+            anchor_every: Duration::from_secs(config.plain.audit.anchor_every_s),
         }
     }
 }
@@ -131,6 +137,10 @@ impl OperationsHandler for Operations {
 
     fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
         self.own_readers(secret)
+    }
+
+    fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, SearchAuditResponse> {
+        Box::pin(self.search_own_trail(search))
     }
 
     fn has_room(&self, sent: IncomingData) -> Result<(), String> {

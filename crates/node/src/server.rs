@@ -23,6 +23,7 @@ use pi_proto::nodes::v1::nodes_server::NodesServer;
 use pi_proto::pods::v1::pods_server::PodsServer;
 use pi_proto::raft::v1::routing_server::RoutingServer;
 use pi_proto::regions::v1::regions_server::RegionsServer;
+use pi_proto::secrets::v1::audit_server::AuditServer;
 use pi_proto::secrets::v1::history_server::HistoryServer;
 use pi_proto::secrets::v1::readers_server::ReadersServer;
 use pi_proto::secrets::v1::secrets_server::SecretsServer;
@@ -111,6 +112,7 @@ pub(crate) fn routes(
     add!(TenantsServer, unary::tenants, credentials);
     add!(KeysServer, unary::keys, keys);
     add!(ReadersServer, unary::readers, operations);
+    add!(AuditServer, unary::audit, operations);
 
     let dry_runs = &Arc::new(DryRunService {
         secrets: secrets.clone(),

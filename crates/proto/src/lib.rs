@@ -6,6 +6,7 @@
 
 #![warn(unreachable_pub)]
 
+pub mod audit_rows;
 mod credential;
 pub mod fields;
 pub mod frame;

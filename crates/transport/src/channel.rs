@@ -46,6 +46,8 @@ pub(crate) enum Purpose {
     Link,
     /// Checks whether a peer is at an unconfirmed address. Ignores [`Channels::redirect`].
     Probe,
+    /// Searches of the audit trail. Their timeouts and large answers must not disturb Raft.
+    AuditSearch,
 }
 
 /// The open connections of this node, and what all requests to its peers must know. openraft

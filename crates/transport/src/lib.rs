@@ -32,5 +32,7 @@ pub use identity::Identity;
 pub use local::{IncomingData, LocalNode};
 pub use network::Network;
 pub use operations::client::{PeerError, PeerInfo};
-pub use operations::service::{Operations, OperationsHandler, ReportedHead, SecretPath, StatusDetail};
+pub use operations::service::{
+    AuditSearch, Operations, OperationsHandler, ReportedHead, SecretPath, StatusDetail,
+};
 pub use server::{listen, serve};

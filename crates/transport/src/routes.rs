@@ -109,6 +109,14 @@ impl pb::raft_server::Raft for Routes {
         self.answer(self.operations.readers(&self.node, from, request.get_ref()))
     }
 
+    async fn search_audit(
+        &self,
+        request: Request<pb::SearchAuditRequest>,
+    ) -> Answer<pb::SearchAuditResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.search_audit(&self.node, from, request.get_ref()).await)
+    }
+
     async fn report_audit_head(
         &self,
         request: Request<pb::ReportAuditHeadRequest>,

@@ -144,6 +144,8 @@ actions! {
     WatchSecrets "watch_secrets" => "watch secrets",
     /// Lists the credentials that fetched a secret.
     ListReaders "list_readers" => "list who has read a secret",
+    /// Searches the audit trails for the records of a secret.
+    SearchAudit "search_audit" => "search the audit trail",
     /// Creates a pod.
     CreatePod "create_pod" => "create pods",
     /// Reads one pod.
@@ -245,7 +247,7 @@ impl Action {
             AccessSecret => (On::Secret, &[User(Accessor), Kubelet]),
             AccessImage => (On::Tenant, &[User(Puller)]),
             ListSecrets | WatchSecrets | ListPods | WatchPods => (On::Tenant, &[User(MetadataReader)]),
-            ListReaders => (On::Tenant, &[User(Admin)]),
+            ListReaders | SearchAudit => (On::Tenant, &[User(Admin)]),
             CreatePod | DeletePod => (On::Pod, &[User(Writer)]),
             GetPod => (On::Pod, &[User(MetadataReader)]),
             SetPodStatus => (On::Pod, &[Kubelet]),

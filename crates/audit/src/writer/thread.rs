@@ -155,6 +155,8 @@ impl<S: Sink> Writer<S> {
             "failing_since_ms": since_ms,
             "accesses_refused": refused,
             "gap": gap,
+            "names_fingerprint": self.options.names_fingerprint,
+            "previous_names_fingerprint": self.options.previous_names_fingerprint,
         });
         let opening = self.system_record(action, &detail);
         self.record_counts();

@@ -5,6 +5,7 @@ mod forwarding;
 mod harness;
 mod lines;
 mod removed_files;
+mod search;
 mod segments;
 mod shares;
 mod stepped;

@@ -3,6 +3,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::audit::SecretAuditArgs;
 use super::compare::SecretCompareArgs;
 use super::create::SecretCreateArgs;
 use super::history::{SecretHistoryArgs, SecretRollbackArgs};
@@ -16,7 +17,7 @@ use super::update::SecretUpdateArgs;
 use super::verify::SecretVerifyArgs;
 use super::watch::WatchArgs;
 use super::{
-    compare, create, delete, history, import, outdated, read, readers, rotate, update, verify, watch,
+    audit, compare, create, delete, history, import, outdated, read, readers, rotate, update, verify, watch,
 };
 use crate::args::{DeleteOptions, SelectArgs};
 use crate::context::Context;
@@ -125,6 +126,14 @@ pub(crate) enum SecretCommand {
     /// Requires the "admin" role. Nodes keep this list only in memory, so older reads may be
     /// missing. A client may still be using an old password that it fetched earlier.
     Readers(SecretReadersArgs),
+    /// Show who read or changed a secret, when, and from which address
+    ///
+    /// Searches the audit trails of all nodes, in all regions unless -r names some. This also works
+    /// for a deleted secret. Equal records share a row. A note gives the time from which all trails
+    /// were searched, and warnings name what is missing.
+    ///
+    /// The exit code is 1 or 3 if a node or a region did not answer. Requires the "admin" role.
+    Audit(SecretAuditArgs),
     /// List secrets, then print each change as it happens
     Watch(WatchArgs),
 }
@@ -157,6 +166,7 @@ pub(super) async fn run(command: SecretCommand, cx: &Context) -> Result {
         SecretCommand::Verify(args) => verify::run(&args, cx).await,
         SecretCommand::Compare(args) => compare::run(&args, cx).await,
         SecretCommand::Readers(args) => readers::run(&args, cx).await,
+        SecretCommand::Audit(args) => audit::run(&args, cx).await,
         SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, cx).await,
     }
 }

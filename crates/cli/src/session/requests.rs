@@ -32,6 +32,7 @@ implement! { Query {} for
     regions::GetRegionRequest,
     secrets::AccessRequest,
     secrets::GetRequest,
+    secrets::ListAuditRowsRequest,
     secrets::ListRequest,
     secrets::ListReadersRequest,
     secrets::ListVersionsRequest,

@@ -46,7 +46,8 @@ pub struct Fake {
     /// Set when a request to create the secret `hangs` arrives, or the first one to update the
     /// secret `stalls`. That request never completes.
     pub hanging: Arc<AtomicBool>,
-    /// While a test holds this lock, the first region answers no list request.
+    /// While a test holds this lock, the first region answers no list request, and no search of
+    /// the audit trail gets its last page.
     pub first_region: Arc<tokio::sync::Mutex<()>>,
     /// The versions that the gateway and the regions report.
     pub versions: Arc<Mutex<(&'static str, &'static str)>>,
@@ -88,6 +89,7 @@ impl Fake {
                     .add_service(SecretsServer::new(served.clone()))
                     .add_service(CredentialsServer::new(served.clone()))
                     .add_service(pi_proto::admin::v1::tenants_server::TenantsServer::new(served.clone()))
+                    .add_service(secrets::audit_server::AuditServer::new(served.clone()))
                     .add_service(AdminServer::new(served.clone()))
                     .add_service(MembersServer::new(served.clone()))
                     .add_service(RegionsServer::new(served));

@@ -1,6 +1,7 @@
 //! Integration tests of the `pi` binary. `offline`, `input` and `docker` need no server. The other
 //! tests use the in-memory gateway in `fake`.
 
+mod audit;
 mod changes;
 mod compare;
 mod config_writes;

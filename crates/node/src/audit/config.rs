@@ -147,6 +147,7 @@ impl Config {
     pub(super) fn make_missing_key(&self, data_dir: &Path) -> anyhow::Result<()> {
         let path = self.key_path(data_dir);
         if self.names == NameMode::Hashed && self.names_key.is_none() && !path.exists() {
+            std::fs::create_dir_all(data_dir).context("cannot create data_dir")?;
             make_key(&path)?;
         }
         Ok(())

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use pi_audit::{Names, Options, Origin};
+use pi_audit::{Names, Options, Origin, State};
+use pi_runtime::files;
 
 use super::Recorder;
 use crate::config::Checked;
@@ -20,6 +21,11 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
         return Ok(Recorder::new(pi_audit::Audit::off(), Names::Clear, region, node));
     }
     let dir = section.dir(&config.plain.data_dir);
+    section.make_missing_key(&config.plain.data_dir)?;
+    let names = section.names(&config.plain.data_dir)?;
+    let (fingerprint, fingerprint_file) = (names.fingerprint(), dir.join(pi_audit::files::NAMES));
+    let previous = files::read_text(&fingerprint_file).ok();
+
     let origin = Origin { region: region.to_owned(), node };
     // When its disk fills, the store releases reserved space so that secrets can still be deleted.
     // A trail on the same disk must not take that space.
@@ -39,10 +45,19 @@ pub(crate) fn start(config: &Checked) -> anyhow::Result<Recorder> {
         denials_per_second_max: section.denials_per_second_max,
         leave_free_bytes: if device(&dir) == device(&config.plain.data_dir) { for_store } else { 0 },
         forward: section.forward().context("audit.forward_to")?,
+        names_fingerprint: Some(fingerprint.clone()),
+        previous_names_fingerprint: previous.clone(),
         ..Options::new(dir)
     };
     let trail = (config.start_audit)(options, origin).context("cannot start the audit trail")?;
-    section.make_missing_key(&config.plain.data_dir)?;
-    let names = section.names(&config.plain.data_dir)?;
+
+    // The previous fingerprint stays until a record has it.
+    if trail.status().state == State::Working
+        && previous.as_ref() != Some(&fingerprint)
+        && let Err(error) = files::replace(&fingerprint_file, fingerprint.as_bytes(), &|_| Ok(()))
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, "cannot store the fingerprint of audit.names_key; searches will not notice a new key");
+    }
     Ok(Recorder::new(trail, names, region, node))
 }

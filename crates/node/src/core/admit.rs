@@ -15,6 +15,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::call::Change;
+use super::dry_run::only_validates;
 use super::identity::Identified;
 use super::scope::{Namespaced, check_scope};
 use super::{Call, Core, DryRun, Reply};
@@ -49,7 +50,7 @@ impl<T: Into<Failure>> From<T> for NotAdmitted {
 
 impl Core {
     /// Admits a request and returns its message, or audits its refusal.
-    pub(crate) async fn admit<T: Namespaced>(
+    pub(crate) async fn admit<T: Namespaced + 'static>(
         &self,
         mut request: Request<T>,
         region_of: fn(&T) -> &str,
@@ -66,6 +67,11 @@ impl Core {
             region: self.region().to_string(),
             leader: self.replica.leader(),
             peer,
+            // An older gateway sends no address, and that of the connection would be its own.
+            client: header(metadata::AUDITED_ADDRESS)
+                .and_then(|it| it.parse().ok())
+                .map(|it: IpAddr| it.to_canonical()),
+            is_dry_run: is_dry_run || only_validates(request.get_ref()),
             clocks_differ_by: self.clock.differ_by(),
             time_ms: Some(now_ms),
             ..RequestInfo::default()
@@ -154,6 +160,7 @@ impl Core {
             Some(identified) => identified,
             None => self.identities.identify(token, info.peer, self.clock.now_ms())?,
         };
+        info.access_key = identified.credential.as_ref().map(|it| it.access_key_id);
         info.workload = identified.oidc_token.as_ref().map(|token| token.workload.clone());
         let request_id = self
             .check_caller(&identified, request, action)

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::identity::Identified;
 use super::on_drop::OnDrop;
-use crate::audit::{AuditContext, Fetch, Notes, OwedRecord, Recorder};
+use crate::audit::{AuditContext, Notes, OwedRecord, Recorder};
 use crate::failure::{Lateness, RequestInfo};
 use crate::status::to_status;
 use crate::{Failure, Result};
@@ -94,8 +94,7 @@ impl Call {
 
     /// Notes that the answer contains this payload or one of its logins.
     pub(crate) fn fetches(&mut self, uid: Uid, generation: u64) {
-        let access_key = self.identified.credential.as_ref().map(|it| it.access_key_id);
-        self.notes.fetch = Some(Fetch { uid, access_key });
+        self.notes.fetch = Some(uid);
         self.notes.generation = Some(generation);
     }
 

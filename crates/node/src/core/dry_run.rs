@@ -1,6 +1,11 @@
 //! Dry runs. A request takes the path of the real change, but the state machine applies its command
 //! to a transaction that is discarded. So it passes the same checks, and nothing reaches the log.
 
+use std::any::Any;
+
+use pi_proto::admin::v1 as admin;
+use pi_proto::pods::v1 as pods;
+use pi_proto::secrets::v1 as secrets;
 use pi_raft::ProposeError;
 use pi_state::{Command, Header, Outcome, Response, query};
 use tonic::Request;
@@ -16,6 +21,21 @@ impl DryRun {
     pub(crate) fn mark<T>(mut request: Request<T>) -> Request<T> {
         request.extensions_mut().insert(Self);
         request
+    }
+}
+
+/// Whether a request has `validate_only` set. Admission needs that for the record of a refusal. The
+/// request's handler reads the field itself, so a type that is missing here still changes nothing.
+pub(super) fn only_validates(request: &dyn Any) -> bool {
+    macro_rules! any_of {
+        ($($request:ty),*) => {
+            $(request.downcast_ref::<$request>().is_some_and(|it| it.validate_only))||*
+        };
+    }
+    any_of! {
+        secrets::CreateRequest, secrets::UpdateRequest, pods::CreateRequest, admin::ApplyCredentialRequest,
+        admin::FinalizeUpgradeRequest, admin::ReserveNodeRequest, admin::AddNodeRequest, admin::RemoveNodeRequest,
+        admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::MoveNodeRequest
     }
 }
 

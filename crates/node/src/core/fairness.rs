@@ -4,6 +4,7 @@
 //!   big pod manifest, or an update that retries after a conflict) holds a second one.
 //! - Three queues divide CPU time: for checking the signature of a new token, for each step of a
 //!   request whose caller has many others running (a *burst*), and for a long computation.
+//! - One queue lets tenants take turns at searching the audit trail.
 //!
 //! `docs/internals/admission.md` shows them among all limits.
 //!
@@ -30,6 +31,9 @@ const LARGE_CHANGES_MAX: usize = 128;
 const SIGNATURES_MAX: usize = 16;
 /// The most steps of bursts that run before the runtime polls its sockets and timers again.
 const BURST_STEPS_MAX: usize = 32;
+/// The most searches of the audit trail that run or wait. It is below the limit on the streams of a
+/// peer's connection, so that one tenant's waiting searches cannot take all of those.
+const SEARCHES_OPEN_MAX: usize = 32;
 
 pub(super) struct FairQueues {
     requests: FairQueue,
@@ -37,6 +41,7 @@ pub(super) struct FairQueues {
     bursts: FairQueue,
     large_changes: FairQueue,
     computations: FairQueue,
+    searches: FairQueue,
     threads: Threads,
 }
 
@@ -50,6 +55,7 @@ impl FairQueues {
             bursts: FairQueue::new(BURST_STEPS_MAX, requests_max),
             large_changes: FairQueue::new(LARGE_CHANGES_MAX, requests_max),
             computations: FairQueue::new(COMPUTING_MAX, requests_max),
+            searches: FairQueue::new(1, SEARCHES_OPEN_MAX),
             threads,
         }
     }
@@ -133,6 +139,11 @@ impl Core {
             Ok(work())
         });
         computed.await.map_err(|_| Kind::ShuttingDown(()).into())
+    }
+
+    /// Waits for the only permit to search the audit trail, for half of the time to the deadline.
+    pub(crate) async fn wait_to_search(&self, holder: Holder, deadline: Instant) -> Option<Permit> {
+        self.queues.searches.enter(holder, deadline).await.ok()
     }
 
     /// Waits for a permit, and holds it while the runtime runs its other tasks once.

@@ -311,6 +311,7 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         | Action::ListSecrets
         | Action::WatchSecrets
         | Action::ListReaders
+        | Action::SearchAudit
         | Action::ListPods
         | Action::WatchPods
         | Action::SetQuota => Resource::Tenant(own),

@@ -79,17 +79,17 @@ impl Readers {
 
     /// Notes a call whose answer contains a payload or a login. Ignores any other call.
     pub(super) fn note(&self, call: &Call, now_ms: impl FnOnce() -> i64) {
-        let (Some(fetch), Some(generation)) = (call.notes.fetch, call.notes.generation) else { return };
+        let (Some(uid), Some(generation)) = (call.notes.fetch, call.notes.generation) else { return };
         let Some((namespace, name)) = call.info.secret.clone() else { return };
         let Some(tenant) = call.notes.tenant.as_ref().or(call.identified.tenant()).cloned() else { return };
         let who = match &call.identified.caller {
-            Caller::Tenant { name, .. } => ReaderId::User(name.clone(), fetch.access_key),
+            Caller::Tenant { name, .. } => ReaderId::User(name.clone(), call.info.access_key),
             Caller::Kubelet { node_name, .. } => ReaderId::Kubelet(node_name.clone()),
             _ => return,
         };
 
         let key = Key { holder: Holder::for_namespace(tenant, namespace), name, who, action: call.action };
-        let read = LastRead { uid: fetch.uid, generation, time_ms: now_ms() };
+        let read = LastRead { uid, generation, time_ms: now_ms() };
         self.table.lock().insert(key, read);
     }
 

@@ -53,7 +53,8 @@ macro_rules! namespaced {
 namespaced!(|request| named(&request.namespace).map(|named| Some(named.unwrap_or_default())) =>
     secrets::CreateRequest, secrets::GetRequest, secrets::AccessRequest, secrets::AccessImageRequest,
     secrets::UpdateRequest, secrets::DeleteRequest, pods::GetRequest, pods::DeleteRequest,
-    secrets::ListVersionsRequest, secrets::RollbackRequest, secrets::ListReadersRequest);
+    secrets::ListVersionsRequest, secrets::RollbackRequest, secrets::ListReadersRequest,
+    secrets::ListAuditRowsRequest);
 
 // An empty namespace means all of them, and `listing` leaves out those beyond the scope.
 namespaced!(|request| named(&request.namespace) =>

@@ -4,6 +4,7 @@
 
 mod advice;
 mod audit;
+mod audit_search;
 mod backup;
 mod clock;
 mod credentials;

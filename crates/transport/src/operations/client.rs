@@ -9,7 +9,7 @@ use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::{Member, NodeId, StoreId};
 
-use super::service::{ReportedHead, SecretPath, StatusDetail};
+use super::service::{AuditSearch, ReportedHead, SecretPath, StatusDetail};
 use crate::channel::Purpose;
 use crate::network::Network;
 use crate::peer::{NoAnswer, Peer, with_causes};
@@ -167,6 +167,29 @@ impl Network {
             name: secret.name.to_string(),
         };
         Ok(peer.call(limit, async |mut client| client.get_readers(request).await).await?)
+    }
+
+    /// Asks a peer for one page of its audit trail. `None` from an older version.
+    pub async fn search_audit(
+        &self,
+        target: NodeId,
+        member: &Member,
+        AuditSearch { secret, since_ms, from, limit }: &AuditSearch,
+    ) -> Result<Option<pb::SearchAuditResponse>, PeerError> {
+        let peer = self.peer(target, member, Purpose::AuditSearch);
+        let request = pb::SearchAuditRequest {
+            peer: Some(peer.header()),
+            tenant: secret.tenant.to_string(),
+            namespace: secret.namespace.to_string(),
+            name: secret.name.to_string(),
+            since_ms: *since_ms,
+            from: Some(*from),
+            timeout_ms: pi_runtime::time::millis(*limit),
+        };
+        match peer.call(*limit, async |mut client| client.search_audit(request).await).await {
+            Err(NoAnswer::Status(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            answer => Ok(Some(answer?)),
+        }
     }
 
     /// Reports the number and hash of the last record in this node's audit trail to the leader.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::ListReadersResponse;
@@ -51,6 +52,9 @@ pub trait OperationsHandler: Send + Sync + 'static {
     /// The callers that fetched a secret from this node.
     fn readers(&self, secret: &SecretPath) -> ListReadersResponse;
 
+    /// Searches one page of this node's audit trail. Dropping the future stops the search.
+    fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, pb::SearchAuditResponse>;
+
     /// Checks that the disk has room for a peer's data. The error describes the free space.
     fn has_room(&self, data: IncomingData) -> Result<(), String>;
 }
@@ -77,6 +81,19 @@ pub struct SecretPath {
     pub namespace: Namespace,
     /// The secret's name.
     pub name: SecretName,
+}
+
+/// One page of a search in one node's audit trail.
+#[derive(Clone, Debug)]
+pub struct AuditSearch {
+    /// The secret whose records are wanted.
+    pub secret: SecretPath,
+    /// Earlier records are left out. In milliseconds since the Unix epoch.
+    pub since_ms: i64,
+    /// Where the previous page has ended.
+    pub from: pb::AuditPosition,
+    /// How long the sender waits for the answer.
+    pub limit: Duration,
 }
 
 /// The last record of a peer's audit trail.
@@ -138,23 +155,29 @@ impl Operations {
         Ok(pb::DrainResponse {})
     }
 
-    /// Only members may ask, because the answer is a tenant's data.
     pub(crate) fn readers(
         &self,
         node: &LocalNode,
         from: NodeId,
         request: &pb::GetReadersRequest,
     ) -> Result<ListReadersResponse, Error> {
-        if node.store_of_member(from).is_none() {
-            return Err(Error::WrongPeer(format!("node {from} is not a member of this region")));
-        }
-        let malformed =
-            |invalid: Invalid| Error::malformed("request to list who has read a secret", invalid.to_string());
-        Ok(self.handler.readers(&SecretPath {
-            tenant: request.tenant.parse().map_err(malformed)?,
-            namespace: request.namespace.parse().map_err(malformed)?,
-            name: request.name.parse().map_err(malformed)?,
-        }))
+        let secret = secret_for_member(node, from, [&request.tenant, &request.namespace, &request.name])?;
+        Ok(self.handler.readers(&secret))
+    }
+
+    pub(crate) async fn search_audit(
+        &self,
+        node: &LocalNode,
+        from: NodeId,
+        request: &pb::SearchAuditRequest,
+    ) -> Result<pb::SearchAuditResponse, Error> {
+        let search = AuditSearch {
+            secret: secret_for_member(node, from, [&request.tenant, &request.namespace, &request.name])?,
+            since_ms: request.since_ms,
+            from: request.from.unwrap_or_default(),
+            limit: Duration::from_millis(request.timeout_ms),
+        };
+        Ok(self.handler.search_audit(search).await)
     }
 
     /// A node can report only its own head.
@@ -172,4 +195,21 @@ impl Operations {
         _ = self.audit_heads.try_send(ReportedHead { node_id: from, sequence: head.sequence, hash });
         Ok(pb::ReportAuditHeadResponse {})
     }
+}
+
+/// The secret that a peer asks about. Only members may ask, because the answer is a tenant's data.
+fn secret_for_member(
+    node: &LocalNode,
+    from: NodeId,
+    [tenant, namespace, name]: [&str; 3],
+) -> Result<SecretPath, Error> {
+    if node.store_of_member(from).is_none() {
+        return Err(Error::WrongPeer(format!("node {from} is not a member of this region")));
+    }
+    let malformed = |invalid: Invalid| Error::malformed("request about a secret", invalid.to_string());
+    Ok(SecretPath {
+        tenant: tenant.parse().map_err(malformed)?,
+        namespace: namespace.parse().map_err(malformed)?,
+        name: name.parse().map_err(malformed)?,
+    })
 }

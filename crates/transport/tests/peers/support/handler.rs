@@ -3,9 +3,11 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use futures::future::BoxFuture;
 use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1::SearchAuditResponse;
 use pi_proto::secrets::v1::ListReadersResponse;
-use pi_transport::{IncomingData, OperationsHandler, SecretPath, StatusDetail};
+use pi_transport::{AuditSearch, IncomingData, OperationsHandler, SecretPath, StatusDetail};
 
 #[derive(Default)]
 pub struct FakeHandler {
@@ -42,6 +44,10 @@ impl OperationsHandler for FakeHandler {
 
     fn readers(&self, secret: &SecretPath) -> ListReadersResponse {
         ListReadersResponse { uid: secret.name.to_string(), ..ListReadersResponse::default() }
+    }
+
+    fn search_audit(&self, search: AuditSearch) -> BoxFuture<'_, SearchAuditResponse> {
+        Box::pin(async move { SearchAuditResponse { page: None, next: Some(search.from) } })
     }
 
     fn has_room(&self, _: IncomingData) -> Result<(), String> {

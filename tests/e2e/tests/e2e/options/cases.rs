@@ -21,6 +21,7 @@ pub const LINES: &[&str] = &[
     "secret compare db",
     "secret compare --all",
     "secret readers db",
+    "secret audit db",
     "secret watch",
     "pod create web --image=web",
     "pod get web",

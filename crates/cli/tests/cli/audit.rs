@@ -1,0 +1,149 @@
+//! `pi secret audit`: its table, its warnings and its exit codes, for pages that a fake has chosen.
+
+use std::io::{BufRead as _, BufReader, Read as _};
+
+use pi_proto::reason;
+use pi_proto::secrets::v1::audit_gap::Cause;
+use pi_proto::secrets::v1::audit_server::Audit;
+use pi_proto::secrets::v1::{AuditEvent, AuditGap, AuditRow, ListAuditRowsRequest, ListAuditRowsResponse};
+use pi_proto::status::status;
+use tonic::{Code, Request, Response};
+
+use crate::fake::{Fake, Reply};
+use crate::home::home_of;
+
+/// 2025-11-24T16:00:00Z.
+const TIME_MS: i64 = 1_764_000_000_000;
+
+/// Each search has two pages. The secret's name selects what happens in the second.
+#[tonic::async_trait]
+impl Audit for Fake {
+    async fn list_audit_rows(&self, request: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
+        let ListAuditRowsRequest { name, page_token, .. } = request.into_inner();
+        let row = |event, seconds: i64| {
+            let time_ms = TIME_MS + seconds * 1_000;
+            AuditRow { event: Some(event), count: 2, first_time_ms: time_ms, last_time_ms: time_ms }
+        };
+        let access = AuditEvent {
+            action: "access_image".into(),
+            principal: "builds".into(),
+            access_key_id: "PIAK1".into(),
+            client_address: "192.0.2.1".into(),
+            workload: [("pod", "web\x1b"), ("sub", "long")]
+                .map(|(key, value)| (key.into(), value.into()))
+                .into(),
+            outcome: "OK".into(),
+            generation: 3,
+            ..AuditEvent::default()
+        };
+        if page_token.is_empty() {
+            let (rows, next_page_token) = (vec![row(access, 0)], vec![1]);
+            let page = ListAuditRowsResponse {
+                rows,
+                next_page_token,
+                searched_bytes: 1,
+                remaining_bytes: 3,
+                gaps: vec![],
+            };
+            return Ok(Response::new(page));
+        }
+
+        drop(self.first_region.lock().await);
+        if name == "revoked" {
+            return Err(status(Code::PermissionDenied, reason::PERMISSION_DENIED, "denied", &[]).build());
+        }
+        let cause = Cause::from_str_name(&format!("CAUSE_{}", name.to_uppercase().replace('-', "_")));
+        let gap = |cause: Cause| AuditGap { cause: cause.into(), node_id: 2, until_ms: TIME_MS + 500 };
+        let (action, principal, outcome) = ("delete_secret".into(), "erin".into(), "DENIED".into());
+        let purge =
+            AuditEvent { action, principal, outcome, purge: true, dry_run: true, ..Default::default() };
+        let (rows, gaps) = (vec![row(purge, 9), row(access, 5)], Vec::from_iter(cause.map(gap)));
+        Ok(Response::new(ListAuditRowsResponse { rows, gaps, ..Default::default() }))
+    }
+}
+
+#[test]
+fn the_pages_of_all_regions_are_added_up() {
+    let home = home_of(&Fake::start(&["eu-west1", "us-central1"], &[]));
+    let ran = home.pi(&["secret", "audit", "db", "-r", "eu-west1", "--since", "99999d"]);
+    assert_eq!(
+        ran.out,
+        "REGION     ACTION                           CREDENTIAL   ACCESS KEY   ADDRESS     JOB OR POD   OUTCOME   GENERATION   COUNT   FIRST                  LAST\n\
+         eu-west1   access_image                     builds       PIAK1        192.0.2.1   pod=web^[    OK        3            4       2025-11-24T16:00:00Z   2025-11-24T16:00:05Z\n\
+         eu-west1   delete_secret (purge, dry run)   erin         <none>       <none>      <none>       DENIED    <none>       2       2025-11-24T16:00:09Z   2025-11-24T16:00:09Z\n"
+    );
+    assert_eq!(
+        (ran.code, &*ran.err),
+        (0, "note: searched the audit trails of all nodes from 1970-01-01T00:00:00Z\n")
+    );
+
+    let value = home.pi(&["secret", "audit", "db", "-o", "json"]).json();
+    assert_eq!(value["regions"].as_array().unwrap().len(), 2);
+    let rows = &value["regions"][1]["rows"];
+    assert_eq!((&rows[0]["count"], &rows[0]["workload"]["sub"]), (&4.into(), &"long".into()));
+    assert_eq!((&rows[1]["purge"], &rows[1]["dryRun"]), (&true.into(), &true.into()));
+}
+
+#[test]
+fn each_gap_has_a_warning_and_only_a_missing_answer_fails() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    let after_gap = Some("2025-11-24T16:00:01Z");
+    for (name, code, complete_since, message) in [
+        ("trail-begins", 0, after_gap, "node 2 has no older ones"),
+        ("records-lost", 0, after_gap, "node 2 has lost some"),
+        ("key-changed", 0, after_gap, "node 2 has changed the key"),
+        ("node-removed", 0, after_gap, "node 2 was removed"),
+        ("region-restored", 0, after_gap, "restored or recovered"),
+        ("too-many-rows", 0, after_gap, "at most 4096"),
+        ("unspecified", 0, after_gap, "a later release"),
+        ("trail-off", 0, None, "turned off"),
+        ("trail-failing", 0, None, "cannot write"),
+        ("no-answer", 3, None, "did not respond"),
+        ("older-node", 3, None, "older release"),
+        ("trail-unreadable", 3, None, "cannot read"),
+        ("revoked", 3, None, "error: "),
+    ] {
+        let ran = home.pi(&["secret", "audit", name, "--since", "99999d", "-o", "json"]);
+        let region = &ran.json()["regions"][0];
+        assert_eq!(
+            (ran.code, region["completeSince"].as_str()),
+            (code, complete_since),
+            "{name}: {}",
+            ran.err
+        );
+        assert_eq!(region["rows"][0]["credential"], "builds", "{name}");
+        assert!(ran.err.contains(message), "{name}: {}", ran.err);
+        assert_eq!(ran.err.contains("searched the audit trails"), complete_since.is_some(), "{name}");
+    }
+}
+
+#[test]
+fn a_bad_period_is_refused() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    for since in ["--since=7", "--since=0", "--since=-1d", "--since=1w", "--since=999999d"] {
+        let ran = home.pi(&["secret", "audit", "db", since]);
+        assert!(ran.code == 2 && ran.err.contains("--since"), "{since}: {}", ran.err);
+    }
+}
+
+#[test]
+fn a_long_search_shows_its_progress_on_a_terminal() {
+    if pi_test_report::lacks(&["script"]) {
+        return;
+    }
+    let fake = Fake::start(&["us-central1"], &[]);
+    let (home, second_page) = (home_of(&fake), fake.first_region.blocking_lock());
+    let mut script =
+        home.start_on_terminal("\"$PI\" secret audit db --insecure-plaintext --request-timeout 1m");
+    let mut output = BufReader::new(script.stdout.take().unwrap());
+
+    let mut screen = Vec::new();
+    while !screen.ends_with(b"searching the audit trails: 25%\r") {
+        assert_ne!(output.read_until(b'\r', &mut screen).unwrap(), 0, "{}", String::from_utf8_lossy(&screen));
+    }
+    drop(second_page);
+
+    let mut rest = String::new();
+    output.read_to_string(&mut rest).unwrap();
+    assert!(script.wait().unwrap().success() && rest.contains("    \rREGION"), "{rest:?}");
+}

@@ -1,0 +1,176 @@
+//! `pi.secrets.v1.Audit`: a tenant's search of the audit trails of all nodes.
+//!
+//! For each page, the leader asks every node that has not finished to search for about a second.
+//! The page token has each node's position, so a search survives a change of the leader, and ends
+//! when its caller stops asking. A node runs one search at a time, and tenants take turns.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use pi_proto::audit_rows::Findings;
+use pi_proto::raft::v1::{AuditPageToken, AuditPosition, SearchAuditResponse};
+use pi_proto::secrets::v1::audit_gap::Cause;
+use pi_proto::secrets::v1::audit_server::Audit;
+use pi_proto::secrets::v1::{ListAuditRowsRequest, ListAuditRowsResponse};
+use pi_raft::{Member, NodeId};
+use pi_runtime::tasks::on_thread;
+use pi_runtime::time::millis;
+use pi_state::{Header, query};
+use pi_transport::{AuditSearch, SecretPath};
+use pi_types::authorize::Action;
+use pi_types::shares::Holder;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::Request;
+
+use super::Operations;
+use crate::audit::search::unsearched;
+use crate::core::{Call, Named, Reply, View, serve};
+use crate::validate::Target;
+use crate::{Failure, Result};
+
+/// The most time that a node gets for a page. It may wait for its turn for half of its time, and
+/// then searches for a quarter.
+const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+/// After this many consecutive pages without a turn, a node counts as not answering.
+const WAITS_MAX: u32 = 20;
+/// Enough for the positions of far more nodes than a region can have.
+const TOKEN_BYTES_MAX: usize = 4_096;
+
+#[tonic::async_trait]
+impl Audit for Operations {
+    async fn list_audit_rows(&self, request: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
+        let named = |request: &ListAuditRowsRequest| {
+            Target::read(&request.namespace, &request.name).ok().map(Named::Secret)
+        };
+        serve!(self, request, Action::SearchAudit, search_region, named)
+    }
+}
+
+impl Operations {
+    async fn search_region(
+        &self,
+        call: &mut Call,
+        request: ListAuditRowsRequest,
+    ) -> Result<ListAuditRowsResponse> {
+        let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
+        call.about_secret(&namespace, &name);
+        let secret = SecretPath { tenant: call.tenant()?.clone(), namespace, name };
+        let resumed = read_token(&request.page_token)?;
+
+        let view = self.core.view(call).await?;
+        let members = self.core.replica().members().nodes;
+        let mut findings = self.gaps_of_region(&view, &members, request.since_ms)?;
+        drop(view);
+
+        let positions =
+            resumed.unwrap_or_else(|| members.keys().map(|id| (*id, Default::default())).collect());
+        let limit = NODE_TIMEOUT.min(call.deadline.saturating_duration_since(Instant::now()) * 4 / 5);
+        let asked = positions.iter().map(|(id, from)| {
+            let search =
+                AuditSearch { secret: secret.clone(), since_ms: request.since_ms, from: *from, limit };
+            self.ask_to_search(*id, members.get(id), search)
+        });
+
+        let mut token = AuditPageToken::default();
+        let (mut searched_bytes, mut remaining_bytes) = (0, 0);
+        for (id, answer) in positions.keys().zip(join_all(asked).await) {
+            let page = answer.page.unwrap_or_default();
+            searched_bytes = page.searched_bytes.saturating_add(searched_bytes);
+            remaining_bytes = page.remaining_bytes.saturating_add(remaining_bytes);
+            findings.add_page(page);
+            token.positions.extend(answer.next.map(|next| (*id, next)));
+        }
+        let next_page_token = token.encode_to_vec();
+        Ok(ListAuditRowsResponse { next_page_token, searched_bytes, remaining_bytes, ..findings.into_page() })
+    }
+
+    /// The gaps that nodes have left which are no longer members.
+    fn gaps_of_region(
+        &self,
+        view: &View,
+        members: &BTreeMap<NodeId, Member>,
+        since_ms: i64,
+    ) -> Result<Findings> {
+        let mut findings = Findings::default();
+        let now_ms = self.core.clock().now_ms();
+
+        // A node anchors each new record within one interval.
+        for head in query::audit_heads(&**view)? {
+            let until_ms = head.time_ms.saturating_add_unsigned(millis(self.anchor_every)).min(now_ms);
+            if !members.contains_key(&head.node_id) && until_ms >= since_ms {
+                findings.add_gap(Cause::NodeRemoved, head.node_id, until_ms);
+            }
+        }
+
+        // The state lacks the time of a restore or a recovery. The trails of new nodes begin after
+        // it. Until such nodes have joined, the start of this process is the best bound.
+        if Header::read(&**view)?.revision_base > 0 {
+            let is_alone = members.len() == 1 || self.core.replica().awaits_voters();
+            let until_ms =
+                if is_alone { now_ms.saturating_sub_unsigned(millis(self.started.elapsed())) } else { 0 };
+            findings.add_gap(Cause::RegionRestored, 0, until_ms);
+        }
+        Ok(findings)
+    }
+
+    async fn ask_to_search(
+        &self,
+        id: NodeId,
+        member: Option<&Member>,
+        search: AuditSearch,
+    ) -> SearchAuditResponse {
+        let Some(member) = member else { return unsearched(Cause::NodeRemoved, id) };
+        let answer = if id == self.core.node_id() {
+            timeout(search.limit, self.search_own_trail(search)).await.map_err(|_| Cause::NoAnswer)
+        } else {
+            let answer = self.network.search_audit(id, member, &search).await;
+            answer.map_err(|_| Cause::NoAnswer).and_then(|known| known.ok_or(Cause::OlderNode))
+        };
+        answer.unwrap_or_else(|cause| unsearched(cause, id))
+    }
+
+    /// One page of this node's trail. It is empty if other searches have kept the node busy.
+    pub(super) async fn search_own_trail(&self, search: AuditSearch) -> SearchAuditResponse {
+        let (node, recorder) = (self.core.node_id(), self.local.audit.clone());
+        let limit = search.limit.min(NODE_TIMEOUT);
+        let deadline = Instant::now() + limit;
+        // A change is answered before its record is written, and its caller may search right away.
+        _ = timeout(limit / 8, recorder.trail().catch_up()).await;
+
+        let holder = Holder::for_namespace(search.secret.tenant.clone(), search.secret.namespace.clone());
+        let Some(permit) = self.core.wait_to_search(holder, deadline).await else {
+            if search.from.waits >= WAITS_MAX {
+                return unsearched(Cause::NoAnswer, node);
+            }
+            let next = AuditPosition { waits: search.from.waits + 1, ..search.from };
+            return SearchAuditResponse { page: None, next: Some(next) };
+        };
+
+        // If the caller leaves, this future is dropped, which closes the channel.
+        let (caller, _waiting) = oneshot::channel::<()>();
+        let stop_at = Instant::now() + limit / 4;
+        let searched = on_thread(move || {
+            let _permit = permit;
+            pi_audit::search::lower_thread_priority();
+            recorder.search(&search, || caller.is_closed() || Instant::now() >= stop_at)
+        });
+        searched.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot search the audit trail for a tenant");
+            unsearched(Cause::NoAnswer, node)
+        })
+    }
+}
+
+/// `None` for the first page. A forged token only moves the start of its caller's own search.
+fn read_token(token: &[u8]) -> Result<Option<BTreeMap<NodeId, AuditPosition>>> {
+    if token.is_empty() {
+        return Ok(None);
+    }
+    let decoded = (token.len() <= TOKEN_BYTES_MAX).then(|| AuditPageToken::decode(token).ok()).flatten();
+    let positions = decoded.map(|token| token.positions).filter(|positions| !positions.is_empty());
+    let rule = "must be empty, or the `next_page_token` of the previous page";
+    positions.map(Some).ok_or_else(|| Failure::invalid("page_token", rule))
+}
