@@ -9,6 +9,7 @@ use pi_client::secrets::{
     ListVersionsRequest, ListVersionsResponse, RollbackRequest, UpdateRequest, UpdateResponse, Version,
 };
 use pi_types::RegionName;
+use pi_types::limits::VERSION_AGE_MS_MAX;
 use serde_json::{Value, json};
 
 use super::input;
@@ -98,14 +99,40 @@ pub(super) async fn list(args: &SecretHistoryArgs, cx: &Context) -> Result {
         .text(table.render_rows(false))
         .print(args.output.format, cx)?;
 
-    for (region, _) in found.iter().filter(|(_, history)| !history.enabled) {
-        let note = format!(
-            "note: secret history is disabled in region {region}. An operator can enable it with `pi cluster \
-             history on -r {region}`"
-        );
-        cx.note_for(Audience::Operator, &note);
+    for (region, history) in &found {
+        let region = session.region(region);
+        for deleted in history.versions.iter().filter(|version| version.state() == State::Deleted) {
+            region.note(&deletion_note(region, id, deleted));
+        }
+        if !history.enabled {
+            note_disabled(region);
+        }
     }
     tally.outcome()
+}
+
+/// Explains the row of a deleted secret, whose author is easily taken for the deleter.
+fn deletion_note(region: Region<'_>, Id { namespace, name, .. }: &Id, deleted: &Version) -> String {
+    format!(
+        "revision {} was deleted at {}. TIME and AUTHOR show when and by whom its payload was stored, not \
+         deleted. The tenant's admin can see who deleted it: `pi secret audit {name} -n {namespace} -r {region}`",
+        deleted.revision,
+        timestamp(end_ms(deleted))
+    )
+}
+
+/// When an earlier version was replaced or deleted.
+pub(super) fn end_ms(version: &Version) -> i64 {
+    version.keep_until_ms.saturating_sub(VERSION_AGE_MS_MAX)
+}
+
+/// Notes that the region keeps no history.
+pub(super) fn note_disabled(region: Region<'_>) {
+    let note = format!(
+        "note: secret history is disabled in region {region}. An operator can enable it with `pi cluster \
+         history on -r {region}`"
+    );
+    region.cx().note_for(Audience::Operator, &note);
 }
 
 pub(super) async fn versions(region: Region<'_>, id: &Id) -> Result<ListVersionsResponse> {

@@ -58,10 +58,14 @@ pub(super) async fn run(args: &SecretReadersArgs, cx: &Context) -> Result {
 
     for (region, list) in &lists {
         let region = session.region(region);
+        let audit = format!(
+            "To search the audit trail: `pi secret audit {name} -n {} -r {region}`",
+            session.namespace()
+        );
         if list.unanswered_nodes.is_empty() {
-            region.note(&completeness(list, now_ms));
+            region.note(&format!("{}. {audit}", completeness(list, now_ms)));
         } else {
-            region.warn(&gap(list));
+            region.warn(&format!("{}. {audit}", gap(list)));
         }
     }
     tally.outcome()
@@ -141,7 +145,7 @@ fn gap(list: &ListReadersResponse) -> String {
     let nodes = if ids.len() == 1 { "node" } else { "nodes" };
     format!(
         "the list may be missing some reads of the secret, because {nodes} {} did not respond (down, slow \
-         or not upgraded). Try again later, or ask an operator to search the audit trail",
+         or not upgraded). Try again later",
         ids.join(", ")
     )
 }
