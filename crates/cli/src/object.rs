@@ -131,6 +131,8 @@ pub(crate) struct Columns {
     pub wide: bool,
     /// REGISTRIES and EXPIRES.
     pub registries: bool,
+    /// EXPIRES, even where the other columns would leave it out.
+    pub expires: bool,
     pub labels: bool,
 }
 

@@ -295,6 +295,9 @@ calls! {
     /// Lists the current and the earlier versions of a secret, without payloads.
     Read list_versions = "list versions", HistoryClient.list_versions(
         secrets::ListVersionsRequest) -> secrets::ListVersionsResponse;
+    /// Lists one page of the deleted secrets that a rollback can restore.
+    Read list_deleted = "list deleted secrets", HistoryClient.list_deleted(
+        secrets::ListRequest) -> secrets::ListDeletedResponse;
     /// Returns a secret to an earlier payload, or restores a deleted one.
     Mutation rollback = "roll back secret", HistoryClient.rollback(
         secrets::RollbackRequest) -> secrets::RollbackResponse;

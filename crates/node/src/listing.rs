@@ -20,28 +20,33 @@ pub use self::watch::Watch;
 pub(crate) use self::watches::Watches;
 use crate::Result;
 
-/// The metadata of a secret or a pod.
-pub(crate) trait Object: Sized + Send + Sync + 'static {
+/// What a list has: an [`Object`], or the last version of a deleted secret.
+pub(crate) trait Item: Sized + Send + Sync + 'static {
     type Name: AsRef<str> + FromStr + Clone + Send + Sync;
+
+    /// The next page, ordered by namespace and name.
+    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>>;
+    fn head(&self) -> Head<'_, Self::Name>;
+
+    fn place(&self) -> Place<Self> {
+        (self.head().namespace.clone(), self.head().name.clone())
+    }
+}
+
+/// The metadata of a secret or a pod, which can also be watched.
+pub(crate) trait Object: Item {
     type Wire: prost::Message;
     /// A message of a watch.
     type Event: Send + 'static;
     /// Goes into each resume token, so that one of a secrets watch cannot resume a pods watch.
     const TOKEN_KIND: &'static [u8];
 
-    /// The next page, ordered by namespace and name.
-    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>>;
     /// The next changes after a revision.
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>>;
-    fn head(&self) -> Head<'_, Self::Name>;
     /// Adds the region's name, which the state does not store.
     fn into_wire(self, region: &RegionName) -> Self::Wire;
     /// `kind` is a `WatchResponse.Kind`, which has the same numbers for secrets and pods.
     fn event(kind: i32, object: Option<Self::Wire>, revision: u64, resume_token: String) -> Self::Event;
-
-    fn place(&self) -> Place<Self> {
-        (self.head().namespace.clone(), self.head().name.clone())
-    }
 }
 
 /// The fields that secrets and pods have in common.
@@ -63,7 +68,7 @@ pub(crate) struct Filter<'a> {
 
 /// The next page of the objects in `scope`, the namespaces that the caller is limited to. It reads
 /// no other namespace, so neither the pages nor their tokens reveal anything about one.
-fn list_within<T: Object>(
+fn list_within<T: Item>(
     view: &dyn Read,
     scope: Option<&Namespaces>,
     filter: Filter<'_>,
@@ -86,7 +91,7 @@ fn list_within<T: Object>(
 }
 
 /// An object's position in the order of a list.
-pub(crate) type Place<T> = (Namespace, <T as Object>::Name);
+pub(crate) type Place<T> = (Namespace, <T as Item>::Name);
 /// Some objects, and whether more follow.
 pub(crate) type Page<T> = (Vec<T>, bool);
 /// The changes after a revision, unless the change feed has already dropped some of them.

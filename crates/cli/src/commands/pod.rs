@@ -116,7 +116,7 @@ pub(crate) struct PodReadOptions {
 impl From<PodReadOptions> for ReadOptions {
     fn from(options: PodReadOptions) -> ReadOptions {
         let PodReadOptions { select, output, stale, table, watch, ignore_not_found } = options;
-        ReadOptions { select, output, reveal: false, stale, table, watch, ignore_not_found }
+        ReadOptions { select, output, stale, table, watch, ignore_not_found, ..ReadOptions::default() }
     }
 }
 

@@ -1,5 +1,7 @@
 //! `pi get` and `pi describe`, also spelled `pi secret get`, `pi pod list` and so on: finds secrets
-//! or pods in each region, sorts them and prints them.
+//! or pods in each region, sorts them and prints them. `deleted` lists deleted secrets.
+
+mod deleted;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use pi_types::docker_config::{PERSONAL_LOGINS, personal_registries};
+use pi_types::duration;
 
 use super::input::{self, Names};
 use super::watch;
@@ -36,6 +39,12 @@ pub(crate) struct ReadOptions {
     /// Print the secret's payload, including passwords. For several secrets, add -o json or -o yaml
     #[arg(long)]
     pub reveal: bool,
+    /// Show only secrets that have expired, or that expire within this time, such as 14d
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "watch")]
+    pub expires_within: Option<Duration>,
+    /// List the deleted secrets that a rollback can restore, and until when
+    #[arg(long, conflicts_with_all = ["reveal", "watch", "expires_within"])]
+    pub deleted: bool,
     /// Allow out-of-date results. Works even if the region has no leader
     #[arg(long, conflicts_with = "reveal")]
     pub stale: bool,
@@ -47,6 +56,14 @@ pub(crate) struct ReadOptions {
     /// Do not fail if the object does not exist
     #[arg(long)]
     pub ignore_not_found: bool,
+}
+
+impl ReadOptions {
+    /// Refuses `--deleted` and `--expires-within`, for objects other than secrets.
+    pub(super) fn refuse_filters_of_secrets(&self) -> Result {
+        let option = self.expires_within.map(|_| "--expires-within").or(self.deleted.then_some("--deleted"));
+        option.map_or(Ok(()), |option| Err(Failure::usage(format!("{option} can only be used with secrets"))))
+    }
 }
 
 /// Options for table output.
@@ -93,6 +110,10 @@ pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Cont
     let mut session = Session::open(cx).await?;
     session.offers_stale = !read.reveal && !read.stale;
     let query = Query::new(session, names, read);
+    if query.read.deleted {
+        return query.print_deleted(cx).await;
+    }
+
     let read = &query.read;
     let targets = &query.session.targets;
     let (tally, is_empty_table) = match read.output {
@@ -184,9 +205,10 @@ impl Query {
         let Query { session, kind, names, read, .. } = self;
         let mut ids: Vec<Id> = names.iter().map(|name| session.id(*kind, name)).collect();
         if names.is_empty() {
-            match region.list(*kind, &self.filter).await {
-                Ok(listed) if self.in_full => ids = listed.iter().map(Resource::id).collect(),
-                Ok(listed) => return listed.into_iter().map(Ok).collect(),
+            let listed = region.list(*kind, &self.filter).await;
+            match listed.map(|listed| listed.into_iter().filter(|resource| self.is_due(resource))) {
+                Ok(listed) if self.in_full => ids = listed.map(|resource| resource.id()).collect(),
+                Ok(listed) => return listed.map(Ok).collect(),
                 Err(failure) => return vec![Err(failure)],
             }
         }
@@ -203,7 +225,16 @@ impl Query {
         if names.is_empty() || read.ignore_not_found {
             found.retain(|outcome| !outcome.as_ref().is_err_and(|failure| failure.is(kind.not_found())));
         }
+        found.retain(|outcome| outcome.as_ref().map_or(true, |resource| self.is_due(resource)));
         found
+    }
+
+    /// Whether the object passes `--expires-within`. Without that option, every object does.
+    fn is_due(&self, resource: &Resource) -> bool {
+        let Some(within) = self.read.expires_within else { return true };
+        let end_ms = resource.as_secret().and_then(secret::expiry_ms);
+        let left_ms = end_ms.map(|end_ms| u128::try_from(end_ms - self.session.cx.now_ms()).unwrap_or(0));
+        left_ms.is_some_and(|left_ms| left_ms <= within.as_millis())
     }
 
     /// A terminal gets rows without waiting for slow regions. A program always gets them in the
@@ -214,6 +245,7 @@ impl Query {
             namespace: self.read.select.all_namespaces,
             wide: self.read.output.is_some(),
             registries: style == Style::Pi,
+            expires: self.read.expires_within.is_some(),
             labels: self.read.table.show_labels,
         };
 
@@ -301,6 +333,7 @@ impl Query {
 /// Rejects invalid combinations of `get` options.
 fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
     if *kind == Kind::Pod {
+        read.refuse_filters_of_secrets()?;
         return match read.output {
             _ if read.reveal => Err(Failure::usage("--reveal can only be used with secrets")),
             Some(Format::Kubernetes) => {
@@ -312,6 +345,9 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
 
     check_selection(names, &read.select)?;
     let error = match (read.output, read.reveal) {
+        _ if read.deleted && !names.is_empty() => {
+            "--deleted takes no name. To see one deleted secret: `pi secret history NAME`"
+        }
         (Some(Format::JsonPath(template)), false)
             if template.names_outside("data", &["metadata", "labels", "annotations"]) =>
         {

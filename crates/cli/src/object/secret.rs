@@ -59,7 +59,7 @@ pub(crate) fn object(name: &str, mut metadata: Value, payload: Option<&[u8]>) ->
 }
 
 /// The earliest expiry time of the secret's credentials, if known.
-fn expiry_ms(secret: &Secret) -> Option<i64> {
+pub(crate) fn expiry_ms(secret: &Secret) -> Option<i64> {
     (secret.expire_time_ms > 0).then_some(secret.expire_time_ms)
 }
 
@@ -85,12 +85,12 @@ pub(crate) fn table<'a>(
         .column_if(show.wide, "UPDATED", |secret| age(now_ms - secret.update_time_ms))
         .column_if(show.wide, "UID", |secret| &secret.uid)
         .column_if(registries, "REGISTRIES", |secret| registries_cell(&secret.registries))
-        .column_if(registries, "EXPIRES", expires)
+        .column_if(registries || show.expires, "EXPIRES", expires)
         .column_if(show.labels, "LABELS", |secret| output::labels(&secret.labels))
 }
 
 /// The first registries, and how many more there are.
-fn registries_cell(registries: &[String]) -> String {
+pub(crate) fn registries_cell(registries: &[String]) -> String {
     const SHOWN: usize = 3;
     match registries {
         [] => UNKNOWN.to_owned(),

@@ -78,15 +78,7 @@ impl Region<'_> {
     pub(crate) async fn list(self, kind: Kind, filter: &Filter) -> Result<Vec<Resource>> {
         all_pages(async |page_token| match kind {
             Kind::Secret => {
-                let request = secrets::ListRequest {
-                    region: self.to_string(),
-                    namespace: filter.namespace.clone(),
-                    label_selector: filter.selector.clone(),
-                    page_size: PAGE_SIZE,
-                    page_token,
-                    consistency: consistency(filter.stale),
-                };
-                let page = self.read(Client::list, request).await?;
+                let page = self.read(Client::list, self.list_request(filter, page_token)).await?;
                 let secrets = page.secrets.into_iter().map(|secret| Resource::Secret(secret, None));
                 Ok((secrets.collect(), page.next_page_token))
             }
@@ -105,6 +97,18 @@ impl Region<'_> {
             }
         })
         .await
+    }
+
+    /// The request for one page of secrets.
+    pub(crate) fn list_request(self, filter: &Filter, page_token: String) -> secrets::ListRequest {
+        secrets::ListRequest {
+            region: self.to_string(),
+            namespace: filter.namespace.clone(),
+            label_selector: filter.selector.clone(),
+            page_size: PAGE_SIZE,
+            page_token,
+            consistency: consistency(filter.stale),
+        }
     }
 
     /// Changes a secret. Fills in the request's region, namespace and name.

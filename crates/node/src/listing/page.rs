@@ -3,10 +3,10 @@
 use pi_state::Header;
 use pi_types::limits::LIST_PAGE_BYTES_MAX;
 use pi_types::{Namespace, RegionName, Selector, TenantId};
-use prost::Message as _;
+use prost::Message;
 
 use super::tokens::{Fingerprint, PageToken, Scope, read_token};
-use super::{Filter, Object, list_within};
+use super::{Filter, Item, list_within};
 use crate::Result;
 use crate::core::{Call, Core, View};
 use crate::validate::{Fields, Freshness};
@@ -75,14 +75,14 @@ impl<'a> List<'a> {
     }
 
     /// Reads the page after `token`: the objects that fit into one message, and at least one.
-    pub(crate) async fn page<T: Object>(
+    pub(crate) async fn page<T: Item, W: Message>(
         &self,
         core: &Core,
         call: &Call,
         token: &str,
         arguments: Fingerprint,
-        convert: impl Fn(&View, T) -> Result<T::Wire>,
-    ) -> Result<Listed<T::Wire>> {
+        convert: impl Fn(&View, T) -> Result<W>,
+    ) -> Result<Listed<W>> {
         // A token records the caller's namespaces (its scope). If they change between two pages,
         // the earlier pages may lack a namespace, so the token is refused. The pages of a caller
         // with access to all namespaces lack nothing, so that caller's token records no scope.

@@ -5,7 +5,7 @@ use pi_state::{PodMeta, Read, query};
 use pi_types::{PodName, RegionName, TenantId};
 
 use crate::Result;
-use crate::listing::{Change, Changes, Filter, Head, Object, Page, Place};
+use crate::listing::{Change, Changes, Filter, Head, Item, Object, Page, Place};
 
 /// Pairs of a phrase that the state machine stores and the one that callers see. The first cannot
 /// change, because nodes of every release must store the same bytes.
@@ -25,16 +25,23 @@ pub(super) fn reword(message: &mut String) {
     }
 }
 
-impl Object for PodMeta {
+impl Item for PodMeta {
     type Name = PodName;
-    type Wire = Pod;
-    type Event = WatchResponse;
-    const TOKEN_KIND: &'static [u8] = b"watch-pods";
 
     fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>> {
         let Filter { tenant, namespace, selector, limit } = filter;
         Ok(query::list_pods(view, &query::PodListQuery { tenant, namespace, selector, after, limit })?)
     }
+
+    fn head(&self) -> Head<'_, PodName> {
+        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
+    }
+}
+
+impl Object for PodMeta {
+    type Wire = Pod;
+    type Event = WatchResponse;
+    const TOKEN_KIND: &'static [u8] = b"watch-pods";
 
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
         let changes = query::pod_changes(view, tenant, after, limit)?;
@@ -44,10 +51,6 @@ impl Object for PodMeta {
                 .map(|change| Change { revision: change.revision, kind: change.kind, object: change.pod })
                 .collect()
         }))
-    }
-
-    fn head(&self) -> Head<'_, PodName> {
-        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
     }
 
     fn into_wire(self, region: &RegionName) -> Pod {

@@ -1,5 +1,5 @@
-//! `pi.secrets.v1.History`: lists a secret's *versions* (its payloads, past and present), and rolls
-//! back to one. Purges, which erase the earlier versions, are in `write`.
+//! `pi.secrets.v1.History`: lists deleted secrets and a secret's *versions* (its payloads, past and
+//! present), and rolls back to one. Purges, which erase the earlier versions, are in `write`.
 //!
 //! A payload is sealed (encrypted) for one uid and generation, so a rollback decrypts the earlier
 //! one and seals it again. It is proposed even if no version was found: the state machine decides,
@@ -10,8 +10,8 @@ use std::time::Instant;
 use pi_proto::secrets::v1::history_server::History;
 use pi_proto::secrets::v1::version::State;
 use pi_proto::secrets::v1::{
-    self as wire, DeleteRequest, DeleteResponse, ListVersionsRequest, ListVersionsResponse, RollbackRequest,
-    RollbackResponse, UpdateRequest, UpdateResponse,
+    self as wire, DeleteRequest, DeleteResponse, ListDeletedResponse, ListRequest, ListVersionsRequest,
+    ListVersionsResponse, RollbackRequest, RollbackResponse, UpdateRequest, UpdateResponse,
 };
 use pi_state::{
     CommandKind, Header, Origin, Outcome, PAYLOAD_HISTORY, Reject, Return, Rollback, SealedPayload,
@@ -25,8 +25,8 @@ use tonic::Request;
 
 use super::write::new_version;
 use super::{SecretService, Stored, named};
-use crate::core::{Call, Reply, check_retry, serve};
-use crate::listing::Object as _;
+use crate::core::{Call, Reply, View, check_retry, serve};
+use crate::listing::{List, Listed, Object as _};
 use crate::validate::Target;
 use crate::{Failure, Result};
 
@@ -34,6 +34,10 @@ use crate::{Failure, Result};
 impl History for SecretService {
     async fn list_versions(&self, request: Request<ListVersionsRequest>) -> Reply<ListVersionsResponse> {
         serve!(self, request, Action::ListVersions, versions, |it| named(&it.namespace, &it.name))
+    }
+
+    async fn list_deleted(&self, request: Request<ListRequest>) -> Reply<ListDeletedResponse> {
+        serve!(self, request, Action::ListSecrets, deleted_secrets)
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Reply<RollbackResponse> {
@@ -57,29 +61,51 @@ impl SecretService {
         let header = Header::read(&*view)?;
         let now_ms = self.core.clock().now_ms();
 
-        let to_wire = |state: State, secret: SecretMeta, origin: Origin, keep_until_ms| wire::Version {
-            state: state.into(),
-            secret: Some(secret.into_wire(self.core.region())),
-            revision: origin.revision,
-            time_ms: origin.time_ms,
-            author: origin.author,
-            keep_until_ms,
-        };
         let mut versions = Vec::new();
         for version in query::versions(&*view, tenant, &namespace, &name)? {
-            let keep_until_ms = version.keep_until_ms();
-            if now_ms < keep_until_ms && !header.cleared_history_after(version.end_revision) {
-                let state = if version.deleted { State::Deleted } else { State::Replaced };
-                versions.push(to_wire(state, version.secret, version.origin, keep_until_ms));
+            if now_ms < version.keep_until_ms() && !header.cleared_history_after(version.end_revision) {
+                versions.push(self.earlier_version(version));
             }
         }
         let current = query::origin(&*view, tenant, &namespace, &name)?;
-        versions.extend(current.map(|(secret, origin)| to_wire(State::Current, secret, origin, 0)));
+        versions.extend(current.map(|(secret, origin)| self.version(State::Current, secret, origin)));
 
         if versions.is_empty() {
             return Err(Failure::Rejected(Reject::NotFound));
         }
         Ok(ListVersionsResponse { versions, enabled: header.keeps_history })
+    }
+
+    async fn deleted_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListDeletedResponse> {
+        let ListRequest { namespace, label_selector, page_size, consistency, page_token, .. } = &request;
+        let list = List::read(namespace, label_selector, *page_size, *consistency)?;
+        let arguments = list.fingerprint(b"list-deleted", call.tenant()?, self.core.region(), None);
+        let convert = |_: &View, version: Version| Ok(self.earlier_version(version));
+        let Listed { objects: mut versions, next_page_token, .. } =
+            list.page(&self.core, call, page_token, arguments, convert).await?;
+
+        // The leader drops an expired version only some minutes later.
+        let now_ms = self.core.clock().now_ms();
+        versions.retain(|version| now_ms < version.keep_until_ms);
+        let enabled = Header::read(&*self.core.replica().read_stale())?.keeps_history;
+        Ok(ListDeletedResponse { versions, next_page_token, enabled })
+    }
+
+    fn earlier_version(&self, version: Version) -> wire::Version {
+        let state = if version.deleted { State::Deleted } else { State::Replaced };
+        let keep_until_ms = version.keep_until_ms();
+        wire::Version { keep_until_ms, ..self.version(state, version.secret, version.origin) }
+    }
+
+    fn version(&self, state: State, secret: SecretMeta, origin: Origin) -> wire::Version {
+        wire::Version {
+            state: state.into(),
+            secret: Some(secret.into_wire(self.core.region())),
+            revision: origin.revision,
+            time_ms: origin.time_ms,
+            author: origin.author,
+            keep_until_ms: 0,
+        }
     }
 
     async fn roll_back(&self, call: &mut Call, request: RollbackRequest) -> Result<RollbackResponse> {

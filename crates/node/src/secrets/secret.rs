@@ -1,22 +1,43 @@
 //! How a secret's metadata is listed, watched and sent to callers.
 
 use pi_proto::secrets::v1::{Secret, WatchResponse};
-use pi_state::{Read, SecretMeta, query};
+use pi_state::{Read, SecretMeta, Version, query};
 use pi_types::{RegionName, SECRET_TYPE, SecretName, TenantId};
 
 use crate::Result;
-use crate::listing::{Change, Changes, Filter, Head, Object, Page, Place};
+use crate::listing::{Change, Changes, Filter, Head, Item, Object, Page, Place};
 
-impl Object for SecretMeta {
+impl Item for SecretMeta {
     type Name = SecretName;
-    type Wire = Secret;
-    type Event = WatchResponse;
-    const TOKEN_KIND: &'static [u8] = b"watch";
 
     fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>> {
         let Filter { tenant, namespace, selector, limit } = filter;
         Ok(query::list(view, &query::ListQuery { tenant, namespace, selector, after, limit })?)
     }
+
+    fn head(&self) -> Head<'_, SecretName> {
+        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
+    }
+}
+
+/// The last version of a deleted secret.
+impl Item for Version {
+    type Name = SecretName;
+
+    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>> {
+        let Filter { tenant, namespace, selector, limit } = filter;
+        Ok(query::deleted(view, &query::ListQuery { tenant, namespace, selector, after, limit })?)
+    }
+
+    fn head(&self) -> Head<'_, SecretName> {
+        self.secret.head()
+    }
+}
+
+impl Object for SecretMeta {
+    type Wire = Secret;
+    type Event = WatchResponse;
+    const TOKEN_KIND: &'static [u8] = b"watch";
 
     fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
         let changes = query::changes(view, tenant, after, limit)?;
@@ -26,10 +47,6 @@ impl Object for SecretMeta {
                 .map(|change| Change { revision: change.revision, kind: change.kind, object: change.secret })
                 .collect()
         }))
-    }
-
-    fn head(&self) -> Head<'_, SecretName> {
-        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
     }
 
     fn into_wire(self, region: &RegionName) -> Secret {

@@ -6,15 +6,15 @@ use pi_proto::admin::v1::{GetHistoryRequest, HistoryCount, Role, SetHistoryReque
 use pi_proto::secrets::v1::history_client::HistoryClient;
 use pi_proto::secrets::v1::version::State;
 use pi_proto::secrets::v1::{
-    CreateRequest, DeleteRequest, ListVersionsRequest, RollbackRequest, RollbackResponse, UpdateRequest,
-    Version,
+    CreateRequest, DeleteRequest, ListRequest, ListVersionsRequest, RollbackRequest, RollbackResponse,
+    UpdateRequest, Version,
 };
 use pi_raft::store::Store as _;
 use pi_runtime::time::now_ms;
 use pi_seal::kms::key_file::create_key_file;
 use pi_state::{check, query};
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 use crate::harness::*;
 
@@ -29,6 +29,21 @@ async fn roll_back(node: &Harness, name: &str, to_revision: u64) -> Result<Rollb
 async fn versions(node: &Harness, name: &str) -> Result<Vec<Version>, Status> {
     let request = ListVersionsRequest { region: REGION.into(), name: name.into(), ..Default::default() };
     Ok(history(node).list_versions(tenant("acme", request)).await?.into_inner().versions)
+}
+
+/// Each deleted secret as `NAMESPACE/NAME`, read in pages of one.
+async fn deleted(node: &Harness, sign: impl Fn(ListRequest) -> Request<ListRequest>) -> Vec<String> {
+    let mut request = ListRequest { page_size: 1, ..list_request() };
+    let mut names = Vec::new();
+    loop {
+        let page = history(node).list_deleted(sign(request.clone())).await.unwrap().into_inner();
+        let secrets = page.versions.into_iter().map(|version| version.secret.unwrap());
+        names.extend(secrets.map(|secret| format!("{}/{}", secret.namespace, secret.name)));
+        if page.next_page_token.is_empty() {
+            return names;
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 async fn assert_password(node: &Harness, name: &str, password: &str) {
@@ -75,6 +90,43 @@ async fn a_writer_undoes_wrong_passwords_and_no_rollback_evicts_the_good_one() {
     assert_eq!(reason(history(&node).rollback(reader.sign(rollback("db", 0))).await), "PERMISSION_DENIED");
     assert_eq!(reason(history(&node).rollback(tenant("zeta", rollback("db", 0))).await), "SECRET_NOT_FOUND");
     assert_eq!(reason(roll_back(&node, "db", u64::MAX).await), "VERSION_NOT_FOUND");
+}
+
+#[tokio::test]
+async fn the_list_of_deleted_secrets_has_what_a_rollback_restores_for_the_caller() {
+    let node = Harness::start().await;
+    for name in ["again", "changed", "gone", "purged"] {
+        node.create(name).await.unwrap();
+    }
+    node.create_labelled("web", &[("team", "web")]).await;
+    node.create_with(CreateRequest { namespace: "prod".into(), ..create_request("db") }).await.unwrap();
+    node.set_password("changed", "new").await;
+    for name in ["again", "gone", "purged", "web"] {
+        node.delete(name).await;
+    }
+    let in_prod = DeleteRequest { namespace: "prod".into(), ..delete_request("db") };
+    node.secrets().delete(tenant("acme", in_prod)).await.unwrap();
+    node.create("again").await.unwrap();
+    history(&node).delete_and_purge(tenant("acme", delete_request("purged"))).await.unwrap();
+
+    let acme = |request| tenant("acme", request);
+    assert_eq!(deleted(&node, acme).await, ["default/gone", "default/web", "prod/db"]);
+    assert_eq!(deleted(&node, |it| acme(ListRequest { namespace: "prod".into(), ..it })).await, ["prod/db"]);
+    let selected = |request| acme(ListRequest { label_selector: "team=web".into(), ..request });
+    assert_eq!(deleted(&node, selected).await, ["default/web"]);
+    assert_eq!(deleted(&node, |request| tenant("zeta", request)).await, [""; 0]);
+
+    let reader = stored(&node, &[Role::MetadataReader], limited(&["prod"])).await;
+    assert_eq!(deleted(&node, |request| reader.sign(request)).await, ["prod/db"]);
+    let outside = reader.sign(ListRequest { namespace: "default".into(), ..list_request() });
+    assert_eq!(reason(history(&node).list_deleted(outside).await), "PERMISSION_DENIED");
+    let writer = stored(&node, &[Role::Writer, Role::Accessor], None).await;
+    assert_eq!(reason(history(&node).list_deleted(writer.sign(list_request())).await), "PERMISSION_DENIED");
+
+    roll_back(&node, "gone", 0).await.unwrap();
+    assert_eq!(deleted(&node, acme).await, ["default/web", "prod/db"]);
+    node.set_history(false).await;
+    assert_eq!(deleted(&node, acme).await, [""; 0]);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId, Uid};
 
-use super::{Place, ResealBatch, SecretPlace};
+use super::{ListQuery, Place, ResealBatch, SecretPlace, list_range};
 use crate::keys::records::IndexedVersion;
 use crate::keys::{SECRETS, VERSIONS, VERSIONS_BY_AGE, secret};
 use crate::{Fatal, Header, Origin, Read, SecretMeta, Version};
@@ -92,6 +92,21 @@ pub fn versions(
     name: &SecretName,
 ) -> Result<Vec<Version>, Fatal> {
     Ok(VERSIONS.get(state, (tenant, namespace, name))?.unwrap_or_default())
+}
+
+/// A page of a tenant's names that have versions but no secret, and whether more follow. Returns
+/// the last version of each, which a rollback restores unless it has expired.
+pub fn deleted(state: &dyn Read, query: &ListQuery<'_>) -> Result<(Vec<Version>, bool), Fatal> {
+    let header = Header::read(state)?;
+    list_range(VERSIONS, query).page(state, query.limit, |key, value| {
+        let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
+        if SECRETS.contains(state, (&tenant, &namespace, &name))? {
+            return Ok(None);
+        }
+        Ok(VERSIONS.decode(key, value)?.pop().filter(|last| {
+            !header.cleared_history_after(last.end_revision) && query.selector.matches(&last.secret.labels)
+        }))
+    })
 }
 
 /// Scans the next `scan_max` names for versions that use an encryption seed other than `seed_id`.

@@ -1,4 +1,5 @@
-//! `pi secret history`, `pi secret rollback`, `--purge`, and what an update reads in the history.
+//! `pi secret history`, `pi secret rollback`, `--purge`, `pi secret list --deleted`, and what an
+//! update reads in the history.
 
 use pi_e2e::{Pi, US, shared, tenant};
 
@@ -35,6 +36,35 @@ async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     assert!(secret("history db", 1).await.contains("not found"));
     let operator = Pi::configured(cluster.dir());
     assert_eq!(operator.line(&format!("cluster history -r {US}"), 0).await, "history is on\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_secret_is_listed_and_its_history_does_not_blame_its_author() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("deleted")).await.unwrap();
+    let create = "--docker-server=r.example --docker-username=bob --docker-password=pw -n shop";
+    for name in ["gone", "kept"] {
+        pi.line(&format!("secret create {name} {create}"), 0).await;
+    }
+    pi.line("secret delete gone -n shop", 0).await;
+
+    let listed = pi.json(&["secret", "list", "--deleted", "-A", "--all-regions"]).await;
+    let [item] = listed["items"].as_array().unwrap().as_slice() else { panic!("{listed}") };
+    let time = |field: &str| item["metadata"][field].as_str().unwrap();
+    let (deleted, until) = (time("deletionTimestamp"), time("keepUntil"));
+    assert!(time("creationTimestamp") <= deleted && deleted < until, "{item}");
+
+    let table = pi.ok(&["secret", "list", "--deleted", "-A", "--no-headers"]).await.out;
+    assert_eq!(Vec::from_iter(table.split_whitespace()), ["shop", "gone", deleted, until, "r.example"]);
+    assert_eq!(pi.ok(&["secret", "list", "--deleted"]).await.out, "");
+
+    // The history keeps the deletion after the name is used again. The list does not.
+    pi.line(&format!("secret create gone {create}"), 0).await;
+    assert_eq!(pi.ok(&["secret", "list", "--deleted", "-A", "-o", "name"]).await.out, "");
+    let audit = format!("`pi secret audit gone -n shop -r {US}`");
+    let note = pi.ok(&["secret", "history", "gone", "-n", "shop"]).await.err;
+    assert!(note.contains(&format!("was deleted at {deleted}")) && note.contains(&audit), "{note}");
+    assert!(pi.ok(&["secret", "readers", "gone", "-n", "shop"]).await.err.contains(&audit));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -137,6 +137,7 @@ fn manifests(rows: &[Merged], format: Option<Format>, cx: &Context) -> Vec<Value
 
 /// Refuses the options that only secrets and pods support.
 fn check_options(read: &ReadOptions) -> Result {
+    read.refuse_filters_of_secrets()?;
     let options = [
         ("--selector", read.select.selector.is_some()),
         ("--all-namespaces", read.select.all_namespaces),

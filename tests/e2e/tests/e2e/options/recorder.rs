@@ -164,6 +164,9 @@ fn answer(method: &str) -> Vec<u8> {
         (_, "ListVersions") => {
             holding(&[secrets::Version { secret: Some(secret("db")), ..Default::default() }])
         }
+        (_, "ListDeleted") => holding(
+            &["db", "app"].map(|name| secrets::Version { secret: Some(secret(name)), ..Default::default() }),
+        ),
         ("Nodes", "List") => holding(&[nodes::Node::default()]),
         ("Secrets", "List") => holding(&["db", "app"].map(secret)),
         ("Secrets" | "History", _) => holding(&[secret("db")]),
