@@ -3,6 +3,7 @@
 
 mod accept;
 mod doubts;
+mod expiry;
 
 use std::path::PathBuf;
 
@@ -20,6 +21,7 @@ use crate::prompt;
 
 pub(crate) use accept::{Accepted, accept, refusal};
 pub(crate) use doubts::{doubts, looks_wrong};
+pub(crate) use expiry::Expiry;
 
 const NO_CREDENTIAL: &str = "no login specified. Use one of these:\n  \
      --docker-server and --docker-username (prompts for the password)\n  \
@@ -41,10 +43,10 @@ pub(crate) struct PayloadArgs {
     /// the prompt
     #[arg(long, value_name = "PASSWORD", group = "password", allow_hyphen_values = true)]
     pub docker_password: Option<Hidden>,
-    /// Read the password from standard input, ignoring a trailing newline
+    /// Read the password from standard input, ignoring a final newline
     #[arg(long, group = "password")]
     pub docker_password_stdin: bool,
-    /// Read the password from a file, ignoring a trailing newline
+    /// Read the password from a file, ignoring a final newline
     #[arg(long, value_name = "FILE", group = "password")]
     pub docker_password_file: Option<PathBuf>,
     /// Email address to store with the registry login (optional)
@@ -58,12 +60,27 @@ pub(crate) struct PayloadArgs {
     /// Copy the logins saved by `docker login`. Add --docker-server to select one registry
     #[arg(long, conflicts_with_all = ["docker_username", "password", "docker_email"])]
     pub from_docker_config: bool,
+    /// When the login expires: 2030-03-01, a timestamp, 90d or "never"
+    #[arg(long, value_name = "TIME")]
+    pub expires: Option<String>,
 }
 
-/// Whether any credential option was given.
+/// Reads `--expires`. Also returns the context that the command must use from then on.
+pub(crate) fn read_expiry(args: &PayloadArgs, cx: &Context) -> Result<(Option<Expiry>, Context)> {
+    let Some(typed) = &args.expires else { return Ok((None, cx.clone())) };
+    let expiry = Expiry::parse(typed, cx.now_ms())?;
+    let cx = expiry.date().map_or_else(|| cx.clone(), |date| expiry::with_fixed_date(typed, &date, cx));
+    Ok((Some(expiry), cx))
+}
+
+/// Whether any credential option other than `--expires` was given.
 pub(crate) fn is_given(args: &PayloadArgs) -> bool {
-    args.docker_server.is_some()
-        || args.docker_username.is_some()
+    args.docker_server.is_some() || has_login(args)
+}
+
+/// Whether the options give a part of a login, and not only its registry or its date.
+pub(crate) fn has_login(args: &PayloadArgs) -> bool {
+    args.docker_username.is_some()
         || args.docker_password.is_some()
         || args.docker_password_stdin
         || args.docker_password_file.is_some()
@@ -86,17 +103,18 @@ pub(crate) fn check_one_server(args: &PayloadArgs) -> Result {
 }
 
 /// Builds the payload that the options describe.
-pub(crate) async fn prepare(args: &PayloadArgs, cx: &Context) -> Result<Accepted> {
+pub(crate) async fn prepare(args: &PayloadArgs, expiry: Option<Expiry>, cx: &Context) -> Result<Accepted> {
     check_one_server(args)?;
     if let Some(from) = &args.from_file {
-        if args.docker_server.is_some() {
+        // With `--expires`, it chooses the login that gets the date.
+        if args.docker_server.is_some() && expiry.is_none() {
             return Err(Failure::usage(
                 "--docker-server cannot be used with --from-file, because the file contains the registry \
                  addresses",
             ));
         }
         let (place, bytes) = read_payload_file(from, cx)?;
-        let mut prepared = finish(&bytes, &place, "", cx)?;
+        let mut prepared = finish(&bytes, &place, "", expiry, args.docker_server.as_deref(), cx)?;
         for warning in &mut prepared.warnings {
             *warning = format!("{place}: {warning}");
         }
@@ -123,13 +141,27 @@ pub(crate) async fn prepare(args: &PayloadArgs, cx: &Context) -> Result<Accepted
         missing_auth_warning(&bytes).iter().for_each(|warning| cx.warn(warning));
     }
 
-    let accepted = finish(&bytes, place, advice, cx)?;
+    let accepted = finish(&bytes, place, advice, expiry, None, cx)?;
     Ok(Accepted { left_out, ..accepted })
 }
 
 /// Validates the payload as a region would, and reports if it had to be shortened or looks wrong.
-fn finish(bytes: &[u8], place: &str, advice: &str, cx: &Context) -> Result<Accepted> {
-    let accepted = accept(bytes, "").map_err(|invalid| Failure::local(refusal(place, &invalid) + advice))?;
+/// The login for `server`, or else the only one, gets the date of `expiry`.
+fn finish(
+    bytes: &[u8],
+    place: &str,
+    advice: &str,
+    expiry: Option<Expiry>,
+    server: Option<&str>,
+    cx: &Context,
+) -> Result<Accepted> {
+    let refused = |invalid| Failure::local(refusal(place, &invalid) + advice);
+    let mut accepted = accept(bytes, "").map_err(refused)?;
+    if let Some(expiry) = expiry {
+        let dated = accept(&expiry.set_in(accepted.payload.expose(), server, place)?, "").map_err(refused)?;
+        accepted = Accepted { shortened: dated.shortened.or(accepted.shortened), ..dated };
+    }
+
     if let Some(shortened) = &accepted.shortened {
         cx.note(&format!("note: {place} {shortened}"));
     }
@@ -283,7 +315,7 @@ mod tests {
         let err = Captured::default();
         let cx = Context::with(Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let outcome = runtime.block_on(prepare(&args, &cx));
+        let outcome = runtime.block_on(prepare(&args, None, &cx));
         let stderr = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();
         (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), stderr)
     }

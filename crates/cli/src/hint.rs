@@ -77,7 +77,7 @@ pub(crate) struct Hint {
 }
 
 /// The parts of this process's command line that suggested commands reuse.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CommandLine {
     /// The command without secrets and connection options. `None` if it is not safe to show.
     pub command: Option<String>,
@@ -124,6 +124,16 @@ impl CommandLine {
             config: option.into(),
             server: OnceCell::new(),
         }
+    }
+
+    /// A copy whose command gives `option` the value `new` in place of `old`.
+    pub(crate) fn with_value(&self, option: &str, old: &str, new: &str) -> Self {
+        let apart = format!(" {option} {}", shell_word(old));
+        let joined = format!(" {}", shell_word(&format!("{option}={old}")));
+        let new = format!(" {option} {}", shell_word(new));
+        let command =
+            self.command.as_ref().map(|command| command.replace(&apart, &new).replace(&joined, &new));
+        Self { command, ..self.clone() }
     }
 
     /// The whole command for another gateway, without its regions.

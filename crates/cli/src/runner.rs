@@ -5,8 +5,8 @@
 
 use std::cell::RefCell;
 
-use pi_client::reason;
 use pi_client::secrets::Secret;
+use pi_client::{causes, reason};
 use serde_json::Value;
 
 use crate::args::Format;
@@ -55,7 +55,10 @@ impl Done {
 
     /// Prints the result. For JSON and YAML, returns the object instead.
     pub(crate) fn print(self, label: Option<&str>, format: Option<Format>, cx: &Context) -> Option<Value> {
-        for warning in &self.warnings {
+        // A new password usually comes without the old one's date, so that is only a note.
+        let (notes, warnings): (Vec<_>, Vec<_>) =
+            self.warnings.iter().partition(|warning| causes::is_about_a_removed_date(warning));
+        for warning in warnings {
             cx.warn(&labelled(label, warning));
         }
 
@@ -66,7 +69,7 @@ impl Done {
             _ => {}
         }
 
-        if let Some(note) = &self.note {
+        for note in notes.into_iter().chain(&self.note) {
             cx.note(&format!("note: {}", labelled(label, note)));
         }
         format.and(self.object).map(|object| object.value)

@@ -30,6 +30,11 @@ pub fn is_about_a_login(warning: &str) -> bool {
     warning.starts_with("payload.auths[")
 }
 
+/// Whether a region's warning reports that a write has removed the expiry date of a login.
+pub fn is_about_a_removed_date(warning: &str) -> bool {
+    warning.contains("the expiry date of the login for ")
+}
+
 /// The registry and the cause in a warning of `docker-credential-pi list` before 0.5.0.
 pub fn left_out_registry(warning: &str) -> Option<(String, String)> {
     warning.split_once(" is left out: ").map(|(registry, cause)| (registry.to_owned(), cause.to_owned()))

@@ -11,6 +11,7 @@
 //! - [`is_account_token`] recognizes the entries that are stored, but never used as logins.
 //! - [`Logins`] edits the entries of a payload, and [`OpaqueLogin`] compares them.
 //! - [`PayloadChange`] finds the logins that a new payload changes, and those that it overlooks.
+//! - [`with_date`] records when a login expires.
 //! - [`drop_revealing`] removes annotations that contain a credential.
 //! - [`Summary`] is the non-secret metadata of a payload.
 //!
@@ -22,6 +23,8 @@ mod catalog;
 mod change;
 mod choice;
 mod compare;
+mod date;
+mod date_member;
 mod expiry;
 mod go_url;
 mod image;
@@ -39,6 +42,7 @@ pub use catalog::Catalog;
 pub use change::{Overlooked, PayloadChange};
 pub use choice::{Age, Offer, Rank, are_all_personal, personal_registries};
 pub use compare::OpaqueLogin;
+pub use date::{NoSingleLogin, removed_dates, with_date};
 pub use image::{HUB, ImageName};
 pub use keyring::{Entry, Keyring, is_image_pattern, matches_image_pattern, untestable};
 pub use leak::drop_revealing;

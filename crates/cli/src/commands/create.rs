@@ -15,7 +15,7 @@ use super::{apply, input, pod, send};
 use crate::args::{ChangeOptions, ChangeOutput, DryRun, IgnoredInChanges};
 use crate::context::Context;
 use crate::credential;
-use crate::credential::PayloadArgs;
+use crate::credential::{Expiry, PayloadArgs};
 use crate::failure::{Failure, Result};
 use crate::manifest::NewSecret;
 use crate::object::Kind;
@@ -145,10 +145,11 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let name = input::only_secret(&args.names, command)?;
     let labels = input::metadata(&args.metadata.labels, "label")?;
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?;
+    let (expiry, cx) = &credential::read_expiry(&args.credential, cx)?;
     let precheck = Precheck::new(&args.verify, cx)?;
     if cx.dry_run == DryRun::Client {
         let namespace = input::explicit_namespace(cx)?;
-        let prepared = credential::prepare(&args.credential, cx).await?;
+        let prepared = credential::prepare(&args.credential, *expiry, cx).await?;
         prepared.warnings.iter().for_each(|warning| cx.warn(warning));
         precheck.one(&prepared.payload, cx).await?;
         let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, cx));
@@ -159,19 +160,20 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
 
     // Open the session first, so that configuration errors come before the password prompt.
     let session = Session::open(cx).await?;
-    let payload = credential::prepare(&args.credential, cx).await?.payload;
+    let payload = credential::prepare(&args.credential, *expiry, cx).await?.payload;
     precheck.one(&payload, cx).await?;
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, cx));
     let secret = NewSecret { name, labels, annotations, payload };
 
-    let work = async |region: Region<'_>| create(region, &secret).await;
+    let work = async |region: Region<'_>| create(region, &secret, *expiry).await;
     let changes = session.change_once(args.change.output.format, work);
     session.noting_other_regions(&[session.id(Kind::Secret, &secret.name)], changes).await.outcome()
 }
 
-async fn create(region: Region<'_>, secret: &NewSecret) -> Result<Done> {
+async fn create(region: Region<'_>, secret: &NewSecret, expiry: Option<Expiry>) -> Result<Done> {
     let id = region.session.id(Kind::Secret, secret.name.as_str());
-    let created = send::create_secret(region, &id, secret).await?;
+    let mut created = send::create_secret(region, &id, secret).await?;
+    created.warnings.extend(expiry.and_then(|expiry| expiry.unreported(created.secret.as_ref())));
     let mut done = Done { warnings: created.warnings, ..Done::from_secret(created.secret, "created")? };
     if region.cx().dry_run.is_set() {
         let bytes = secret.payload.len();

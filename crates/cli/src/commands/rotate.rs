@@ -23,7 +23,7 @@ use super::input;
 use super::precheck::{Precheck, VerifyArgs};
 use crate::args::ServerDryRun;
 use crate::context::Context;
-use crate::credential::{self, PayloadArgs};
+use crate::credential::{self, Expiry, PayloadArgs};
 use crate::failure::{Failure, Result, Tally};
 use crate::hint::Audience;
 use crate::manifest::import::LIST_COMMAND;
@@ -54,13 +54,14 @@ pub(crate) struct SecretRotateArgs {
 pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
     let name = input::only_secret(&args.names, "pi secret rotate")?;
     let server = named_server(&args.credential, cx)?;
+    let (expiry, cx) = &credential::read_expiry(&args.credential, cx)?;
     let precheck = Precheck::new(&args.verify, cx)?;
 
     let regions = cx.in_regions(cx.global.region.clone());
     let mut session = Session::open_asking(Asking::EveryGateway, Side::Tenant, &regions).await?;
     session.warn_of_empty_options();
 
-    let outcome = rotate(&name, server, &precheck, args, &mut session, cx).await;
+    let outcome = rotate(&name, server, *expiry, &precheck, args, &mut session, cx).await;
     session.warn_of_further_regions().await;
     outcome
 }
@@ -69,6 +70,7 @@ pub(super) async fn run(args: &SecretRotateArgs, cx: &Context) -> Result {
 async fn rotate(
     name: &str,
     server: &str,
+    expiry: Option<Expiry>,
     precheck: &Precheck,
     args: &SecretRotateArgs,
     session: &mut Session,
@@ -85,7 +87,7 @@ async fn rotate(
     }
     let sources = Sources::find(&id, &copies, server)?;
 
-    let new = read_new_login(&args.credential, &sources, precheck, cx).await?;
+    let new = read_new_login(&args.credential, expiry, &sources, precheck, cx).await?;
     let old = sources.old_login(&new.login)?;
 
     // The other secrets are read after the prompt, which may have waited for a long time.
@@ -94,6 +96,9 @@ async fn rotate(
 
     let Some(old) = old else {
         cx.note(&format!("note: secret \"{name}\" already has this login, so nothing was changed"));
+        if let Some(expiry) = expiry {
+            cx.note(&date_note(expiry, &id, &copies, server));
+        }
         print_left(&holders, None, &new.login, |_| false, args, cx);
         return searched.outcome();
     };
@@ -140,6 +145,7 @@ fn named_server<'a>(options: &'a PayloadArgs, cx: &Context) -> Result<&'a str> {
 /// Reads the new password, and with `--verify` tests it at the registry.
 async fn read_new_login(
     options: &PayloadArgs,
+    expiry: Option<Expiry>,
     sources: &Sources<'_>,
     precheck: &Precheck,
     cx: &Context,
@@ -151,12 +157,25 @@ async fn read_new_login(
         options.docker_username = Some(username.clone());
     }
 
-    let prepared = credential::prepare(&options, cx).await?;
+    let prepared = credential::prepare(&options, expiry, cx).await?;
     prepared.warnings.iter().for_each(|warning| cx.warn(warning));
     precheck.one(&prepared.payload, cx).await?;
 
-    NewLogin::of(&prepared.payload)
+    NewLogin::of(&prepared.payload, expiry)
         .ok_or_else(|| Failure::usage("invalid --docker-server: expected HOST or HOST:PORT"))
+}
+
+/// Names the command that sets the date, for a rotation that has no password to replace.
+fn date_note(expiry: Expiry, Id { namespace, name, .. }: &Id, copies: &[Holder], server: &str) -> String {
+    let logins = copies.iter().filter_map(|copy| Some((copy.region.as_str(), copy.login_for(server).ok()??)));
+    let (regions, logins): (Vec<_>, Vec<_>) = logins.unzip();
+    format!(
+        "note: to change only its date: `pi secret update {name} --docker-server={} --expires {} -n {namespace} \
+         -r {}`",
+        shell_word(logins.first().map_or("REGISTRY", |login| &login.shown)),
+        expiry.date().as_deref().unwrap_or("never"),
+        regions.join(",")
+    )
 }
 
 /// Fails before the first change if the new login does not fit into each of the secrets.

@@ -3,10 +3,11 @@
 //! By default, a new payload replaces all logins and `--labels` replaces all labels, with a warning
 //! for each removed entry. `--merge` keeps those entries. A password without a username changes
 //! only the password of an existing login. `defaults` decides which login that is. `renew`
-//! decides whether a stored token is still good.
+//! decides whether a stored token is still good. `date` changes only the expiry date of a login.
 //!
 //! Regions audit every payload access, so the command reuses its first read where that is safe.
 
+mod date;
 mod defaults;
 mod renew;
 
@@ -14,17 +15,18 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use clap::Args;
-use pi_client::reason;
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
+use pi_client::{causes, reason};
 use pi_types::docker_config::{LoginInfo, Logins, missing_auth_warning, same_registry};
 use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
+use zeroize::Zeroizing;
 
 use super::input::MetadataArgs;
 use super::precheck::{Precheck, VerifyArgs};
 use super::{history, input};
 use crate::args::{ChangeOutput, DryRun, ServerDryRun};
 use crate::context::Context;
-use crate::credential::{self, PayloadArgs, refusal};
+use crate::credential::{self, Expiry, PayloadArgs, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind};
@@ -33,6 +35,13 @@ use crate::session::{Region, Session};
 
 /// Maximum attempts to update a secret that other clients change concurrently.
 const ATTEMPTS: usize = 3;
+
+const NOTHING_TO_UPDATE: &str = "nothing to update. Specify at least one change:\n  \
+     password: --docker-password-stdin or --docker-password-file\n  \
+     all logins: --from-file or --from-docker-config\n  \
+     expiry date: --expires\n  \
+     labels: --labels or --clear-labels\n  \
+     annotations: --annotation or --clear-annotations";
 
 /// `pi secret update`.
 #[derive(Debug, Args)]
@@ -86,15 +95,17 @@ struct Update<'a> {
     left_out: LeftOut,
     /// Whether only the password of an existing login changes.
     is_password_only: bool,
+    expiry: Option<Expiry>,
     labels: Option<Labels>,
     annotations: Option<Annotations>,
     /// Secrets that earlier checks have read, or their errors. A region's first attempt takes one.
     prefetched: RefCell<BTreeMap<RegionName, Result<Stored>>>,
 }
 
-/// The secret before the change. It has no logins if its payload was not read.
+/// The secret before the change. Its payload and logins are empty if the payload was not read.
 struct Stored {
     secret: Secret,
+    payload: Zeroizing<Vec<u8>>,
     logins: Logins,
 }
 
@@ -105,31 +116,19 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?
         .or(args.clear_annotations.then(Annotations::default));
 
-    let no_metadata = labels.is_none() && annotations.is_none();
-    let has_no_other_work = no_metadata && !args.purge;
+    let (expiry, cx) = &credential::read_expiry(&args.credential, cx)?;
 
     // On a terminal, the command without options prompts for a new password.
-    let has_payload = credential::is_given(&args.credential) || (has_no_other_work && cx.interactive());
+    let has_no_other_work = labels.is_none() && annotations.is_none() && !args.purge && expiry.is_none();
+    let has_payload = match expiry {
+        Some(_) => credential::has_login(&args.credential),
+        None => credential::is_given(&args.credential) || (has_no_other_work && cx.interactive()),
+    };
     if !has_payload && has_no_other_work {
-        return Err(Failure::usage(
-            "nothing to update. Specify at least one change:\n  \
-             password: --docker-password-stdin or --docker-password-file\n  \
-             all logins: --from-file or --from-docker-config\n  \
-             labels: --labels or --clear-labels\n  \
-             annotations: --annotation or --clear-annotations",
-        ));
+        return Err(Failure::usage(NOTHING_TO_UPDATE));
     }
 
-    if cx.dry_run == DryRun::Client {
-        return Err(Failure::usage("--dry-run=client is not supported for updates. Use --dry-run=server"));
-    }
-    if args.verify.is_wanted() && !has_payload {
-        return Err(Failure::usage(format!(
-            "--verify requires a new login. To check the stored one, use `pi secret verify {name}`"
-        )));
-    }
-
-    credential::check_one_server(&args.credential)?;
+    check_options(args, &name, has_payload, cx)?;
     let precheck = &Precheck::new(&args.verify, cx)?;
     let session = &Session::open(cx).await?;
     if args.purge {
@@ -149,6 +148,7 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
         payload: None,
         left_out: LeftOut::default(),
         is_password_only,
+        expiry: *expiry,
         labels,
         annotations,
         prefetched: RefCell::default(),
@@ -156,12 +156,14 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
 
     if is_password_only || (is_by_options && options.docker_server.is_none()) {
         update.fill_in(&mut options, cx).await?;
+    } else if update.only_date().is_some() {
+        update.check_date().await?;
     }
 
     // Do not prompt for a password if every region has already failed.
     let failed = update.prefetched.get_mut().values().filter(|stored| stored.is_err()).count();
     if has_payload && failed < session.targets.regions.len() {
-        let prepared = credential::prepare(&options, cx).await?;
+        let prepared = credential::prepare(&options, *expiry, cx).await?;
         let payload = prepared.payload;
         precheck.one(&payload, cx).await?;
         let logins = logins_of(payload.expose())?;
@@ -179,10 +181,29 @@ pub(super) async fn run(args: &SecretUpdateArgs, cx: &Context) -> Result {
     session.noting_other_regions(std::slice::from_ref(&update.id), changes).await.outcome()
 }
 
+/// Refuses the options that an update cannot use, or cannot combine.
+fn check_options(args: &SecretUpdateArgs, name: &str, has_payload: bool, cx: &Context) -> Result {
+    if cx.dry_run == DryRun::Client {
+        return Err(Failure::usage("--dry-run=client is not supported for updates. Use --dry-run=server"));
+    }
+    if args.verify.is_wanted() && !has_payload {
+        return Err(Failure::usage(format!(
+            "--verify requires a new login. To check the stored one, use `pi secret verify {name}`"
+        )));
+    }
+    if args.renew && args.credential.expires.is_some() {
+        return Err(Failure::usage(
+            "--renew cannot be used with --expires, because it needs the expiry time that a token contains. \
+             Omit one of them",
+        ));
+    }
+    credential::check_one_server(&args.credential)
+}
+
 impl Update<'_> {
     /// Whether the update keeps stored entries. It then reads first, and needs a precondition.
     fn merges(&self) -> bool {
-        self.args.merge || self.is_password_only
+        self.args.merge || self.is_password_only || self.only_date().is_some()
     }
 
     async fn attempt(&self, region: Region<'_>) -> Result<Done> {
@@ -198,8 +219,14 @@ impl Update<'_> {
             credential::looks_wrong(payload)
                 || (!self.merges() && old.logins.dropped_by(new).next().is_some())
         });
-        let request = self.request(old)?;
+        let dated = self.with_new_date(region, &old)?;
+        let is_new_date = dated.as_ref().is_some_and(|dated| dated.payload.expose() != *old.payload);
+        let mut request = self.request(old)?;
         warnings.extend(request.payload.as_deref().filter(|_| self.merges()).and_then(missing_auth_warning));
+        if let Some(dated) = &dated {
+            request.payload = Some(dated.payload.expose().to_vec());
+        }
+
         let is_undoable = !self.args.purge && !region.cx().dry_run.is_set();
         let is_purged = self.args.purge && !region.cx().dry_run.is_set();
         let updated = if self.args.purge {
@@ -211,12 +238,17 @@ impl Update<'_> {
         let purged = is_purged.then(|| history::purge_note(region, self.payload.is_some()));
         let undo =
             (is_doubtful && is_undoable && updated.changed).then(|| history::undo_note(region, &self.id));
+        let redated = dated.filter(|_| is_new_date && !self.args.purge).map(|it| date::note(it.shortened));
         let note = untested
             .into_iter()
+            .chain(redated)
             .chain(purged)
             .chain(undo)
             .reduce(|first, second| format!("{first}; {second}"));
+
         warnings.extend(updated.warnings);
+        warnings.retain(|it| self.expiry != Some(Expiry::Never) || !causes::is_about_a_removed_date(it));
+        warnings.extend(self.expiry.and_then(|expiry| expiry.unreported(updated.secret.as_ref())));
         let verb = if updated.changed { "updated" } else { "unchanged" };
         Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb)? })
     }
@@ -321,7 +353,7 @@ impl Update<'_> {
         )))
     }
 
-    fn request(&self, Stored { secret, mut logins }: Stored) -> Result<UpdateRequest> {
+    fn request(&self, Stored { secret, mut logins, .. }: Stored) -> Result<UpdateRequest> {
         let payload = match &self.payload {
             Some((_, new)) if self.is_password_only && !new.iter().all(|login| has_user(&logins, &login)) => {
                 return Err(Failure::local(format!(
@@ -380,7 +412,7 @@ impl Update<'_> {
             _ => {}
         }
 
-        if self.payload.is_some() {
+        if self.payload.is_some() || self.only_date().is_some() {
             if self.merges() {
                 return self.access(region).await;
             } else if let Ok(Some(old)) = self.access_if_allowed(region).await {
@@ -394,12 +426,12 @@ impl Update<'_> {
             _ => get().await.unwrap_or_default(),
         };
 
-        Ok(Stored { secret, logins: Logins::default() })
+        Ok(Stored { secret, payload: Zeroizing::default(), logins: Logins::default() })
     }
 
     async fn access(&self, region: Region<'_>) -> Result<Stored> {
         let (secret, payload) = region.access(&self.id).await?;
-        Ok(Stored { secret, logins: logins_of(&payload)? })
+        Ok(Stored { secret, logins: logins_of(&payload)?, payload })
     }
 
     /// Returns `None` without permission. Checks the roles first, because denials are audited.

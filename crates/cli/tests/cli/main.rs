@@ -9,6 +9,7 @@ mod credential_copy;
 mod credentials;
 mod docker;
 mod docker_config;
+mod expiry;
 mod fake;
 mod fake_credentials;
 mod fake_members;

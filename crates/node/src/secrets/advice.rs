@@ -1,17 +1,20 @@
-//! Warns of a write that pulls will not use, because another login is chosen in its place.
+//! Warns of a write that pulls will not use, because another login is chosen in its place, and of
+//! one that removes a login's expiry date.
 //!
 //! This is only advice. It reads the node's own state, waits for no key, and never fails the write.
 //!
 //! **Invariant:** a warning reveals only what the caller's roles show anyway. Other secrets' names
 //! and addresses need `read`, the result of a pull needs `read` or `pull`, and every comparison of
-//! passwords needs `access`.
+//! passwords needs `access`. Every writer learns that it has removed a date, but not the date.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 use pi_state::{SecretMeta, query};
 use pi_types::credential::Role;
-use pi_types::docker_config::{Address, Age, Catalog, Offer, Overlooked, PERSONAL_LOGINS, PayloadChange};
+use pi_types::docker_config::{
+    Address, Age, Catalog, Offer, Overlooked, PERSONAL_LOGINS, PayloadChange, removed_dates,
+};
 use pi_types::terminal::shell_word;
 use pi_types::{Namespace, SecretName};
 
@@ -67,6 +70,9 @@ impl SecretService {
 
         let mut warnings =
             Vec::from_iter(change.overlooked().map(|it| self.overlooked_warning(&written, &it)));
+        let undated = written.previous.map(|old| removed_dates(old, written.payload)).unwrap_or_default();
+        warnings.extend(undated.iter().map(|address| self.date_warning(call, secret, address.as_deref())));
+
         let outranked = self.outranked(call, &written, &change).await;
         for (address, other) in outranked.iter().take(WARNINGS_MAX) {
             warnings.push(self.outranked_warning(call, secret, address, other));
@@ -180,6 +186,23 @@ impl SecretService {
             "the login for {} {state}. If it needs the new one: `pi secret update {name} \
              --docker-server={server}{user}{purge} --docker-password-stdin -n {namespace} -r {region}`",
             login.address
+        )
+    }
+
+    /// Clients recognize this warning by its first words. `address` is `None` if it is not safe to
+    /// show.
+    fn date_warning(&self, call: &Call, secret: &SecretMeta, address: Option<&str>) -> String {
+        let (SecretMeta { namespace, name, .. }, region) = (secret, self.core.region());
+        let remedy = match address.map(shell_word) {
+            Some(server) if call.has_role(Role::Accessor) => format!(
+                "To set one: `pi secret update {name} --docker-server={server} --expires TIME -n {namespace} \
+                 -r {region}`"
+            ),
+            _ => "To set one, store the login again with --expires".to_owned(),
+        };
+        format!(
+            "the expiry date of the login for {} was removed, because the new login has none. {remedy}",
+            address.unwrap_or("a registry")
         )
     }
 

@@ -248,7 +248,8 @@ impl SecretService {
             Some(stored) => {
                 prepared.previous = self.open_previous(call, &stored).await?;
                 let SecretMeta { uid, generation, summary, .. } = stored.0;
-                if prepared.previous.as_ref().is_some_and(|previous| equals(previous, payload)) {
+                let is_equal = prepared.previous.as_ref().is_some_and(|previous| equals(previous, payload));
+                if is_equal && !summary.as_ref().is_some_and(|stored| lacks_date(stored, payload)) {
                     return Ok(Prepared { equal_to: Some((uid, generation)), ..Prepared::default() });
                 }
                 prepared.added =
@@ -381,6 +382,13 @@ fn note_target(call: &mut Call, namespace: &str, name: &str) {
 
 fn equals(plaintext: &[u8], payload: &Payload) -> bool {
     Payload::new(plaintext.to_vec()).is_ok_and(|stored| stored.same_as(payload))
+}
+
+/// Whether the summary of an equal payload lacks a login's date, because a node before 0.10.0 wrote
+/// it. Only a new generation replaces a summary.
+fn lacks_date(stored: &Summary, payload: &Payload) -> bool {
+    let end_ms = |summary: &Summary| summary.expire_time_ms().unwrap_or(i64::MAX);
+    end_ms(&payload.summary()) < end_ms(stored)
 }
 
 fn bytes_of(payload: &Payload) -> u32 {

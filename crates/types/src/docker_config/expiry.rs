@@ -2,7 +2,7 @@
 //! (`exp`).
 //!
 //! No signature is verified, so the time is only a hint for users and caches, never a reason to
-//! refuse. Other passwords have no known expiry.
+//! refuse. The owner of any other password can give it a date, which only the summary uses.
 
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose};

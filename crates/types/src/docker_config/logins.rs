@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use super::address::{is_account_token, same_registry};
 use super::keyring::same_for_kubelets;
 use super::read::decode_auth;
-use super::{FIELD, IDENTITY_TOKEN_USER, shorten, summary};
+use super::{FIELD, IDENTITY_TOKEN_USER, date_member, shorten, summary};
 use crate::document::{Node, Text};
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::{DEFAULT_SERVER, Invalid};
@@ -145,7 +145,10 @@ impl Logins {
 fn in_dockers_form(entry: &Node) -> Node {
     match (entry.get("username"), entry.get("password")) {
         (Some(Node::String(username)), Some(token)) if username.as_str() == IDENTITY_TOKEN_USER => {
-            Node::Map(vec![("identitytoken".to_owned().into(), token.clone())])
+            let mut members = vec![("identitytoken".to_owned().into(), token.clone())];
+            let date = entry.get(date_member::MEMBER).cloned();
+            members.extend(date.map(|date| (date_member::MEMBER.to_owned().into(), date)));
+            Node::Map(members)
         }
         _ => entry.clone(),
     }

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 use super::address::is_account_token;
 use super::go_url::{HOST_LABEL_BYTES_MAX, without_scheme};
-use super::{FIELD, IDENTITY_TOKEN_USER};
+use super::{FIELD, IDENTITY_TOKEN_USER, date_member};
 use crate::document::{self, Node, Text};
 use crate::{Invalid, limits};
 
@@ -40,6 +40,8 @@ pub(super) struct RawEntry {
     pub(super) identity_token: Zeroizing<String>,
     /// The field `registrytoken`, which neither kubelets nor credential helpers support.
     pub(super) registry_token: Zeroizing<String>,
+    /// The login's date in milliseconds since the Unix epoch, unless it is absent or malformed.
+    pub(super) date_ms: Option<i64>,
 }
 
 impl RawEntry {
@@ -116,6 +118,7 @@ fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid
     let token = |name| Zeroizing::new(fields.text(name).unwrap_or_default().to_owned());
     let identity_token = token("identitytoken");
     let registry_token = token("registrytoken");
+    let date_ms = date_member::parse(fields.text(date_member::MEMBER).unwrap_or_default());
 
     // As in Kubernetes, `auth` takes precedence over the plain fields.
     let (username, password) = match auth {
@@ -133,6 +136,7 @@ fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid
         contradicts_auth,
         identity_token,
         registry_token,
+        date_ms,
     })
 }
 

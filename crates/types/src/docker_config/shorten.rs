@@ -88,7 +88,7 @@ const LIMIT: &str = ", but the limit is 4096 bytes";
 const _: () = assert!(PAYLOAD_BYTES_MAX == 4096, "LIMIT must state the value of PAYLOAD_BYTES_MAX");
 
 /// The entries of `auths`; none where there is no such object.
-fn auths(document: &mut Node) -> &mut [(Text, Node)] {
+pub(super) fn auths(document: &mut Node) -> &mut [(Text, Node)] {
     let Node::Map(fields) = document else { return &mut [] };
     match fields.iter_mut().find(|(key, _)| key.as_str() == "auths") {
         Some((_, Node::Map(entries))) => entries,

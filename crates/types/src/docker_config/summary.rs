@@ -57,14 +57,15 @@ impl Summary {
     }
 
     pub(super) fn from_entries(entries: &[RawEntry]) -> Self {
-        let entries = || entries.iter().filter_map(|entry| Some((&entry.key, entry.login()?.1)));
+        let entries = || entries.iter().filter_map(|entry| Some((entry, entry.login()?.1)));
         let mut registries = Vec::new();
-        for name in entries().filter_map(|(key, _)| shown(key)) {
+        for name in entries().filter_map(|(entry, _)| shown(&entry.key)) {
             if registries.len() < SECRET_REGISTRIES_MAX && !registries.contains(&name) {
                 registries.push(name);
             }
         }
-        Self { registries, expire_time_ms: entries().filter_map(|(_, secret)| expiry::of(secret)).min() }
+        let times = entries().flat_map(|(entry, secret)| [entry.date_ms, expiry::of(secret)]);
+        Self { registries, expire_time_ms: times.flatten().min() }
     }
 
     /// Corrects a stored summary for its readers. Up to 0.6.0, a Docker account's tokens counted as
@@ -99,7 +100,8 @@ impl Summary {
         added
     }
 
-    /// The earliest known expiry of a credential, in milliseconds since the Unix epoch.
+    /// The earliest time that a token contains or that a login has as its date, in milliseconds
+    /// since the Unix epoch.
     pub const fn expire_time_ms(&self) -> Option<i64> {
         self.expire_time_ms
     }

@@ -5,6 +5,7 @@ mod check;
 mod choice;
 mod compare;
 mod credentials;
+mod date;
 mod document;
 mod duration;
 mod ids;

@@ -18,6 +18,7 @@ mod dry_runs;
 mod durable_files;
 mod empty_root;
 mod example;
+mod expiry;
 mod faults;
 mod fitness;
 mod generate;

@@ -238,10 +238,14 @@ async fn skopeo_podman_and_docker_pull_with_the_current_password() {
         let refused = machine.run(pull, "").await;
         assert_ne!(refused.code, 0, "{pull:?} got the image with an old password");
     }
+    // The new login has a date, which clients must ignore, also in a file.
     update(&client, "regcred", registry.payload(USER, &second)).await;
+    pi.ok(&["secret", "update", "regcred", "--expires", "5d"]).await;
     for pull in &pulls {
         machine.ok(pull, "").await;
     }
+    machine.write("dated.json", &pi.ok(&["secret", "get", "regcred", "--reveal"]).await.out);
+    machine.ok(&["skopeo", "copy", "--authfile", "dated.json", &source, "dir:copied"], "").await;
     if pulls.len() == 3 {
         machine.ok(&["docker", "rmi", &image], "").await;
     }

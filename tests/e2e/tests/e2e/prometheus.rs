@@ -280,3 +280,17 @@ fn every_alert_fires_when_it_should_and_names_the_next_command() {
         assert!(untested.is_empty(), "{stem}.test.yml has nothing about {untested:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_raises_its_alert_when_its_date_has_passed() {
+    if let Some(why) = Prometheus::skip_reason() {
+        pi_test_report::skip(why);
+        return;
+    }
+    let cluster = TestCluster::start("prometheus-date", pi_e2e::one_node).await.unwrap();
+    let login = "--docker-server=r.test --docker-username=bob --docker-password=pw";
+    pi_e2e::Pi::configured(cluster.dir()).line(&format!("secret create db {login} --expires 3s"), 0).await;
+
+    let config = read("deploy/prometheus/prometheus.yml");
+    fires(&scraping(&config, &[cluster.process(Role::Region, US, 1)], 1).await, "PiSecretsExpired").await;
+}

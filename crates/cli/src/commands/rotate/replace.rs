@@ -3,8 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-use pi_client::secrets::UpdateRequest;
-use pi_client::{Client, reason};
+use pi_client::secrets::{UpdateRequest, UpdateResponse};
+use pi_client::{Client, causes, reason};
 use pi_types::Payload;
 use pi_types::docker_config::Logins;
 use pi_types::document::Node;
@@ -14,7 +14,7 @@ use crate::commands::holders::Holder;
 use crate::commands::holders::login::{AUTHS, Login};
 use crate::commands::update::retry_on_conflict;
 use crate::context::Context;
-use crate::credential::{Accepted, accept, refusal};
+use crate::credential::{Accepted, Expiry, accept, refusal};
 use crate::failure::{Failure, Result};
 use crate::hint::Audience;
 use crate::object::Id;
@@ -29,11 +29,13 @@ pub(super) struct NewLogin {
     pub login: Login,
     /// The login as an entry of a payload.
     entry: Node,
+    /// The value of `--expires`, which `entry` already has.
+    expiry: Option<Expiry>,
 }
 
 impl NewLogin {
     /// Reads the only login of `payload`.
-    pub(super) fn of(payload: &Payload) -> Option<NewLogin> {
+    pub(super) fn of(payload: &Payload, expiry: Option<Expiry>) -> Option<NewLogin> {
         // A merge moves an identity token into Docker's field for it.
         let mut logins = Logins::default();
         logins.merge(&Logins::parse(payload.expose()).ok()?);
@@ -41,7 +43,7 @@ impl NewLogin {
         let document: Node = serde_json::from_slice(&logins.to_payload().ok()?).ok()?;
         let Node::Map(entries) = document.get(AUTHS)? else { return None };
         let (key, entry) = entries.first()?;
-        Some(NewLogin { login: Login::read(key, entry)?, entry: entry.clone() })
+        Some(NewLogin { login: Login::read(key, entry)?, entry: entry.clone(), expiry })
     }
 
     /// The entry that replaces `old`.
@@ -154,13 +156,20 @@ impl<'a> Replacement<'a> {
             }
         }
 
-        // The region's warnings are dropped. They name secrets that this command changes or lists.
-        updated?;
+        // The region's other warnings name secrets that this command changes or lists.
+        let UpdateResponse { secret, mut warnings, .. } = updated?;
+        warnings.retain(|warning| self.new.expiry.is_none() && causes::is_about_a_removed_date(warning));
+        warnings.extend(self.new.expiry.and_then(|expiry| expiry.unreported(secret.as_ref())));
+
         let replaced = holder.logins.iter().filter(|login| self.replaces(login));
         let addresses = Vec::from_iter(replaced.map(|login| login.shown.as_str())).join(", ");
         Ok(Done {
             line: format!("{namespace}: secret/{name} updated for {addresses}"),
             note: shortened.map(|how| format!("{namespace}: secret/{name} {how}")),
+            warnings: warnings
+                .iter()
+                .map(|warning| format!("{namespace}: secret/{name}: {warning}"))
+                .collect(),
             ..Done::default()
         })
     }

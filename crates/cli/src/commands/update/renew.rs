@@ -64,7 +64,8 @@ fn earliest_expiry_ms(payload: &Payload) -> Option<i64> {
 }
 
 /// Whether the stored token has at least half as much time left as the new one. Its expiry time is
-/// 0 if it is unknown.
+/// 0 if it is unknown. A login that outlasts the new token is no earlier token of the same helper,
+/// but probably a password with a date from `--expires`, so it is not kept.
 fn lasts(stored_end_ms: i64, new_end_ms: i64, now_ms: i64) -> bool {
-    stored_end_ms > now_ms && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
+    (now_ms + 1..=new_end_ms).contains(&stored_end_ms) && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
 }

@@ -95,6 +95,11 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi pod create web --image=r.example.com/web", 1, "already exists").repaired(),
     mistake("pi secret update db -l team=db --expect-revision 1", 1, "has been modified"),
     mistake("pi secret update db --docker-server=r.example.com --docker-password='$PW'", 0, "unexpanded"),
+    mistake("pi secret update db --expires 5d >/dev/null 2>&1; pi secret update db --from-file=login.json", 0, "expiry date")
+        .with(&[("TIME", "never")]),
+    mistake("pi secret rotate db --docker-server=r.example.com --docker-password-stdin --expires never", 0, "only its date"),
+    mistake("pi secret list db --deleted", 2, "takes no name"),
+    mistake("pi secret readers db", 0, "audit trail"),
     mistake("pi secret rollback far -r eu-west1", 1, "no earlier payload"),
     mistake("pi secret create new --from-file=desktop.json", 1, "uses a credential helper")
         .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),

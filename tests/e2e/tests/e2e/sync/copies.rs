@@ -39,6 +39,22 @@ async fn copies_follow_pi_and_keep_the_fields_of_other_controllers() {
     assert_eq!(site.secret(&prod, "chart").await.unwrap(), duplicate);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kubernetes_accepts_a_login_with_a_date() {
+    let Some((cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    site.create("regcred", "first").await;
+    let pi = pi_e2e::Pi::of(&cluster, &site.name).await.unwrap();
+    pi.line("secret update regcred --expires 5d", 0).await;
+    let dated = pi.json(&["secret", "get", "regcred", "--reveal"]).await["data"].take();
+    assert_ne!(dated, data("first"));
+
+    let sync = site.sync(&[&prod], &[]);
+    let copy = || async { site.secret(&prod, "regcred").await };
+    assert_eq!(eventually("the copy exists", copy).await.unwrap()["data"], dated);
+    end(sync).await;
+}
+
 /// Every wait is shorter than the interval of a sync that polls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edits_are_repaired_while_it_runs_and_after_a_restart() {
