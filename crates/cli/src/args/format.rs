@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
 use crate::jsonpath::Template;
@@ -76,7 +76,12 @@ impl TypedValueParser for ObjectFormats {
 
     fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Format, clap::Error> {
         let Some(template) = value.to_str().and_then(|text| text.strip_prefix("jsonpath=")) else {
-            return formats(self.0).parse_ref(command, arg, value);
+            return formats(self.0).parse_ref(command, arg, value).map_err(|mut error| {
+                let all = self.0.iter().map(|format| format.as_str()).chain(["jsonpath=TEMPLATE"]);
+                error
+                    .insert(ContextKind::ValidValue, ContextValue::Strings(all.map(str::to_owned).collect()));
+                error
+            });
         };
         match Template::parse(template) {
             Ok(template) => Ok(Format::JsonPath(Box::leak(Box::new(template)))),

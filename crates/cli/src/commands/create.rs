@@ -150,7 +150,7 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     if cx.dry_run == DryRun::Client {
         let namespace = input::explicit_namespace(cx)?;
         let prepared = credential::prepare(&args.credential, *expiry, cx).await?;
-        prepared.warnings.iter().for_each(|warning| cx.warn(warning));
+        prepared.warnings.iter().for_each(|warning| cx.warn(&naming_the_option(warning, &args.credential)));
         precheck.one(&prepared.payload, cx).await?;
         let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, cx));
         let secret = NewSecret { name, labels, annotations, payload: prepared.payload };
@@ -165,7 +165,11 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, cx));
     let secret = NewSecret { name, labels, annotations, payload };
 
-    let work = async |region: Region<'_>| create(region, &secret, *expiry).await;
+    let work = async |region: Region<'_>| {
+        let done = create(region, &secret, *expiry).await?;
+        let warnings = done.warnings.iter().map(|warning| naming_the_option(warning, &args.credential));
+        Ok(Done { warnings: warnings.collect(), ..done })
+    };
     let changes = session.change_once(args.change.output.format, work);
     session.noting_other_regions(&[session.id(Kind::Secret, &secret.name)], changes).await.outcome()
 }
@@ -191,6 +195,16 @@ async fn create(region: Region<'_>, secret: &NewSecret, expiry: Option<Expiry>) 
         );
     }
     Ok(done)
+}
+
+/// Rewords a warning about an address that the user gave as an option, and not in a payload.
+fn naming_the_option(warning: &str, options: &PayloadArgs) -> String {
+    match warning.split_once("auths[entry 1]: matches no image") {
+        Some((_, cause)) if options.docker_username.is_some() => {
+            format!("--docker-server matches no image{cause}")
+        }
+        _ => warning.to_owned(),
+    }
 }
 
 /// Converts the options of `create secret generic`, which Kubernetes' documentation on private

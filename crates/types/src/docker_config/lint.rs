@@ -17,7 +17,7 @@ use crate::{DEFAULT_SERVER, Invalid};
 pub const LIST_SEPARATORS: [char; 2] = [',', ';'];
 
 /// Ends a warning about an address that the warning names only as `auths[entry 1]`.
-const HIDDEN_ADDRESS: &str = ". This warning gives the login's position instead of its address, because the address may contain a password";
+const HIDDEN_ADDRESS: &str = ". The address is not shown, because it may contain a password";
 
 /// Checks a payload's format, but not its size. Returns warnings that suggest a correction.
 ///
@@ -195,7 +195,11 @@ fn key_warning(entry: &RawEntry) -> Option<String> {
              as \"quay.io\""
         ));
     };
-    let Some(Misspelled { why, right }) = misspelled(scheme, &url) else {
+
+    // A placeholder such as `REGISTRY` is not a host, so lower case would not help.
+    let is_placeholder = !url.host.contains(['.', ':']) && !url.host.eq_ignore_ascii_case("localhost");
+    let Some(Misspelled { why, right }) = misspelled(scheme, &url).filter(|_| !is_placeholder) else {
+        let url = GoUrl { host: url.host.to_ascii_lowercase(), ..url };
         return impossible(&url).map(|why| format!("{path}: matches no image, because {why}"));
     };
     let advice = if read::is_address(&right) { format!(". Use {right:?}") } else { String::new() };
@@ -222,7 +226,7 @@ fn impossible(url: &GoUrl) -> Option<&'static str> {
     }
     if !host.contains(['.', ':']) && host != "localhost" {
         return Some(
-            "the registry in an image name has a dot or a port. Use the full host, such as \"quay.io\", or \
+            "the address has neither a dot nor a port. Use the registry's full host, such as \"quay.io\", or \
              \"docker.io\" for Docker Hub",
         );
     }

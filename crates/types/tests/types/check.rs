@@ -245,7 +245,7 @@ fn a_warning_explains_why_it_names_an_address_by_position() {
     let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
 
     assert!(warning.starts_with("payload.auths[entry 1]: matches no image"), "{warning}");
-    assert!(warning.ends_with("because the address may contain a password"), "{warning}");
+    assert!(warning.ends_with("is not shown, because it may contain a password"), "{warning}");
     assert!(!warning.contains("canary"), "{warning}");
 }
 
@@ -279,7 +279,7 @@ fn an_address_that_can_match_no_image_gets_a_warning() {
             ],
             "host or port is invalid",
         ),
-        (&["dockerhub", "acme/app", "*", "[a.io]"], "has a dot or a port"),
+        (&["dockerhub", "acme/app", "*", "[a.io]", "DOCKER_REGISTRY_SERVER"], "neither a dot nor a port"),
         (&["a.io/*", "a.io/team/*", "a.io//", "a.io//team", "a.io/team app", "a.io/ "], "its path is not"),
     ];
     for (addresses, cause) in cases {

@@ -36,6 +36,10 @@ async fn the_specified_command_stores_byte_for_byte_what_kubectl_stores() {
     let args: Vec<&str> = SPECIFIED.split_whitespace().skip(1).collect();
     let ran = pi.ok(&args).await;
     assert_eq!(ran.out, "secret/my-secret created\n");
+    assert!(
+        ran.err.contains("Warning: --docker-server matches no image, because the address has"),
+        "{ran:?}"
+    );
 
     let client = cluster.client(&tenant, US).await.unwrap();
     let request = request::access("my-secret");
