@@ -33,6 +33,12 @@ pub enum InvalidDocument {
          issuer url. Set `url` to the claim `iss` of the issuer's tokens"
     )]
     OtherIssuer(String),
+    /// The keys are not at an HTTPS URL.
+    #[error(
+        "the `jwks_uri` in the OIDC discovery document must start with https://. Correct the document, or \
+         set the issuer's `keys_url`"
+    )]
+    KeysNotHttps,
     /// Not a key set.
     #[error("invalid OIDC key set: expected a JSON object with the array `keys`")]
     NoKeySet,
@@ -48,6 +54,9 @@ pub enum InvalidDocument {
 }
 
 /// Reads the URL of the keys from the discovery document of the issuer with this URL.
+///
+/// The result has the scheme `https`. No URL library sees another scheme, because some of them,
+/// such as `blob`, can nest URLs to any depth.
 pub fn keys_url(document: &[u8], issuer_url: &str) -> Result<String, InvalidDocument> {
     #[derive(Deserialize)]
     struct Discovery {
@@ -60,6 +69,10 @@ pub fn keys_url(document: &[u8], issuer_url: &str) -> Result<String, InvalidDocu
         serde_json::from_str(&text).map_err(|_| InvalidDocument::NoDiscovery)?;
     if issuer != issuer_url {
         return Err(InvalidDocument::OtherIssuer(claim::describe(Some(&issuer.into()))));
+    }
+    let scheme = jwks_uri.trim_ascii_start().split_once(':').map(|(scheme, _)| scheme);
+    if !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("https")) {
+        return Err(InvalidDocument::KeysNotHttps);
     }
     Ok(jwks_uri)
 }
@@ -248,5 +261,19 @@ mod tests {
         let other = keys_url(document, "https://a.example/").unwrap_err().to_string();
         assert!(other.contains(r#"is "https://a.example", which"#), "{other}");
         assert_eq!(keys_url(b"{}", "https://a.example"), Err(InvalidDocument::NoDiscovery));
+    }
+
+    #[test]
+    fn the_keys_of_a_discovery_document_must_be_at_an_https_url() {
+        let read =
+            |url: &str| keys_url(json!({ "issuer": "a", "jwks_uri": url }).to_string().as_bytes(), "a");
+        let nested = "blob:".repeat(10_000) + "https://a.example/";
+        for url in [&nested, "http://a.example/", "file:///keys", "httpsx://a.example/", "/keys", "https", ""]
+        {
+            assert_eq!(read(url), Err(InvalidDocument::KeysNotHttps), "{url:.30}");
+        }
+        for url in ["HTTPS://a.example/", " https://a.example/"] {
+            assert_eq!(read(url).unwrap(), url);
+        }
     }
 }

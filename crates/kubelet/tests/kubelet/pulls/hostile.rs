@@ -162,3 +162,17 @@ fn walk(dir: &Path) -> Vec<String> {
     }
     found
 }
+
+/// The origin of a `blob:` URL is that of the URL inside it, so finding it may recurse.
+#[tokio::test]
+async fn a_nested_url_fails_only_the_attempt() {
+    let nested = "blob:".repeat(10_000) + "http://127.0.0.1/";
+    for answer in [
+        Answer::status(307).with("location", nested.as_str()),
+        Answer::status(401).with("www-authenticate", format!("Bearer realm=\"{nested}\"")),
+    ] {
+        let server = Server::start(move |_, _| answer.clone()).await;
+        let message = Machine::of(&server.address).fails(&server.address).await;
+        assert!(message.contains("HOST:PORT") && !message.contains("blob:"), "{message}");
+    }
+}
