@@ -39,6 +39,15 @@ pub struct RequestError {
     pub refused: Refused,
     /// Whether a retry may succeed.
     pub retry: Retry,
+    /// Whether the status was 404, from the registry or from a server that it redirects to.
+    pub is_not_found: bool,
+}
+
+impl RequestError {
+    /// A failure other than a missing file.
+    pub fn new(refused: Refused, retry: Retry) -> Self {
+        Self { refused, retry, is_not_found: false }
+    }
 }
 
 /// Whether the same request may succeed soon.
@@ -57,6 +66,6 @@ pub enum Retry {
 
 impl From<Refused> for RequestError {
     fn from(refused: Refused) -> Self {
-        Self { refused, retry: Retry::Never }
+        Self::new(refused, Retry::Never)
     }
 }

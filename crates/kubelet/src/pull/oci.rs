@@ -30,6 +30,7 @@ use tokio::sync::Mutex;
 use super::Image;
 use crate::config::Pull;
 use crate::plan::Pulled;
+pub(super) use digest::is_digest;
 use download::{Download, disk_error};
 pub(super) use layout::sweep;
 use layout::{Layout, User};
@@ -103,7 +104,7 @@ impl Oci {
         let session = Session::new(&self.connections, registry, Some(repository), credential)?;
         let user = if credential.is_some() { User::LoggedIn } else { User::Anonymous };
         let layout = self.layout(&image.tenant, user(image.namespace.clone()));
-        let download = Download { session, layout, progress: Progress::new(image) };
+        let download = Download { registry, session, layout, progress: Progress::new(image) };
         let limit = Duration::from_millis(self.settings.progress_timeout_ms);
         tokio::select! {
             done = self.store(image, &download) => done,

@@ -84,6 +84,15 @@ impl Login {
     }
 }
 
+/// The registry has the image's tag, but lacks a `part` of it. The caller has validated `digest`.
+/// The next login is still tried, because a registry may show each user different content.
+pub(super) fn incomplete(registry: &str, part: &str, digest: &str) -> Refused {
+    Refused::Unclear(format!(
+        "{}: the image in {registry} is incomplete: its {part} {digest} is missing. Push the image again",
+        status(404)
+    ))
+}
+
 fn name(secret: &Secret) -> String {
     format!("{}/{}", secret.key.namespace, secret.key.name)
 }

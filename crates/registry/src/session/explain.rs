@@ -39,7 +39,7 @@ impl Session<'_> {
             (_, Peer::RedirectTarget) => Refused::Redirected(format!("{server} returned {status}")),
             _ => Refused::Unclear(format!("{server} returned {status}")),
         };
-        RequestError { refused, retry }
+        RequestError { refused, retry, is_not_found: code == 404 && peer != Peer::TokenServer }
     }
 
     /// Explains the status 400 in plain HTTP. A server that uses TLS returns it for every request.
@@ -83,7 +83,7 @@ impl Session<'_> {
         };
         let proxy = error.url().and_then(|url| self.connections.proxy(url));
         if let Some((proxy, why)) = proxy.zip(cause.as_fault_of_proxy()) {
-            return RequestError { refused: self.proxy_failure(proxy, peer, why), retry };
+            return RequestError::new(self.proxy_failure(proxy, peer, why), retry);
         }
 
         let server = self.name(peer);
@@ -97,7 +97,7 @@ impl Session<'_> {
             }
             _ => String::new(),
         };
-        RequestError { refused: Refused::Failed(cause.describe(&server) + &remedy), retry }
+        RequestError::new(Refused::Failed(cause.describe(&server) + &remedy), retry)
     }
 
     /// Explains a request that did not get past its proxy.

@@ -1,11 +1,23 @@
 //! Classifies the errors of a container runtime.
 //!
 //! Their text may quote the registry, which received the credential and may echo it. So the text is
-//! only searched for phrases of containerd (1.x and 2.x), CRI-O and Go, and never passed on.
+//! only searched for phrases of containerd (1.x and 2.x), CRI-O and Go, and never passed on. Only
+//! a well-formed digest is taken from it.
 
 use oci_spec::distribution::Reference;
 use pi_registry::{Cause, Refused};
 use tonic::{Code, Status};
+
+use crate::pull::oci::is_digest;
+use crate::pull::refused::incomplete;
+
+/// Pairs of phrases for a download that the registry answered with 404: containerd's, then CRI-O's.
+const MISSING_PARTS: [[&str; 2]; 4] = [
+    ["failed open:", "not found"],
+    ["reading manifest", "manifest unknown"],
+    ["fetching blob", "blob unknown"],
+    ["fetching blob", "not found"],
+];
 
 /// Lower-case phrases for each HTTP status. The first match wins, because a message about a missing
 /// login often contains "denied" too.
@@ -44,6 +56,9 @@ pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
     let image = format!("{registry}/{}", reference.repository());
     let text = status.message().to_lowercase().replace(&image, "");
     let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    if let Some(digest) = missing_part(&text, reference) {
+        return incomplete(registry, "part", digest);
+    }
     if let Some((code, _)) = STATUSES.into_iter().find(|(_, phrases)| has_any(phrases)) {
         return Refused::Status(code);
     }
@@ -66,6 +81,14 @@ pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
             "the container runtime cannot pull the image; see its log for the cause".to_owned(),
         ),
     }
+}
+
+/// The digest of a manifest or blob that the registry lacks, unless the pod itself names it.
+fn missing_part<'a>(text: &'a str, reference: &Reference) -> Option<&'a str> {
+    let is_missing = MISSING_PARTS.iter().any(|pair| pair.iter().all(|phrase| text.contains(phrase)));
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':');
+    let mut digests = words.map(|word| word.trim_end_matches(':')).filter(|word| is_digest(word));
+    digests.rfind(|digest| reference.digest() != Some(digest)).filter(|_| is_missing)
 }
 
 #[cfg(test)]
@@ -128,6 +151,27 @@ mod tests {
         assert_eq!(refused(&gone, &reference("r.example.com/a:1")), Refused::Status(404));
         let other = Status::unknown("failed to extract layer of r.example.com/denied:1");
         assert!(matches!(refused(&other, &reference("r.example.com/denied:1")), Refused::Unclear(_)));
+    }
+
+    #[test]
+    fn a_missing_part_is_named_unless_the_pod_names_its_digest() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let classify = |message: &str, image: &str| {
+            refused(&Status::not_found(message.replace("DIGEST", &digest)), &reference(image))
+        };
+        for message in [
+            "failed to copy: httpReadSeeker: failed open: content at https://r/v2/a/manifests/DIGEST not found: not found",
+            "failed to copy: httpReadSeeker: failed open: could not fetch content descriptor DIGEST (a/b) from remote: \
+             not found",
+            "copying system image from manifest list: reading manifest DIGEST in r/a: manifest unknown",
+            "reading blob DIGEST: fetching blob: blob unknown to registry",
+        ] {
+            assert_eq!(classify(message, "r.example.com/a:1"), incomplete("r.example.com", "part", &digest));
+            assert_eq!(classify(message, &format!("r.example.com/a@{digest}")), Refused::Status(404));
+        }
+
+        let denied = "failed open: unexpected status code https://r/v2/a/blobs/DIGEST: 403 Forbidden";
+        assert_eq!(classify(denied, "r.example.com/a:1"), Refused::Status(403));
     }
 
     #[test]

@@ -15,12 +15,23 @@ use super::digest;
 use super::layout::{Blob, Layout, MANIFEST_BYTES_MAX, PartFile};
 use super::progress::Progress;
 use super::retries::Retries;
+use crate::pull::refused::incomplete;
 
 /// One attempt to pull an image, with one login or none. No `Debug`: it holds a password.
 pub(crate) struct Download<'a> {
+    pub registry: &'a str,
     pub session: Session<'a>,
     pub layout: Layout,
     pub progress: Progress<'a>,
+}
+
+/// Where the name of a manifest comes from, which decides what a 404 means.
+#[derive(Clone, Copy)]
+pub(crate) enum NamedBy {
+    /// The tag or digest may be mistyped.
+    Pod,
+    /// The registry has returned this valid digest, for a tag or in an index.
+    Registry,
 }
 
 /// The part of a blob that has arrived.
@@ -46,10 +57,16 @@ impl Download<'_> {
     }
 
     /// Gets a manifest by tag or digest.
-    pub(crate) async fn manifest(&self, version: &str) -> Result<Vec<u8>, Refused> {
+    pub(crate) async fn manifest(&self, version: &str, named_by: NamedBy) -> Result<Vec<u8>, Refused> {
         let url = self.session.url(&format!("manifests/{version}"))?;
         let get = || async {
-            self.session.body(self.get(&url, MANIFESTS, 0).await?, MANIFEST_BYTES_MAX, Peer::Registry).await
+            let response = self.get(&url, MANIFESTS, 0).await.map_err(|failure| match named_by {
+                NamedBy::Registry if failure.is_not_found => {
+                    incomplete(self.registry, "manifest", version).into()
+                }
+                _ => failure,
+            })?;
+            self.session.body(response, MANIFEST_BYTES_MAX, Peer::Registry).await
         };
         self.retry(get).await
     }
@@ -80,7 +97,10 @@ impl Download<'_> {
                 retries = Retries::new();
             }
             match failure.refused {
-                Refused::Status(404) if before == 0 => url = others.next().ok_or(failure.refused)?,
+                _ if failure.is_not_found => {
+                    let missing = || incomplete(self.registry, "layer or configuration", &blob.digest);
+                    url = others.next().filter(|_| before == 0).ok_or_else(missing)?;
+                }
                 Refused::Status(400 | 416) if from > 0 => has_ranges = false,
                 _ => retries.pause(failure, self.session.is_reached()).await?,
             }
@@ -126,7 +146,7 @@ impl Download<'_> {
         }
 
         let refused = Refused::failed("a downloaded layer is smaller than the manifest declares");
-        if received.bytes == size { Ok(()) } else { Err(RequestError { refused, retry }) }
+        if received.bytes == size { Ok(()) } else { Err(RequestError::new(refused, retry)) }
     }
 
     async fn get(&self, url: &Url, accept: &'static str, from: u64) -> Result<Response, RequestError> {

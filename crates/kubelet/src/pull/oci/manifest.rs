@@ -8,7 +8,7 @@ use pi_registry::Refused;
 use serde::Deserialize;
 
 use super::digest::{digest, is_digest};
-use super::download::{Download, disk_error, wrong_digest};
+use super::download::{Download, NamedBy, disk_error, wrong_digest};
 use super::layout::{Blob, MANIFEST_BYTES_MAX, Manifest};
 use super::platform::Platform;
 
@@ -43,7 +43,7 @@ pub(crate) async fn choose(
     let digest = match reference.digest().map(str::to_owned).or(current) {
         Some(digest) => digest,
         None => {
-            let bytes = download.manifest(version).await?;
+            let bytes = download.manifest(version, NamedBy::Pod).await?;
             let digest = digest(&bytes, "");
             download.layout.write_blob(&digest, &bytes).await.map_err(disk_error)?;
             digest
@@ -56,7 +56,8 @@ pub(crate) async fn choose(
             let why = format!("the image in {registry} is not available for this machine's platform");
             return Err(Refused::Failed(why));
         };
-        let bytes = read(download, &digest).await?;
+        let named_by = if reference.digest() == Some(&digest) { NamedBy::Pod } else { NamedBy::Registry };
+        let bytes = read(download, &digest, named_by).await?;
         let document = serde_json::from_slice(&bytes).map_err(|_| {
             let why = "expected an OCI or Docker schema 2 manifest";
             Refused::Failed(format!("cannot parse the manifest from {registry}: {why}"))
@@ -103,14 +104,14 @@ async fn runs_here(download: &Download<'_>, config: &Blob) -> Result<bool, Refus
 }
 
 /// Reads a manifest by digest from the disk, or else from the registry.
-async fn read(download: &Download<'_>, wanted: &str) -> Result<Vec<u8>, Refused> {
+async fn read(download: &Download<'_>, wanted: &str, named_by: NamedBy) -> Result<Vec<u8>, Refused> {
     if !is_digest(wanted) {
         return Err(Refused::failed("the image's manifest list contains an invalid digest"));
     }
     if let Some(bytes) = download.layout.read(wanted).await.filter(|bytes| digest(bytes, wanted) == wanted) {
         return Ok(bytes);
     }
-    let bytes = download.manifest(wanted).await?;
+    let bytes = download.manifest(wanted, named_by).await?;
     if digest(&bytes, wanted) != wanted {
         return Err(wrong_digest());
     }

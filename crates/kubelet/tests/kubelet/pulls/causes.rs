@@ -3,9 +3,11 @@
 use pi_test_support::certificates::Identity;
 use pi_test_support::http::{Answer, Server};
 use pi_test_support::proxy::closed_address;
+use pi_types::pod::PullPolicy;
+use serde_json::json;
 
-use super::mock::Image;
-use super::{Machine, PASSWORD, secret, secret_with};
+use super::mock::{Image, digest};
+use super::{Machine, PASSWORD, pull, secret, secret_with};
 
 async fn over_tls(identity: &Identity) -> Server {
     let image = Image::new(&[b"layer"]);
@@ -128,6 +130,43 @@ async fn each_http_status_has_its_own_message() {
         let message = Machine::of(&server.address).fails(&server.address).await;
         assert!(message.starts_with(&expected.replace("HOST", &server.address)), "{message}");
     }
+}
+
+#[tokio::test]
+async fn a_missing_part_of_an_image_is_named_and_each_login_is_tried() {
+    let mut image = Image::new(&[b"layer"]);
+    let child = image.add("manifests", image.files["/v2/app/manifests/1"].clone());
+    image.tag(&json!({ "manifests": [child] }));
+    let storage = Server::start(|_, _| Answer::status(404)).await;
+    let redirect = Answer::status(307).with("location", format!("http://{}/", storage.address));
+
+    // The parts are the index by its digest, the manifest in it, the configuration and the layer.
+    for (_, lost) in image.files.keys().filter_map(|path| path.split_once("sha256:")) {
+        for answer in [Answer::status(404), redirect.clone()] {
+            let (image, path_end) = (image.clone(), lost.to_owned());
+            let server = Server::start(move |_, request| match request.path.ends_with(&path_end) {
+                true => answer.clone(),
+                false => image.answer(request),
+            })
+            .await;
+
+            let secrets = vec![secret("one", &server.address), secret_with("two", &server.address, "other")];
+            let failure = Machine::of(&server.address).pull_with(&server.address, secrets).await.unwrap_err();
+            let advice = format!("sha256:{lost} is missing. Push the image again");
+            assert_eq!(failure.message.matches(&advice).count(), 2, "{failure:?}");
+            assert!(!failure.message.contains("name and tag"), "{failure:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_digest_in_the_pod_is_not_taken_for_a_missing_part() {
+    let server =
+        Server::start(|_, request| Answer::status(if request.method == "HEAD" { 405 } else { 404 })).await;
+    let name = format!("{}/app@{}", server.address, digest(b"mistyped"));
+    let machine = Machine::of(&server.address);
+    let failure = pull(&machine.puller(), &name, PullPolicy::Always, Vec::new()).await.unwrap_err();
+    assert!(failure.message.contains("has no image app@sha256:"), "{failure:?}");
 }
 
 #[tokio::test]
