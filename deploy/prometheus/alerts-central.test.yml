@@ -7,6 +7,7 @@ tests:
   - name: a healthy region, and a removed node that still runs
     interval: 1m
     input_series:
+      - { series: 'up{job="pi-gateway",instance="a"}', values: "1x90" }
       - { series: 'up{job="pi-region",instance="1"}', values: "1x90" }
       - { series: 'pi_region_member{region="us",node="1"}', values: "1x90" }
       - { series: 'pi_region_raft_leads{region="us",node="1"}', values: "1x90" }
@@ -61,3 +62,34 @@ tests:
             exp_annotations:
               summary: "Prometheus cannot scrape any pi-region node: either all are down, or monitoring is broken"
               action: "run `pi cluster status`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
+      - { eval_time: 6m, alertname: PiNoGatewayScraped, exp_alerts: [] }
+  - name: all gateways are down, with fixed targets
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pi-region",instance="1"}', values: "1x20" }
+      - { series: 'up{job="pi-gateway",instance="a"}', values: "1x4 0x15" }
+      - { series: 'up{job="pi-gateway",instance="b"}', values: "1x4 0x15" }
+    alert_rule_test: &no_gateway
+      - { eval_time: 6m, alertname: PiNoGatewayScraped, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: PiNoGatewayScraped
+        exp_alerts:
+          - exp_labels: { severity: "page" }
+            exp_annotations:
+              summary: "Prometheus scrapes nodes, but no pi-gateway: if all gateways are down, pulls of private images fail"
+              action: "run `systemctl status pi-gateway` on the gateways' machines, or `kubectl get pods -A -l app=pi-gateway`; if they run, check the job pi-gateway on the Prometheus targets page"
+  - name: all gateways' targets vanish with their pods, as with the chart
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pi-region",instance="1"}', values: "1x20" }
+      - { series: 'up{job="pi-gateway",instance="a"}', values: "1x4 stale" }
+      - { series: 'up{job="pi-gateway",instance="b"}', values: "1x4 stale" }
+    alert_rule_test: *no_gateway
+  - name: one gateway of two is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pi-region",instance="1"}', values: "1x20" }
+      - { series: 'up{job="pi-gateway",instance="a"}', values: "1x20" }
+      - { series: 'up{job="pi-gateway",instance="b"}', values: "1x4 0x15" }
+    promql_expr_test:
+      - { expr: 'ALERTS{severity="page"}', eval_time: 15m, exp_samples: [] }

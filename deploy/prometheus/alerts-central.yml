@@ -1,5 +1,6 @@
-# In addition to alerts.yml, for a Prometheus that scrapes all nodes of its regions: gaps in the
-# monitoring itself. With a Prometheus on each machine these would fire on a healthy region.
+# In addition to alerts.yml, for a Prometheus that scrapes all nodes of its regions and their
+# gateways: servers that it does not reach. With a Prometheus on each machine these would fire on a
+# healthy region.
 groups:
   - name: pi-central
     rules:
@@ -22,3 +23,11 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape any pi-region node: either all are down, or monitoring is broken"
           action: "run `pi cluster status`, check the Prometheus targets page, and check that the scraper's certificate has not expired"
+      - alert: PiNoGatewayScraped
+        # `absent` also covers targets that vanish with their pods. Without nodes: PiNoNodeScraped.
+        expr: absent(up{job="pi-gateway"} == 1) and on () count(up{job="pi-region"} == 1)
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "Prometheus scrapes nodes, but no pi-gateway: if all gateways are down, pulls of private images fail"
+          action: "run `systemctl status pi-gateway` on the gateways' machines, or `kubectl get pods -A -l app=pi-gateway`; if they run, check the job pi-gateway on the Prometheus targets page"

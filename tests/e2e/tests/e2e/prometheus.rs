@@ -152,6 +152,15 @@ async fn every_panel_shows_something(prometheus: &Prometheus, fixture: &Fixture)
     assert!(panels.len() > 20);
 }
 
+async fn all_gateways_down_pages(prometheus: &Prometheus, cluster: &mut TestCluster) {
+    let gateways = cluster.processes().iter().filter(|process| process.role == Role::Gateway);
+    let gateways: Vec<_> = gateways.map(|process| (process.region.clone(), process.node)).collect();
+    for (region, number) in gateways {
+        cluster.kill(Role::Gateway, &region, number).await.unwrap();
+    }
+    fires(prometheus, "PiNoGatewayScraped").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
     if let Some(why) = Prometheus::skip_reason() {
@@ -206,6 +215,8 @@ async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
         };
         eventually(&format!("{name} fires without a majority"), firing).await.unwrap();
     }
+    all_gateways_down_pages(&prometheus, &mut fixture.cluster).await;
+
     // An alert on a series that no process exports would never fire.
     for (_, expression) in prometheus.alerts().await.unwrap() {
         // No sync runs here. Its tests compare its metrics with the reference.
