@@ -75,7 +75,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "the disks of most nodes of us are full: creates and updates are refused"
-              action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+              action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
   - interval: 1m
     input_series:
       - { series: 'pi_region_disk_free_bytes{region="us",node="1",instance="1",job="pi-region"}', values: "536870912x10" }
@@ -543,14 +543,14 @@ tests:
           - exp_labels: { disk: "audit", node: "2", region: "us", severity: "page" }
             exp_annotations:
               summary: "the audit disk of node 2 of us takes 3s or more to sync: another failure may stop the region"
-              action: "run `pi cluster status -r us`; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+              action: "run `pi cluster status -r us`; see /usr/share/doc/pi-secrets/reference/alarms.md#slow-parts"
       - eval_time: 3m
         alertname: PiRegionLinkSlow
         exp_alerts:
           - exp_labels: { node: "1", peer: "3", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "in us, a round trip from node 1 to node 3 takes 210ms"
-              action: "run `pi cluster status -r us`; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+              action: "run `pi cluster status -r us`; see /usr/share/doc/pi-secrets/reference/alarms.md#slow-parts"
       - eval_time: 3m
         alertname: PiRegionNodeStarved
         exp_alerts:

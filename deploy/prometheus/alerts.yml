@@ -111,7 +111,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the {{ $labels.disk }} disk of node {{ $labels.node }} of {{ $labels.region }} takes {{ $value | humanizeDuration }} or more to sync: another failure may stop the region"
-          action: "run `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+          action: "run `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/reference/alarms.md#slow-parts"
       - alert: PiRegionLinkSlow
         # A starved node delays the round trips at both ends.
         expr: >-
@@ -121,7 +121,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "in {{ $labels.region }}, a round trip from node {{ $labels.node }} to node {{ $labels.peer }} takes {{ $value | humanizeDuration }}"
-          action: "run `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+          action: "run `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/reference/alarms.md#slow-parts"
       - alert: PiRegionNodeStarved
         expr: pi_region_starved_percent >= 50
         for: 2m
@@ -134,7 +134,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the disks of most nodes of {{ $labels.region }} are full: creates and updates are refused"
-          action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/operating/bad-days.md"
+          action: "free disk space on the nodes; see /usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up"
       - alert: PiRegionDiskLow
         expr: pi_region_disk_free_bytes < 2 * pi_region_disk_floor_bytes
         for: 1m

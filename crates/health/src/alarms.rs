@@ -168,7 +168,7 @@ fn check_region(seen: &Inspection, health: &Health, region: Region<'_>) -> Vec<A
     {
         let why = format!("{} of {} nodes are out of disk space", full.nodes.len(), full.voters);
         let remedy = "free up disk space on the full nodes; writes then resume automatically \
-             (/usr/share/doc/pi-secrets/operating/bad-days.md)";
+             (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)";
         raise(Name::DiskFull, format!("creates and updates are refused: {why}"), remedy);
     }
 
@@ -328,7 +328,7 @@ fn check_disk(free: u64, room: Levels, id: NodeId, region: Region<'_>) -> Option
     };
     let remedy = format!(
         "free up disk space, or replace the node: {} \
-         (/usr/share/doc/pi-secrets/operating/bad-days.md)",
+         (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)",
         region.replace(id)
     );
     Some(alarm(name, id, text, remedy))

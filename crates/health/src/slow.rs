@@ -15,7 +15,7 @@ use crate::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, durat
 /// A usual sync or round trip of this duration is slow. `deploy/prometheus/alerts.yml` repeats it.
 const SLOW_MS: u64 = 100;
 
-const GUIDE: &str = "/usr/share/doc/pi-secrets/operating/bad-days.md";
+const GUIDE: &str = "/usr/share/doc/pi-secrets/reference/alarms.md#slow-parts";
 
 /// The alarms about a node whose status is in `health`.
 pub(crate) fn alarms(health: &Health, id: NodeId, region: Region<'_>) -> Vec<Alarm> {

@@ -207,9 +207,27 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     for (at, (seen, expected)) in table.iter().enumerate() {
         let found = names(seen);
         assert_eq!(found, *expected, "row {at}");
+        alarms(seen, "eu").iter().for_each(|alarm| assert_links_exist(&alarm.remedy));
         met.extend(found.into_iter().filter_map(|name| Some(name.split_once(' ')?.0.to_owned())));
     }
     assert_eq!(met, Name::ALL.iter().map(|name| name.as_str().to_owned()).collect());
+}
+
+/// Checks that the manual has each page and section that a remedy names.
+fn assert_links_exist(remedy: &str) {
+    for link in remedy.split("/usr/share/doc/pi-secrets/").skip(1) {
+        let link = link.split(')').next().unwrap();
+        let (page, section) = link.split_once('#').unwrap_or((link, ""));
+        assert_ne!(page, "operating/bad-days.md", "that page only serves older programs");
+
+        let text =
+            std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let mut headings = text.lines().filter_map(|line| line.strip_prefix("## "));
+        assert!(
+            section.is_empty() || headings.any(|it| it.to_lowercase().replace(' ', "-") == section),
+            "{link}"
+        );
+    }
 }
 
 #[test]

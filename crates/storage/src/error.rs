@@ -48,7 +48,7 @@ pub enum Error {
     #[error(
         "{path}: the node must rewrite its Raft log before it starts. That needs {needed_mib} MiB of free \
          disk space, but only {free_mib} MiB are free. Free up disk space and restart the node. No data was \
-         lost (/usr/share/doc/pi-secrets/operating/bad-days.md)"
+         lost (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)"
     )]
     NoSpaceToRewrite { path: PathBuf, needed_mib: u64, free_mib: u64 },
     #[error(transparent)]
@@ -121,7 +121,7 @@ const REMEDIES: [(&str, &str); 4] = [
     (
         "No space left on device",
         "; the disk is full. Free up disk space and restart the node. No data was lost \
-         (/usr/share/doc/pi-secrets/operating/bad-days.md)",
+         (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)",
     ),
     ("Read-only file system", DISK_FAILS),
     ("Input/output error", DISK_FAILS),
@@ -133,7 +133,7 @@ const REMEDIES: [(&str, &str); 4] = [
     ),
 ];
 const DISK_FAILS: &str = "; the disk is not writable. Fix the disk and restart the node, or replace the \
- node with `pi cluster replace-node` (/usr/share/doc/pi-secrets/operating/bad-days.md)";
+ node with `pi cluster replace-node` (/usr/share/doc/pi-secrets/reference/alarms.md#a-disk-fails)";
 
 fn remedy(source: &dyn Display) -> &'static str {
     let message = source.to_string();

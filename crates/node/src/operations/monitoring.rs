@@ -99,7 +99,7 @@ impl Monitored for Monitoring {
         let drained = "the node is drained; restart or undrain it";
         let bad_files = "cannot load the certificate files; see the node's log";
         let disk_full = "out of disk space on this node, or on most of the region's nodes \
-             (/usr/share/doc/pi-secrets/operating/bad-days.md)";
+             (/usr/share/doc/pi-secrets/reference/alarms.md#disks-that-fill-up)";
         let cannot_seal = "cannot encrypt new payloads: the key provider is unhealthy or an \
                            encryption seed is missing \
                            (/usr/share/doc/pi-secrets/operating/sealing.md)";
@@ -108,7 +108,7 @@ impl Monitored for Monitoring {
         let cannot_audit = "cannot write the audit trail, so no payload is returned \
              (/usr/share/doc/pi-secrets/operating/audit.md)";
         let stalls = "a disk is stalled: an fsync takes 1 s or more \
-             (/usr/share/doc/pi-secrets/operating/bad-days.md)";
+             (/usr/share/doc/pi-secrets/reference/alarms.md#slow-parts)";
         vec![
             Check::new("running", !self.shutdown.is_requested(), Unready("the node is stopping")),
             Check::new("in service", !node.is_drained, Unready(drained)),
