@@ -123,6 +123,18 @@ tests:
               action: "see /usr/share/doc/pi-secrets/operating/sealing.md"
   - interval: 1m
     input_series:
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="KMS_REFUSES_SEED"}', values: "1x30" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PiRegionKmsRefusesSeed
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "a node of us has an encryption seed in memory that its KMS no longer decrypts: a restart may lose every secret"
+              action: "restart no node, and follow the advice of `pi cluster status -r us`; see /usr/share/doc/pi-secrets/operating/sealing.md#the-kms-key-was-replaced"
+      - { eval_time: 20m, alertname: PiRegionAlarm, exp_alerts: [] }
+  - interval: 1m
+    input_series:
       - { series: 'pi_region_drained{region="us",node="1",instance="1",job="pi-region"}', values: "1x40" }
     alert_rule_test:
       - eval_time: 31m

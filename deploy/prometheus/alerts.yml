@@ -1,7 +1,7 @@
 # Alerts for every Prometheus, whether it scrapes one machine or all. No rule here may assume that
 # it sees a whole region: use pi_region_alarms, which each node computes by asking its peers, or
 # put the rule into alerts-central.yml.
-# `page`: users notice, or will within the hour. `ticket`: look at it today.
+# `page`: users notice, or will within the hour, or data is at risk. `ticket`: look at it today.
 groups:
   - name: pi-region
     rules:
@@ -59,7 +59,7 @@ groups:
           alarm!~"NO_QUORUM|NO_LEADER|NODE_SILENT|DATA_LOST|NODE_BEHIND|CHANGES_REFUSED|DRAINED",
           alarm!~"STATES_DIFFER|DISK_FULL|DISK_LOW|AUDIT_FAILS|SEAL_FAILS|PAYLOADS_REFUSED",
           alarm!~"CLOCKS_DIFFER|BACKUP_FAILS|CERTIFICATE_ENDS|CERTIFICATE_UNREADABLE|SEEDS_OUTDATED",
-          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN"
+          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN|KMS_REFUSES_SEED"
           }) > 0
           or max by (region, alarm) (label_replace(pi_region_alarms{alarm="ISSUER_KEYS_MISSING"},
           "alarm", "ISSUER_UNREACHABLE", "", "")) > 0
@@ -178,6 +178,13 @@ groups:
         annotations:
           summary: "the key provider of node {{ $labels.node }} of {{ $labels.region }} is unhealthy: reads and writes of payloads are failing or will fail soon"
           action: "see /usr/share/doc/pi-secrets/operating/sealing.md"
+      - alert: PiRegionKmsRefusesSeed
+        expr: max by (region) (pi_region_alarms{alarm="KMS_REFUSES_SEED"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "a node of {{ $labels.region }} has an encryption seed in memory that its KMS no longer decrypts: a restart may lose every secret"
+          action: "restart no node, and follow the advice of `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/operating/sealing.md#the-kms-key-was-replaced"
       - alert: PiRegionClocksDiffer
         # Each node compares the others' clocks with its own; a pair is named once.
         expr: pi_region_clock_peer_ahead_seconds > 5

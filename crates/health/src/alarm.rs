@@ -56,6 +56,8 @@ names! {
     AuditGap = "AUDIT_GAP",
     /// A node's KMS is unhealthy, or the node cannot decrypt an encryption seed.
     SealFails = "SEAL_FAILS",
+    /// A node has an encryption seed in memory that its KMS no longer decrypts.
+    KmsRefusesSeed = "KMS_REFUSES_SEED",
     /// No node that answers can encrypt payloads, or none can decrypt them.
     PayloadsRefused = "PAYLOADS_REFUSED",
     /// A node could not serve all requests as the leader.

@@ -65,6 +65,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
         if let Ok(status) = &node.status {
             all.extend(check_disk(status.disk_free_bytes, seen.limits.room, id, region));
             all.extend(check_status(status, id, &health.nodes[&id], region));
+            all.extend(check_stored_seeds(status, id, region));
             all.extend(certificates::check_node(status, id, region, seen.now_ms));
             all.extend(check_drained(status, &all, region));
         }
@@ -354,6 +355,23 @@ fn check_fitness(health: &Health, id: NodeId, region: Region<'_>) -> Option<Alar
         remedy += region.setup.if_out_of_reach();
     }
     Some(alarm(Name::UnfitToLead, id, text, remedy))
+}
+
+/// Raises `KMS_REFUSES_SEED`. The nodes test their seeds at different times, so one status cannot
+/// show whether all are affected, and the remedy covers both cases.
+fn check_stored_seeds(status: &StatusResponse, id: NodeId, region: Region<'_>) -> Option<Alarm> {
+    let cause = Some(&status.seal.as_ref()?.seed_refusal).filter(|cause| !cause.is_empty())?;
+    let text = format!(
+        "the KMS key of node {id} was probably replaced, so a restart would leave the node unable \
+         to read secrets. The KMS decrypts new encryption seeds, but not a stored one: {cause}"
+    );
+    let remedy = format!(
+        "restart no node. If every running node has this alarm or SEAL_FAILS within five minutes, run \
+         `pi cluster rotate-key -r {region}`, and then take a new backup: \
+         `pi cluster backup -r {region} --output FILE`. Otherwise repair the KMS plugin of node {id} \
+         (/usr/share/doc/pi-secrets/operating/sealing.md#the-kms-key-was-replaced)"
+    );
+    Some(alarm(Name::KmsRefusesSeed, id, text, remedy))
 }
 
 /// Raises `DRAINED`. It advises a restart only if none of the `raised` alarms forbids one.

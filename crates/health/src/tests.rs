@@ -127,7 +127,7 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 50] = [
+    let table: [(Inspection, &[&str]); 51] = [
         (issuers::changed(|_| {}), &[]),
         (issuers::failing(NOW_MS + 1), &["ISSUER_UNREACHABLE 2"]),
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
@@ -181,6 +181,7 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
             &["AUDIT_FAILS 2", "UNFIT_TO_LEAD 2"],
         ),
         (with(|status| status.seal.as_mut().unwrap().opens = false), &["SEAL_FAILS 2", "UNFIT_TO_LEAD 2"]),
+        (with(|status| status.seal.as_mut().unwrap().seed_refusal = "no".into()), &["KMS_REFUSES_SEED 2"]),
         (
             no_kms,
             &[

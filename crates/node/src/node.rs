@@ -208,6 +208,7 @@ fn background_tasks(
         ("audit heads", anchor::run(operations.clone(), audit_heads, anchor_every).boxed()),
         ("KMS", keeper::poll(keys.clone()).boxed()),
         ("seeds", keeper::run(keys.clone()).boxed()),
+        ("seed checks", keeper::check(keys.clone()).boxed()),
         ("operator", duty::run(core.clone(), operator::FirstOperator(core.clone())).boxed()),
         ("wrapping", duty::run(core.clone(), keeper::Wrapper::new(keys.clone())).boxed()),
         ("resealing", duty::run(core.clone(), reseal::Resealer::new(keys.clone())).boxed()),

@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** no unsealed payload is proposed, and no payload stored unsealed is returned.
 
+mod check;
 pub(crate) mod counted;
 pub mod wrapped;
 
@@ -48,13 +49,21 @@ pub(crate) struct Sealing {
     open_error: Mutex<Option<String>>,
     /// Why the leader failed to create or rewrap a seed. It is only reported in the status.
     leader_error: Mutex<Option<String>>,
+    /// Why the KMS no longer unwraps a seed that is in the keyring. It is only reported, too.
+    seed_refusal: Mutex<Option<String>>,
 }
 
 impl Sealing {
     /// Starts without seeds.
     pub(crate) fn new(monitor: Monitor) -> Self {
         let keyring = watch::Sender::new(Arc::new(Keyring::system()));
-        Self { monitor, keyring, open_error: Mutex::new(None), leader_error: Mutex::new(None) }
+        Self {
+            monitor,
+            keyring,
+            open_error: Mutex::new(None),
+            leader_error: Mutex::new(None),
+            seed_refusal: Mutex::new(None),
+        }
     }
 
     /// The KMS and its health.
@@ -144,7 +153,16 @@ impl Sealing {
             state == State::Healthy && !self.has_unopened_seeds() && self.keyring.borrow().active().is_none();
         let state = state.as_str().to_owned();
         let key_ids = self.monitor.kms().loaded_keys();
-        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open(), loading, key_ids }
+        let seed_refusal = self.seed_refusal.lock().clone().unwrap_or_default();
+        SealStatus {
+            state,
+            detail,
+            seals: self.can_seal(),
+            opens: self.can_open(),
+            loading,
+            key_ids,
+            seed_refusal,
+        }
     }
 
     pub(crate) fn set_leader_error(&self, leader_error: Option<String>) {

@@ -20,6 +20,8 @@ pub fn obstacle<'a>(status: &StatusResponse, alarms: &'a [Alarm]) -> Option<&'a 
         // A node with a reverted disk starts, and must restart to get its original disk back.
         "DATA_LOST" => !status.lost_file.is_empty(),
         "SEAL_FAILS" => key_file.is_some_and(|seal| seal.state != "healthy"),
+        // The node's memory may have the only usable copy of the seed.
+        "KMS_REFUSES_SEED" => true,
         _ => false,
     })
 }

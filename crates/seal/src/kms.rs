@@ -1,8 +1,8 @@
 //! The providers that wrap (encrypt) and unwrap a region's seeds, from which payload keys derive.
 //!
 //! There are two providers: a [`key_file`] on the node, and a Kubernetes KMS v2 plugin on a unix
-//! socket. A node calls its provider at the start, when the region's seeds change, and once a
-//! minute for its status, but never for a payload. `health` decides how long a good status counts.
+//! socket. A node calls its provider at the start, when the region's seeds change, and for periodic
+//! checks, but never for a payload. `health` decides how long a good status counts.
 //!
 //! **Invariant:** no error of this module shows a seed or a key.
 
@@ -72,6 +72,8 @@ pub enum Error {
         endpoint: String,
         /// The cause.
         why: String,
+        /// Whether the provider was too slow, so that its answer is unknown.
+        is_timeout: bool,
     },
     /// The plugin at this endpoint reports that it cannot serve. Worth retrying.
     #[error("KMS \"kms-v2\" at {0} reports that it is unhealthy: {1}")]

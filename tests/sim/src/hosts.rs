@@ -304,7 +304,8 @@ impl MachineKms {
     fn reach(&self) -> Result<&dyn Kms, kms::Error> {
         if !has_kms(self.machine) {
             let (provider, endpoint) = (self.kms.name(), "in memory".to_owned());
-            return Err(kms::Error::Unavailable { provider, endpoint, why: "it is down".to_owned() });
+            let why = "it is down".to_owned();
+            return Err(kms::Error::Unavailable { provider, endpoint, why, is_timeout: false });
         }
         Ok(&*self.kms)
     }

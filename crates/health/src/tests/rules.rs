@@ -386,6 +386,7 @@ fn a_node_that_would_not_return_must_not_restart_but_can_be_removed() {
         (loaded::changed(|it| it.reload_failure = "typo".into()), Some(Name::ReloadRefused)),
         (failing_provider(vec!["in the key file".into()]), Some(Name::SealFails)),
         (failing_provider(Vec::new()), None),
+        (with(|it| it.seal.as_mut().unwrap().seed_refusal = "no".into()), Some(Name::KmsRefusesSeed)),
         (with(|it| it.certificate_end_ms = NOW_MS + DAY_MS), None),
         (with(|it| it.reverted_followers = vec![2]), None),
         (loaded::changed(|it| it.needs_restart = vec!["listen".into()]), None),

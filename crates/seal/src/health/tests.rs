@@ -11,6 +11,7 @@ fn bad() -> Result<Status, Error> {
         provider: "kms-v2",
         endpoint: "unix:///k".to_owned(),
         why: "it is off".to_owned(),
+        is_timeout: false,
     })
 }
 

@@ -26,6 +26,8 @@ use super::wire::{
 pub struct Behaviour {
     /// The plugin's key ids. Encrypt uses the first.
     pub keys: Vec<String>,
+    /// A change of this number replaces every key, while the ids stay.
+    pub key_generation: u8,
     /// Overrides the key id that Status returns.
     pub status_key: Option<String>,
     /// When Encrypt was called.
@@ -65,6 +67,7 @@ impl Default for Behaviour {
     fn default() -> Self {
         Self {
             keys: vec!["key-1".to_owned()],
+            key_generation: 0,
             status_key: None,
             encrypted_at: Vec::new(),
             version: "v2".to_owned(),
@@ -155,7 +158,9 @@ impl KeyManagementService for Service {
         let plaintext = request.into_inner().plaintext;
         let key_id = behaviour.keys.first().cloned().unwrap_or_default();
         let ciphertext = match behaviour.leak {
-            Leak::None => behaviour.ciphertext.unwrap_or_else(|| mask(&key_id, &plaintext)),
+            Leak::None => {
+                behaviour.ciphertext.unwrap_or_else(|| mask(&key_id, behaviour.key_generation, &plaintext))
+            }
             Leak::Ciphertext => plaintext,
             Leak::Message => {
                 return Err(Status::internal(
@@ -177,12 +182,14 @@ impl KeyManagementService for Service {
                 "the annotations in the Decrypt request do not match those in the Encrypt response",
             ));
         }
-        let plaintext = behaviour.plaintext.unwrap_or_else(|| mask(&request.key_id, &request.ciphertext));
+        let plaintext = behaviour
+            .plaintext
+            .unwrap_or_else(|| mask(&request.key_id, behaviour.key_generation, &request.ciphertext));
         Ok(Response::new(DecryptResponse { plaintext }))
     }
 }
 
-fn mask(key_id: &str, bytes: &[u8]) -> Vec<u8> {
+fn mask(key_id: &str, generation: u8, bytes: &[u8]) -> Vec<u8> {
     let digest = digest::digest(&digest::SHA256, key_id.as_bytes());
-    bytes.iter().zip(digest.as_ref().iter().cycle()).map(|(byte, mask)| byte ^ mask).collect()
+    bytes.iter().zip(digest.as_ref().iter().cycle()).map(|(byte, mask)| byte ^ mask ^ generation).collect()
 }

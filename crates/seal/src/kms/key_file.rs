@@ -161,7 +161,7 @@ impl KeyFile {
         let endpoint = self.path.display().to_string();
         let Ok(keys) = tokio::task::spawn_blocking(move || read(&path)).await else {
             let why = "this node is stopping".to_owned();
-            return Err(super::Error::Unavailable { provider: NAME, endpoint, why });
+            return Err(super::Error::Unavailable { provider: NAME, endpoint, why, is_timeout: false });
         };
         *self.keys.write() = keys?;
         Ok(())

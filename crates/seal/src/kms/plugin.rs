@@ -67,12 +67,15 @@ impl Plugin {
         text: ErrorText,
         call: impl Future<Output = Result<Response<T>, tonic::Status>>,
     ) -> Result<T, Error> {
-        let why = match tokio::time::timeout(self.timeout, call).await {
+        let (why, is_timeout) = match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            Ok(Err(status)) => refusal(text, &status),
-            Err(_) => format!("no response within {} ms", self.timeout.as_millis()),
+            Ok(Err(status)) => {
+                // tonic reports an expired request timeout as `Cancelled`.
+                (refusal(text, &status), matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled))
+            }
+            Err(_) => (format!("no response within {} ms", self.timeout.as_millis()), true),
         };
-        Err(Error::Unavailable { provider: NAME, endpoint: self.endpoint.clone(), why })
+        Err(Error::Unavailable { provider: NAME, endpoint: self.endpoint.clone(), why, is_timeout })
     }
 
     fn invalid(&self, why: String) -> Error {

@@ -1,7 +1,10 @@
-//! Rotates the sealing key under load and node failures.
+//! Rotates the sealing key under load and node failures, and after the loss of a KMS key.
 
 use pi_dev::Role;
-use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region};
+use pi_e2e::generated::{Generated, THREE_NODES};
+use pi_e2e::status::{alarm, healthy};
+use pi_e2e::{Load, Pi, TestCluster, US, assert_has, eventually, one_region};
+use pi_seal::kms::fake::FakePlugin;
 
 async fn keys(pi: &Pi) -> serde_json::Value {
     pi.json(&["cluster", "keys", "-r", US]).await["regions"][0].take()
@@ -41,4 +44,57 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
 
     let ran = pi.ends(&["--context", "tenant", "cluster", "rotate-key", "-r", US], 1).await;
     assert!(ran.err.contains("cannot read the node's status"), "{ran:?}");
+}
+
+/// Takes a backup, and returns whether the KMS of node 1 opens it.
+async fn new_backup_opens(cluster: &Generated, name: &str) -> bool {
+    let backup = cluster.path(name).display().to_string();
+    cluster.operator().eventually_ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
+
+    let config = cluster.root(1).join("etc/pi-region.toml").display().to_string();
+    cluster.pi_region(&["backup", "verify", &backup, "--config", &config]).await.unwrap().code == 0
+}
+
+async fn restart(cluster: &mut Generated, machines: &[u8]) {
+    machines.iter().for_each(|machine| cluster.stop(*machine));
+    for machine in machines {
+        cluster.start(*machine).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_kms_key_stops_restarts_and_the_advice_saves_every_secret() {
+    let dir = tempfile::tempdir().unwrap();
+    let kms = FakePlugin::start(&dir.path().join("kms.sock"));
+    // With this `poll_ms`, a node checks its seeds every second.
+    let seal = format!("provider = 'kms-v2', endpoint = '{}', poll_ms = 200", kms.endpoint());
+    let mut cluster =
+        Generated::started(&format!("{THREE_NODES}\nsettings.seal = {{ {seal} }}")).await.unwrap();
+    cluster.form().await.unwrap();
+    let (operator, alice) = (cluster.operator(), cluster.tenant("alice").await);
+    let secret = async |words: &str| alice.line(&format!("secret {words} --request-timeout 60s"), 0).await;
+    let login = "--docker-server=r.test --docker-username=bob --docker-password=pw";
+    secret(&format!("create first {login}")).await;
+    secret(&format!("create deleted {login}")).await;
+    secret("delete deleted").await;
+
+    kms.behave(|it| it.key_generation = 1);
+    for node in 1..=3 {
+        let raised = alarm(&operator, "KMS_REFUSES_SEED", node).await;
+        assert_has(&raised.to_string(), &["restart no node", "`pi cluster rotate-key -r us-central1`"]);
+    }
+    assert_has(&operator.line("cluster drain 2", 1).await, &["must keep running", "KMS_REFUSES_SEED"]);
+    secret(&format!("create second {login}")).await;
+    assert!(!new_backup_opens(&cluster, "before.pibackup").await);
+
+    // A node that restarts anyway loses the seed. The advice repairs it too.
+    restart(&mut cluster, &[3]).await;
+    alarm(&operator, "SEAL_FAILS", 3).await;
+    operator.eventually_ok(&["cluster", "rotate-key", "-r", US]).await;
+    healthy(&operator, &[1, 2, 3]).await;
+    assert!(new_backup_opens(&cluster, "after.pibackup").await);
+
+    restart(&mut cluster, &[1, 2, 3]).await;
+    secret("rollback deleted").await;
+    secret("get first second deleted --reveal").await;
 }

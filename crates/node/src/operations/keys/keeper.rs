@@ -77,6 +77,13 @@ pub(crate) async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Tests periodically that the KMS still unwraps the stored seeds.
+pub(crate) async fn check(node: Arc<Keys>) -> anyhow::Result<()> {
+    let stored = || node.stored().iter().flat_map(|it| &it.seeds).filter_map(wrapped::decode).collect();
+    node.sealing.check_seeds(stored, node.core.replica().seeds_changed()).await;
+    Ok(())
+}
+
 /// Announces changes of the stored seeds and of the KMS's key.
 struct Changes {
     seeds: watch::Receiver<u64>,

@@ -156,7 +156,7 @@ async fn a_call_to_a_slow_plugin_times_out() {
     // Without the timeout, the call would succeed after this delay.
     fake.behave(|b| b.delay = Duration::from_secs(60));
     let error = plugin.status().await.unwrap_err();
-    assert!(matches!(error, Error::Unavailable { .. }), "{error}");
+    assert!(matches!(error, Error::Unavailable { is_timeout: true, .. }), "{error}");
 }
 
 #[tokio::test]

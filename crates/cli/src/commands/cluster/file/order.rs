@@ -270,7 +270,8 @@ mod tests {
         let mut damaged = region(&[(1, "DATA_LOST")]);
         damaged.nodes[0].status.as_mut().unwrap().lost_file = "CURRENT".into();
 
-        for region in [damaged, region(&[(1, "CERTIFICATE_UNREADABLE")])] {
+        for region in [damaged, region(&[(1, "CERTIFICATE_UNREADABLE")]), region(&[(1, "KMS_REFUSES_SEED")])]
+        {
             for states in ["ooo", "ouu", "oo", "o"] {
                 let next = next(&processes(states), &region);
                 assert!(matches!(&next, Next::Wait(why) if why.contains("node 1 must keep")), "{next:?}");
