@@ -274,7 +274,8 @@ async fn trust_issuers(site: &mut Site<'_>) -> Result<()> {
     ensure!(status.contains("copied") && !status.contains("ISSUER"), "a node lacks an issuer's keys");
     let login = r#"pi apply -f - <<<'{"apiVersion": "secrets.pi/v1", "kind": "Credential",
             "metadata": {"name": "pod", "tenant": "acme"},
-            "spec": {"roles": ["admin"], "issuer": "own", "claims": {"sub": "system:serviceaccount:pi:default"}}}'
+            "spec": {"roles": ["admin"], "issuer": "us-cluster",
+                     "claims": {"sub": "system:serviceaccount:pi:default"}}}'
         pi credential export acme:pod >pod.yaml
         PI_TOKEN=$(kubectl create token default -n pi --audience pi/acme:pod) pi --config pod.yaml secret list"#;
     ensure!(site.run(login).await?.contains("regcred"), "a pod's token does not log in");

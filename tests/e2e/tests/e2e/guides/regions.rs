@@ -17,8 +17,6 @@ use super::{follow_some, shell_in};
 const PAGE: &str = "docs/operating/regions.md";
 const SECOND_GATEWAY: u8 = 3;
 const PULL: &str = "skopeo copy -q docker://registry.example.com/team/app:v1 dir:app";
-/// A pull that fails only after this time has met a busy machine.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The tenant creates the keys, so the operator never has them. Pulls must use `regcred`, which is
 /// the oldest of nine secrets, and the last by name.
@@ -73,37 +71,42 @@ impl Site {
         site.tenant.must_run(TENANTS_SETUP);
         site.puller
             .must_run("pi config import builds.yaml; pi integrate podman --write registry.example.com");
-        await_success(&mut site.puller, PULL);
+        site.puller.must_run(PULL);
         site
     }
 
     async fn add(&mut self) {
         self.deploy(&[(US, 1), (EU, 2)]).await;
         self.follow("Add");
-        await_success(&mut self.puller, &format!("PI_REGION={EU} {PULL}"));
+        self.puller.must_run(&format!("PI_REGION={EU} {PULL}"));
         assert_has(&self.login_of_leaked_key(EU), &["old-password"]);
     }
 
     fn lose(&mut self) {
         self.machines.systemctl(1, "stop pi-region");
+        self.puller.must_run(PULL);
         self.follow("Down");
 
+        self.operator.must_run("pi --config config cluster set-quota acme --secrets 12 -r eu-west1");
         self.registry.set_password("bob", "new-password").unwrap();
         self.tenant.must_run(
             "pi credential create ci --tenant acme --role pull -r eu-west1 --output ci.yaml
             echo new-password | tee new-password |
                 pi secret rotate regcred --docker-server=registry.example.com --docker-password-stdin -r eu-west1",
         );
-        await_success(&mut self.puller, PULL);
+        self.puller.must_run(PULL);
     }
 
     fn regain(&mut self) {
         self.machines.systemctl(1, "start pi-region");
+        self.await_region(US);
         let list = "pi --config config credential list >/dev/null";
-        assert_has(&await_success(&mut self.operator, list), &["differ between regions", "(acme:leaked)"]);
+        assert_has(&self.operator.must_run(list), &["differ between regions", "(acme:leaked)"]);
         assert_has(&self.login_of_leaked_key(US), &["old-password"]);
 
+        // The returned region has the old password, which no pull may get.
         for step in steps_of("Returned or restored") {
+            self.puller.must_run(PULL);
             self.run(&step);
             for region in [US, EU] {
                 assert_has(&self.login_of_leaked_key(region), &["this credential is disabled"]);
@@ -111,36 +114,40 @@ impl Site {
         }
         assert!(!self.operator.must_run(list).contains("differ"));
         self.tenant.must_run("pi --config ci.yaml auth whoami -r us-central1");
-        await_success(&mut self.puller, &format!("PI_REGION={US} {PULL}"));
+        assert_has(&self.operator.must_run("pi --config config get tenants acme -r us-central1"), &["9/12"]);
+        self.puller.must_run(&format!("PI_REGION={US} {PULL}"));
     }
 
-    /// The region dies, and one client still lists it while it is removed.
+    /// The region dies after the comparison, and one client still lists it while it is removed.
     async fn remove(&mut self) {
+        let steps = steps_of("Remove");
+        let (comparison, later_steps) = steps.split_first().unwrap();
+        self.run(comparison);
+
         self.machines.systemctl(1, "stop pi-region");
         let mut forgotten = shell_of("puller", &self.machines, &self.registry);
         forgotten.must_run("cp .pi/config unchanged && export PI_CONFIG=~/unchanged");
-        await_success(&mut forgotten, PULL);
+        assert_has(&forgotten.must_run(PULL), &["us-central1 is unavailable"]);
 
         let (removing, removed) = sync_channel::<()>(0);
         let pulls = std::thread::spawn(move || {
-            let (mut pulled, mut timed_out) = (0, 0);
+            let mut pulled = 0;
             while removed.try_recv() == Err(TryRecvError::Empty) {
-                let (started, ran) = (Instant::now(), forgotten.run(PULL));
-                assert!(ran.failures.is_empty() || started.elapsed() >= PLUGIN_TIMEOUT, "{}", ran.output);
-                (pulled, timed_out) = (pulled + 1, timed_out + ran.failures.len());
+                forgotten.must_run(PULL);
+                pulled += 1;
             }
-            println!("{pulled} pulls during the removal, of which {timed_out} timed out");
-            assert!(timed_out < pulled);
-            await_success(&mut forgotten, PULL)
+            println!("{pulled} pulls during the removal");
+            assert!(pulled > 0);
+            forgotten.must_run(PULL)
         });
 
-        self.follow("Remove");
+        later_steps.iter().for_each(|step| self.run(step));
         self.deploy(&[(EU, 2)]).await;
         self.machines.run("restart --gateways --wait 5m").await.succeeded();
         drop(removing);
         assert_has(&pulls.join().unwrap(), &["unknown region us-central1: it is removed"]);
 
-        assert!(!await_success(&mut self.puller, PULL).contains(US));
+        assert!(!self.puller.must_run(PULL).contains(US));
         self.operator.must_run("pi --config config cluster backup --output last.pibackup");
     }
 
@@ -176,10 +183,19 @@ impl Site {
     /// The region's answer, which is a login or a refusal.
     fn login_of_leaked_key(&mut self, region: &str) -> String {
         let get = format!("docker-credential-pi --config leaked.yaml --region {region} get");
-        await_success(
-            &mut self.tenant,
-            &format!("{get} <<<registry.example.com |& grep -E 'Secret|disabled'"),
-        )
+        self.tenant.run(&format!("{get} <<<registry.example.com")).output
+    }
+
+    /// Waits until both gateways reach a region that has just started.
+    fn await_region(&mut self, region: &str) {
+        let deadline = Instant::now() + PATIENCE;
+        for gateway in ["pi.example.com", "pi2.example.com"] {
+            let whoami = format!("pi --config config --server {gateway}:7100 auth whoami -r {region}");
+            while !self.operator.run(&whoami).failures.is_empty() {
+                assert!(Instant::now() < deadline, "{gateway} does not reach {region}");
+                std::thread::sleep(Duration::from_millis(250));
+            }
+        }
     }
 }
 
@@ -197,17 +213,4 @@ fn shell_of(person: &str, machines: &Machines, registry: &Registry) -> Shell {
     shell.substitute("pi.example.com", &machines.cluster.host(GATEWAY));
     shell.substitute("pi2.example.com", &machines.cluster.host(SECOND_GATEWAY));
     shell
-}
-
-/// Repeats a command that changes nothing in Pi until it succeeds, and returns its output.
-fn await_success(shell: &mut Shell, command: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let ran = shell.run(command);
-        if ran.failures.is_empty() {
-            return ran.output;
-        }
-        assert!(Instant::now() < deadline, "{command}\n{}", ran.output);
-        std::thread::sleep(Duration::from_millis(250));
-    }
 }
