@@ -212,6 +212,8 @@ pub enum Case {
     Watches,
     /// Compare the CPU time of each `list` command for `--items` items and for a tenth of them.
     Lists,
+    /// Search an audit trail of `--trail-mb`, beside `grep -c` and beside pulls.
+    Audit,
 }
 
 impl Case {
@@ -223,7 +225,7 @@ impl Case {
             Self::Mixed => Some(Operation::Mixed),
             Self::List | Self::Failover => None,
             Self::Pull | Self::Lookup | Self::Overload | Self::Flood | Self::Soak => None,
-            Self::Tenants | Self::Regions | Self::Watches | Self::Lists => None,
+            Self::Tenants | Self::Regions | Self::Watches | Self::Lists | Self::Audit => None,
         }
     }
 }

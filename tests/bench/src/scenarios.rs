@@ -1,11 +1,12 @@
 //! The cases beyond throughput. They measure only Pi Secrets, and each starts its own clusters.
 //!
-//! - `pull`, `lookup`, `overload`, `flood`, `soak`: one case each.
+//! - `pull`, `lookup`, `overload`, `flood`, `soak`, `audit`: one case each.
 //! - `scale`, `watches`, `lists`: the cases that compare a large size with a small one.
 //! - `tenants`, `crowd`, `client`, `plugin`: credentials, and the two ways of calling with them.
 //! - `generate`: closed-loop and open-loop load.
 //! - `meter`, `table`: the servers' resources, and the results.
 
+mod audit;
 mod client;
 mod crowd;
 mod flood;
@@ -55,7 +56,7 @@ pub struct Options {
     /// The duration of `soak`.
     #[arg(long, default_value_t = 30.0)]
     pub minutes: f64,
-    /// Operations per second of `soak`.
+    /// Operations per second of `soak`, and pulls per second of `audit`.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(20..=2_000))]
     pub rate: u32,
     /// The requests that `flood` floods with.
@@ -73,6 +74,9 @@ pub struct Options {
     /// The items of each kind that `lists` lists.
     #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u16).range(10..=5_000))]
     pub items: u16,
+    /// The size of the trail that `audit` searches, in units of 10^6 bytes.
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..=20_000))]
+    pub trail_mb: u16,
 }
 
 /// A running cluster, and the directory of its build's programs.
@@ -106,6 +110,7 @@ pub async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
             Case::Regions => large_and_small(run, dir, scale::with_regions(run), scale::regions).await,
             Case::Watches => on_new_clusters(&watches::with_room(run), dir, watches::measure).await,
             Case::Lists => lists::measure(run, dir).await,
+            Case::Audit => on_new_clusters(&audit::with_whole_trail(run), dir, audit::measure).await,
             _ => continue,
         };
         tables.extend(measured?);

@@ -78,6 +78,10 @@ fn every_case_runs_and_checks_its_answers() {
     let lists = tables("--cases lists --items 10");
     assert_eq!(lists.iter().map(|table| figure(table, "items")).collect::<Vec<_>>(), [10.0; 6]);
 
+    let [audit] = tables("--cases audit --trail-mb 1 --rate 20").try_into().unwrap();
+    assert!(figure(&audit, "trail, MB") >= 1.0);
+    assert!(figure(&audit, "every record matches, MB/s") > 0.0);
+
     let [soak] = tables("--cases soak --minutes 0.1 --rate 20").try_into().unwrap();
     assert!(figure(&soak, "changes that watches received") > 0.0);
     assert!(figure(&soak, "snapshots") > 0.0);
