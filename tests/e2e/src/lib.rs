@@ -59,7 +59,7 @@ pub use generated::Generated;
 pub use interpose::{Listener, install_kernels, put_behind_proxies};
 pub use issuer::Issuer;
 pub use load::{History, Load, raise_quota};
-pub use pi::{Pi, pi_region};
+pub use pi::{Pi, audit_rows, pi_region};
 pub use pi_dev::{PATIENCE, Registry, eventually};
 pub use prometheus::{Prometheus, Series};
 pub use releases::Releases;

@@ -150,3 +150,13 @@ impl Pi {
 pub fn pi_region(node: &Process, args: &[&str]) -> CommandOutput {
     execute(program("pi-region").args(args).arg("--config").arg(node.config()))
 }
+
+/// The rows of `pi secret audit -o json`, each as the texts of these fields. `-` stands for null.
+#[must_use]
+pub fn audit_rows(result: &Value, fields: &[&str]) -> Vec<String> {
+    let regions = result["regions"].as_array().into_iter().flatten();
+    let rows = regions.filter_map(|region| region["rows"].as_array()).flatten();
+    let text =
+        |row: &Value| Vec::from_iter(fields.iter().map(|it| row[it].as_str().unwrap_or("-"))).join(" ");
+    rows.map(text).collect()
+}

@@ -334,6 +334,11 @@ async fn a_region_that_lost_its_majority_recovers_from_one_survivor() {
     history.verify().await.unwrap();
     println!("{} writes acknowledged, 0 lost", history.acknowledged());
 
+    // The survivor's trail is older than the recovery, but lacks the reads that the leader served.
+    let searched = pi.json(&["secret", "audit", "db", "-r", US]).await["regions"][0].take();
+    let restored = searched["missing"].as_array().unwrap().iter().find(|it| it["cause"] == "REGION_RESTORED");
+    assert!(restored.is_some_and(|it| it["before"] == searched["completeSince"]), "{searched:#}");
+
     // A node's client address is neither a gateway's nor a Raft address.
     let address = cluster.process(Role::Region, US, survivor).address.clone();
     let refused = pi.ends(&["secret", "list", "--server", &address], 1).await;

@@ -6,6 +6,7 @@
 //! The checks use only commands and fields of 0.1.0, so they apply to every release. The known
 //! incompatibilities are listed in [`build::Gap`].
 
+mod audit;
 mod build;
 mod files;
 mod operators;

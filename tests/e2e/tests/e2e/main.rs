@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod allocator;
 mod audit;
+mod audit_search;
 mod backup;
 mod bad_days;
 mod canary;

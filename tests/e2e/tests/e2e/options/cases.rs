@@ -97,6 +97,7 @@ pub const LINES: &[&str] = &[
 
 /// Command, option or placeholder, and a value other than the default. The first match counts.
 pub const VALUES: &[(&str, &str, &str)] = &[
+    ("secret audit", "--since", "1d"),
     ("", "--request-id", REQUEST_ID),
     ("", "--config", "other"),
     ("", "--access-key", "PIAKBAAAAAAAAAAAAAAAAAAA"),

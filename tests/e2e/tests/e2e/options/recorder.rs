@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::Bytes;
@@ -112,6 +112,10 @@ fn describe(head: &Parts, body: &[u8]) -> String {
     let body = if head.uri.path().ends_with("/CreateCredential") {
         let new = admin::CreateCredentialRequest::decode(body).unwrap();
         format!("{} {} {:?}", new.region, new.principal, new.grant)
+    } else if head.uri.path().ends_with("/ListAuditRows") {
+        let mut search = secrets::ListAuditRowsRequest::decode(body).unwrap();
+        let since = UNIX_EPOCH + Duration::from_millis(std::mem::take(&mut search.since_ms).unsigned_abs());
+        format!("{search:?} for {} days", since.elapsed().unwrap().as_secs() / 86_400)
     } else {
         body.escape_ascii().to_string()
     };
@@ -147,6 +151,12 @@ fn answer(method: &str) -> Vec<u8> {
         (_, "Access") => {
             secrets::AccessResponse { secret: Some(secret("db")), payload: LOGIN.into(), revision: 1 }
                 .encode_to_vec()
+        }
+        // With this gap, the command prints no time that depends on the clock.
+        (_, "ListAuditRows") => {
+            let cause = secrets::audit_gap::Cause::TrailOff.into();
+            let gaps = vec![secrets::AuditGap { cause, ..Default::default() }];
+            secrets::ListAuditRowsResponse { gaps, ..Default::default() }.encode_to_vec()
         }
         (_, "InspectRegion") => {
             let alarms = vec![admin::Alarm { warning: true, ..Default::default() }];
