@@ -221,8 +221,8 @@ fn assert_links_exist(remedy: &str) {
         let (page, section) = link.split_once('#').unwrap_or((link, ""));
         assert_ne!(page, "operating/bad-days.md", "that page only serves older programs");
 
-        let text =
-            std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let dir = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+        let text = std::fs::read_to_string(format!("{dir}/../../docs/{page}")).unwrap();
         let mut headings = text.lines().filter_map(|line| line.strip_prefix("## "));
         assert!(
             section.is_empty() || headings.any(|it| it.to_lowercase().replace(' ', "-") == section),

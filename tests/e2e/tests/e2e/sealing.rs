@@ -96,5 +96,5 @@ async fn a_replaced_kms_key_stops_restarts_and_the_advice_saves_every_secret() {
 
     restart(&mut cluster, &[1, 2, 3]).await;
     secret("rollback deleted").await;
-    secret("get first second deleted --reveal").await;
+    secret("get first second deleted --reveal -o json").await;
 }
