@@ -13,6 +13,7 @@
 
 mod again;
 mod keyless;
+mod leak;
 mod manual;
 mod moving;
 mod output;

@@ -1,0 +1,101 @@
+//! Follows "A password has leaked" and "Remove a tenant". The reader knows neither the thief nor
+//! the deleted secrets, and acts only on what the pages' commands print.
+
+use pi_e2e::files::read;
+use pi_e2e::{EU, TestCluster, US};
+
+use super::shell::Shell;
+use super::{BE_PATIENT, shell_in};
+
+/// The password is in a second namespace, and in a secret that is deleted in one region.
+const LEAK: &str = r#"
+store() { echo $1 | pi secret create "${@:2}" --docker-server=registry.example.com --docker-username=bob --docker-password-stdin; }
+store leaked regcred --all-regions
+store leaked copy -n ci -r us-central1
+store leaked old -n team -r eu-west1
+pi secret delete old -n team -r eu-west1
+pi credential create thief --tenant acme --role access --output thief.yaml
+pi --config thief.yaml secret get regcred --reveal -r eu-west1
+echo new >new-password"#;
+
+const CUSTOMER: &str = r#"
+pi credential create dave --tenant globex --role write -r us-central1 --output dave.yaml
+for name in kept gone; do
+    echo theirs | pi --config dave.yaml secret create $name -n team --docker-username=dave --docker-password-stdin
+done
+pi --config dave.yaml secret delete gone -n team
+pi credential delete globex:dave -r us-central1"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
+    let cluster =
+        TestCluster::start("leak-guide", |spec| (spec.nodes, spec.kubelets) = (1, 0)).await.unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = shell_in(home.path());
+    shell.must_run(&format!("export PI_CONFIG={:?}\n{BE_PATIENT}", cluster.dir().join("config")));
+
+    shell.must_run(LEAK);
+    follow_leak(&mut shell);
+    assert_eq!(shell.run("pi --config thief.yaml secret get regcred --reveal -r eu-west1").failures, [1]);
+    for (name, namespace, region) in
+        [("regcred", "default", US), ("regcred", "default", EU), ("copy", "ci", US), ("old", "team", EU)]
+    {
+        let rollback = format!("pi secret rollback {name} -n {namespace} -r {region}");
+        assert_eq!(shell.run(&rollback).failures, [1], "{rollback}");
+    }
+    shell.must_run(r#"[ $(pi secret get copy -n ci --reveal | grep -c '"password":"new"') = 1 ]"#);
+
+    shell.must_run(CUSTOMER);
+    follow_removal(&mut shell);
+    shell
+        .must_run("pi credential create next --tenant globex --role admin -r us-central1 --output next.yaml");
+    for name in ["kept", "gone"] {
+        assert_eq!(shell.run(&format!("pi --config next.yaml secret rollback {name} -n team")).failures, [1]);
+    }
+}
+
+fn follow_leak(shell: &mut Shell) {
+    let [audit, disable, rotate, purge, purge_other, list, purge_deleted] = blocks(&read("docs/leaked.md"));
+
+    let found = shell.must_run(&audit);
+    let thief = cells(&found).find(|row| row.contains(&"thief")).unwrap_or_else(|| panic!("{found}"));
+    assert_eq!([thief[0], thief[1], thief[4]], [EU, "access_secret", "127.0.0.1"]);
+    shell.must_run(&disable.replace("ACCESS_KEY", thief[3]));
+
+    let changed = shell.must_run(&rotate);
+    shell.must_run(&purge);
+    for row in cells(&changed).filter(|row| row.get(3) == Some(&"updated")) {
+        let [region, namespace] = [row[0], row[1]].map(|it| it.trim_end_matches(':'));
+        shell.must_run(&filled(&purge_other, region, namespace, row[2].trim_start_matches("secret/")));
+    }
+
+    for row in cells(&shell.must_run(&list)).filter(|row| [US, EU].contains(&row[0])) {
+        shell.must_run(&filled(&purge_deleted, row[0], row[1], row[2]));
+    }
+}
+
+fn follow_removal(shell: &mut Shell) {
+    let page = read("docs/operating/api-credentials.md");
+    let section = page.split("\n## ").find(|section| section.starts_with("Remove a tenant")).unwrap();
+    let [delete, purge_deleted, finish] = blocks(section);
+
+    let listed = shell.must_run(&delete);
+    for row in cells(&listed).skip_while(|row| row[0] != "NAMESPACE").skip(1) {
+        shell.must_run(&filled(&purge_deleted, US, row[0], row[1]));
+    }
+    shell.must_run(&finish);
+}
+
+/// All blocks of commands, also those with placeholders.
+fn blocks<const N: usize>(text: &str) -> [String; N] {
+    let blocks = text.split("```").filter_map(|it| it.strip_prefix("sh\n").or(it.strip_prefix("sh skip\n")));
+    Vec::from_iter(blocks.map(str::to_owned)).try_into().unwrap()
+}
+
+fn cells(output: &str) -> impl Iterator<Item = Vec<&str>> {
+    output.lines().map(|line| Vec::from_iter(line.split_whitespace())).filter(|row| !row.is_empty())
+}
+
+fn filled(block: &str, region: &str, namespace: &str, name: &str) -> String {
+    block.replace("NAMESPACE", namespace).replace("NAME", name).replace("REGION", region)
+}
