@@ -1,9 +1,10 @@
 //! Runs command lines in `sh` as a new tenant, in a home directory of its own.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use pi_test_support::preload;
 use tempfile::TempDir;
 
 use crate::command::{execute, path_with_programs};
@@ -30,6 +31,9 @@ pub struct Shell {
     home: TempDir,
     /// The value of `$TENANT`.
     tenant: String,
+    /// The library that lets a busy machine meet the plugins' timeouts.
+    slow_clock: PathBuf,
+    _slow_clock_dir: TempDir,
     /// Masks the values that belong to this shell, such as its directory.
     pub mask: Mask,
 }
@@ -48,7 +52,10 @@ impl Shell {
         mask.add(&tenant, "<tenant>");
         mask.add(home.path().to_str().unwrap(), "<home>");
         mask.add(env!("CARGO_PKG_VERSION"), "<version>");
-        Self { home, tenant, mask }
+
+        let dir = tempfile::tempdir().unwrap();
+        let slow_clock = preload::slow_clock(dir.path(), &preload::PLUGINS).unwrap();
+        Self { home, tenant, slow_clock, _slow_clock_dir: dir, mask }
     }
 
     /// Copies the configuration of a cluster, and sets the tenant's keys in it.
@@ -68,6 +75,7 @@ impl Shell {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(self.home.path()).env_clear();
         command.env("PATH", path_with_programs()).env("HOME", self.home.path());
+        command.env("LD_PRELOAD", &self.slow_clock);
         execute(command.env("TENANT", &self.tenant).env("COLUMNS", "100"))
     }
 }

@@ -11,10 +11,23 @@ use crate::run;
 /// Names the C compiler for programs that run in an emulator. See `xtask/src/cross.rs`.
 const CROSS_COMPILER: &str = "PI_TEST_CROSS_CC";
 
+/// The credential plugins, for [`slow_clock`].
+pub const PLUGINS: [&str; 2] = ["docker-credential-pi", "pi-credential-provider"];
+/// More than `cargo xtask search --busy` slows down a program.
+const SLOWDOWN: u32 = 5;
+
 /// Writes `kernel.c`'s library into `dir`, and returns its path. It moves the wall clock by
 /// `seconds`, unless [`Kernels`](crate::kernel::Kernels) controls it.
 pub fn shifted_clock(dir: &Path, seconds: i64) -> Result<PathBuf> {
     compile(dir, "kernel", include_str!("preload/kernel.c"), &[format!("-DCLOCK_AHEAD_S={seconds}")])
+}
+
+/// Writes a library into `dir` that makes every timer of `programs` last five times as long, and
+/// returns its path. A test uses it where a busy machine could miss a fixed timeout of a client.
+pub fn slow_clock(dir: &Path, programs: &[&str]) -> Result<PathBuf> {
+    let names = Vec::from_iter(programs.iter().map(|name| format!("{name:?}"))).join(",");
+    let options = [format!("-DSLOWDOWN={SLOWDOWN}"), format!("-DPROGRAMS={names}")];
+    compile(dir, "slow_clock", include_str!("preload/slow_clock.c"), &options)
 }
 
 /// Writes a library into `dir` that moves a cluster's ports to another base. Returns its path.

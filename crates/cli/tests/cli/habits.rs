@@ -392,14 +392,18 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
     for name in ["db", "dc", "web"] {
         create(&home, name, &[]);
     }
+
+    // Completion gives up after 900 ms, which a busy machine can exceed.
+    #[cfg(target_os = "linux")]
+    let clock = pi_test_support::preload::slow_clock(&home.path(""), &["pi"]).unwrap();
     let completed = |words: &[&str]| {
         let home = home_of(&fake)
             .var("PI_COMPLETE", "bash")
             .var("_CLAP_IFS", "\n")
             .var("_CLAP_COMPLETE_INDEX", (words.len() - 1).to_string());
-        // Completion gives up after 900 ms, which a busy machine can exceed.
-        let mut outputs = (0..5).map(|_| home.pi(&[&["--"], words].concat()).out);
-        outputs.find(|it| !it.is_empty()).unwrap_or_default()
+        #[cfg(target_os = "linux")]
+        let home = home.var("LD_PRELOAD", clock.to_str().unwrap());
+        home.pi(&[&["--"], words].concat()).out
     };
     assert_eq!(completed(&["pi", "secret", "get", "d"]), "db\ndc");
     assert_eq!(completed(&["pi", "get", "secrets", "w"]), "web");

@@ -5,7 +5,7 @@
 //! - A `text` block directly after a `sh` block shows its standard output and standard error. `…`
 //!   stands for any text, or alone for any lines. Ages, ids and ports are ignored.
 //! - A `console` block has commands after `$`, each with its output.
-//! - A block that is marked `sh retry` is safe to repeat, and is repeated until its output matches.
+//! - A block that is marked `sh retry` waits for an event. It is repeated until its output matches.
 //! - After a guide has finished, its blocks run a second time, and must lose nothing (`again.rs`).
 //! - The tutorial's directory and ports are replaced by those of the test.
 //!
@@ -35,13 +35,8 @@ use pi_e2e::{PATIENCE, Registry, Reservation, eventually};
 use self::page::Step;
 use self::shell::{Ran, Shell};
 
-/// Lets the README's commands wait for a busy machine.
-///
-/// - After one timeout, the credential helper would wait only 1 s in all retries of a pull. A file
-///   in place of the directory of its hints gives each retry the full time.
-/// - A repeated create or update prints another result, so `pi` must get the first answer.
-const BE_PATIENT: &str = r#"touch "$XDG_RUNTIME_DIR/docker-credential-pi"
-pi() { command pi "$@" --request-timeout=2m; }"#;
+/// Lets `pi` wait for a busy machine.
+const BE_PATIENT: &str = r#"pi() { command pi "$@" --request-timeout=2m; }"#;
 
 #[tokio::test]
 async fn the_commands_of_the_readme_work() {

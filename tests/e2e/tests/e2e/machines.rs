@@ -12,12 +12,14 @@ mod sudo;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines, UNKNOWN_KEY};
 use pi_e2e::{Pi, assert_has};
+use pi_test_support::preload;
 
 /// No step may fail only because the tests' machine is busy.
 const PATIENTLY: &str = "--wait 5m";
@@ -26,7 +28,17 @@ const CONFIRMED: &str = "restore -r us-central1 us.pibackup --yes";
 
 /// Runs a command, checks its exit code, and returns all that it has printed.
 async fn run(machines: &Machines, words: &str, code: i32) -> String {
-    let ran = machines.run(&format!("{words} {PATIENTLY}")).await;
+    run_with(machines, words, &[], code).await
+}
+
+/// Like [`run`], for a result that depends on a short timer of `pi`.
+async fn run_with_slow_clock(machines: &Machines, words: &str, code: i32) -> String {
+    let clock = preload::slow_clock(&machines.cluster.path(".."), &["pi"]).unwrap();
+    run_with(machines, words, &[("LD_PRELOAD", &clock)], code).await
+}
+
+async fn run_with(machines: &Machines, words: &str, variables: &[(&str, &Path)], code: i32) -> String {
+    let ran = machines.run_with(&format!("{words} {PATIENTLY}"), variables).await;
     assert_eq!(ran.code, code, "pi cluster {words}:\n{}{}", ran.out, ran.err);
     ran.printed()
 }
@@ -228,20 +240,13 @@ async fn deploy_fails_while_a_server_refuses_its_file() {
 
     // `install` leaves an unchanged key alone, also one that the gateway refuses for its mode.
     let key = cluster.root(GATEWAY).join(format!("etc/pi-gateway/gateway-{}.key", cluster.host(GATEWAY)));
-    let set_mode = |mode| fs::set_permissions(&key, fs::Permissions::from_mode(mode)).unwrap();
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o666)).unwrap();
 
-    // `deploy` must wait for the gateway's report. A busy machine can miss its 2 s, so a further
-    // attempt starts from a gateway that has accepted its files.
-    for attempt in 1.. {
-        set_mode(0o666);
-        let ran = machines.run(&format!("deploy {PATIENTLY}")).await;
-        if ran.code == 3 && ran.err.contains("the gateway has refused its new files") {
-            break;
-        }
-        assert!(ran.code == 0 && attempt < 3, "{ran:?}");
-        set_mode(0o600);
-        run(&machines, "deploy", 0).await;
-    }
+    // `deploy` must wait for the gateway's report, for which it allows 2 s.
+    assert_has(
+        &run_with_slow_clock(&machines, "deploy", 3).await,
+        &["the gateway has refused its new files"],
+    );
     assert_has(&assert_changes_nothing(&machines, "restart", 1).await, &["would not start again"]);
 }
 

@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use pi_e2e::command::output_of;
 use pi_e2e::generated::{GATEWAY, Generated};
-use pi_e2e::{EU, assert_has, eventually};
+use pi_e2e::{EU, assert_has};
+use pi_test_support::preload;
 
 const OUTDATED: u8 = 9;
 const ONE_REGION: &str = "nodes = { 1 = '@1' }";
@@ -29,18 +31,27 @@ async fn form_warns_of_a_gateway_that_lacks_a_region_but_not_of_one_that_is_down
         cluster.start(machine).await.unwrap();
     }
 
-    // On a busy machine, the gateway can miss its 2 s.
-    let pi = cluster.operator();
-    let form = format!("cluster form -f {} --server {}:7100", cluster.file(), cluster.host(GATEWAY));
-    let warning = format!("Warning: gateway {}:7100 does not know region {EU}", cluster.host(OUTDATED));
-    let warns = || async { Some(pi.line(&form, 0).await).filter(|it| it.contains(&warning)) };
-    assert_has(&eventually("form warns", warns).await.unwrap(), &["cluster deploy -f"]);
+    // `form` gives each gateway 2 s, which a busy machine can exceed.
+    let clock = preload::slow_clock(&cluster.path(".."), &["pi"]).unwrap();
+    let (pi, file, server) = (cluster.operator(), cluster.file(), format!("{}:7100", cluster.host(GATEWAY)));
+    let form = async || {
+        let mut form = pi.command(&["cluster", "form", "-f", &file, "--server", &server]).unwrap();
+        form.env("LD_PRELOAD", &clock);
+        let ran = output_of(form).await.unwrap();
+        assert_eq!(ran.code, 0, "{ran:#?}");
+        ran.printed()
+    };
+
+    let outdated = format!("{}:7100", cluster.host(OUTDATED));
+    let warning = format!("Warning: gateway {outdated} does not know region {EU}");
+    assert_has(&form().await, &[&warning, "cluster deploy -f"]);
 
     cluster.stop(OUTDATED);
-    assert!(!pi.line(&form, 0).await.contains("Warning"));
+    assert!(!form().await.contains("Warning"));
 
     // `deploy` installs the same bundle.
     cluster.install(OUTDATED, &cluster.bundle(OUTDATED), &[]).await.unwrap().succeeded();
     cluster.start(OUTDATED).await.unwrap();
-    assert!(!pi.line(&form, 0).await.contains("Warning"));
+    pi.eventually_ok(&["cluster", "status", "-r", EU, "--server", &outdated, "--ignore-warnings"]).await;
+    assert!(!form().await.contains("Warning"));
 }

@@ -18,17 +18,14 @@ use pi_client::{CallOptions, Client};
 use pi_dev::{Role, bin_dir};
 use pi_e2e::command::{path_with_programs, with_input};
 use pi_e2e::request::{provider_request, store};
-use pi_e2e::{
-    CommandOutput, Pi, Registry, TestCluster, US, canary, eventually, one_region, request, shared, tenant,
-};
+use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, request, shared, tenant};
+use pi_test_support::preload;
 use pi_types::docker_config::Keyring;
 use pi_types::document::Node;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 const USER: &str = "bob";
-/// How long a plugin waits for Pi.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(4);
 const NOT_FOUND: &str = "credentials not found in native keychain\n";
 
 /// A machine that pulls images: a home directory, with the plugins in `PATH`.
@@ -101,15 +98,13 @@ impl Machine {
         printed.to_owned()
     }
 
-    /// Asks the kubelet's plugin. Only a lookup that a busy machine made time out is repeated.
+    /// Asks the kubelet's plugin, with a clock that lets a busy machine meet the plugin's timeout.
     async fn ask_provider(&self, args: &[&str], image: &str) -> Answer {
-        let words = [&["pi-credential-provider"][..], args].concat();
-        let ends_in_time = || async {
-            let started = Instant::now();
-            let ran = self.run(&words, &provider_request(image)).await;
-            (ran.code == 0 || started.elapsed() < PLUGIN_TIMEOUT).then_some(ran)
-        };
-        let ran = eventually("the provider ends before its timeout", ends_in_time).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let clock =
+            format!("LD_PRELOAD={}", preload::slow_clock(dir.path(), &preload::PLUGINS).unwrap().display());
+        let words = [&["env", &clock, "pi-credential-provider"][..], args].concat();
+        let ran = self.run(&words, &provider_request(image)).await;
         Answer::decode(&ran.succeeded(), image)
     }
 }

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use pi_test_support::preload;
 use tempfile::TempDir;
 
 /// For each line of input, runs the file `$1/block` and prints a line. The exit code of each failed
@@ -37,12 +38,14 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// Starts in `home`. Of the test's environment, only `PATH` is passed on.
+    /// Starts in `home`. Of the test's environment, only `PATH` is passed on. The plugins get a
+    /// slow clock, so that no pull has to be repeated on a busy machine.
     pub fn start(home: &Path) -> Self {
         let files = tempfile::tempdir().unwrap();
         let mut command = Command::new("bash");
         command.args(["-c", DRIVER, "bash"]).arg(files.path()).current_dir(home);
         command.env_clear().env("HOME", home).env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.env("LD_PRELOAD", preload::slow_clock(files.path(), &preload::PLUGINS).unwrap());
 
         let mut bash = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash starts");
         let stdout = BufReader::new(bash.stdout.take().unwrap());

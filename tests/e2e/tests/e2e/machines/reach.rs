@@ -4,7 +4,7 @@ use pi_e2e::assert_has;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::ssh::{Fault, Machines};
 
-use super::{formed, node_pids, run, secrets, write_with_gateways};
+use super::{formed, node_pids, run, run_with_slow_clock, secrets, write_with_gateways};
 
 const RESTART_REGION: &str = "restart -r us-central1";
 
@@ -57,18 +57,10 @@ async fn the_check_does_not_trip_a_limit_on_logins() {
     let Some((machines, _)) = formed("").await else { return };
 
     // Without a shared connection, each call is a login. `ufw limit ssh` refuses the sixth.
-    // A healthy run needs none, but on a busy machine a node's report can be late.
-    for _ in 0..5 {
-        let before = machines.calls(GATEWAY).len();
-        run(&machines, RESTART_REGION, 0).await;
-
-        let calls = machines.calls(GATEWAY).len() - before;
-        assert!(calls < 6, "{calls} calls");
-        if calls == 0 {
-            return;
-        }
-    }
-    panic!("every restart has logged in to the gateway's machine");
+    // A healthy run needs none, because each node reports its gateway within 5 s.
+    let before = machines.calls(GATEWAY).len();
+    run_with_slow_clock(&machines, RESTART_REGION, 0).await;
+    assert_eq!(machines.calls(GATEWAY).len(), before);
 }
 
 #[tokio::test]

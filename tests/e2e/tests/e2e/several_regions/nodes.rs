@@ -4,6 +4,7 @@ use pi_client::admin::{AddNodeRequest, ReserveNodeRequest};
 use pi_client::{CallOptions, Client, KeyFile};
 use pi_e2e::releases::{EU_GATEWAY, US_GATEWAY};
 use pi_e2e::{EU, Releases, US, assert_has, in_sandbox};
+use pi_test_support::preload;
 
 const GENERATE: &str = "pi-region generate cluster.toml";
 const APPLY: &str = "pi cluster apply -f cluster.toml";
@@ -167,12 +168,15 @@ async fn a_transfer_of_leadership_helps_a_gateway_that_misses_the_leader() {
         cluster
             .await_printed(&format!("pi cluster status -r {EU} --server {EU_GATEWAY}:7100"), &transfer)
             .await;
-        cluster
-            .await_printed("pi credential disable acme:admin", "eu-west1: credential/acme:admin disabled")
-            .await;
+
+        // The revocation must ask the second gateway, for which it allows 2 s.
+        let clock = preload::slow_clock(&cluster.path(".."), &["pi"]).unwrap();
+        let pi = format!("LD_PRELOAD='{}' pi", clock.display());
+        let disabled = cluster.ok(&format!("{pi} credential disable acme:admin")).await;
+        assert_has(&disabled, &["eu-west1: credential/acme:admin disabled"]);
 
         // The alarm's advice works.
-        cluster.await_printed(&format!("pi {transfer} && echo transferred-ok"), "transferred-ok").await;
+        cluster.ok(&format!("{pi} {transfer}")).await;
         cluster
             .await_printed(&format!("pi credential list -r {EU} --server {US_GATEWAY}:7100"), "disabled")
             .await;
