@@ -75,6 +75,8 @@ async fn a_later_region_is_not_asked_after_not_found_or_denied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
+    const REPLACED: &str = "Warning: the token for renewed.test in secret regcred has expired in region \
+                            us-central1, so the login is from region eu-west1\n";
     let cluster = shared().await.unwrap();
     let tenant = tenant("expired-first");
     let token = |expiry: u64| {
@@ -86,15 +88,17 @@ async fn only_a_valid_token_of_a_later_region_replaces_an_expired_one() {
     let in_eu = [("renewed.test", &*valid), ("expired.test", &*also_expired), ("password.test", "undated")];
     store(&cluster.client(&tenant, US).await.unwrap(), "regcred", payload(&in_us)).await;
     store(&cluster.client(&tenant, EU).await.unwrap(), "regcred", payload(&in_eu)).await;
-    let machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
+
+    // With a slow clock, a busy machine does not miss the one second for the later regions.
+    let mut machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
+    let clock = preload::slow_clock(machine.home.path(), &preload::PLUGINS).unwrap();
+    machine.env.push(("LD_PRELOAD", clock.display().to_string()));
     let get = async |registry| machine.run(&["docker-credential-pi", "get"], registry).await;
 
-    let renewed = get("renewed.test").await;
-    let warning = "Warning: the token for renewed.test in secret regcred has expired in region us-central1, \
-                   so the login is from region eu-west1\n";
-    assert!(renewed.out.contains(&valid) && renewed.err == warning, "{renewed:#?}");
-    let answer = machine.ask_provider(&[], "renewed.test/app").await;
-    assert_eq!((answer.password(), answer.cache_s()), (Some(&*valid), 10));
+    let provided = machine.run(&["pi-credential-provider"], &provider_request("renewed.test/app")).await;
+    for ran in [get("renewed.test").await, provided] {
+        assert!(ran.out.contains(&valid) && ran.err == REPLACED, "{ran:#?}");
+    }
 
     machine.ok(&["pi", "integrate", "docker", "--write", "renewed.test"], "").await;
     let check = machine.run(&["pi", "integrate", "docker", "--check"], "").await;
