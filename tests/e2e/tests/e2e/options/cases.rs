@@ -189,6 +189,7 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("get pods --watch", "--ignore-not-found"),
     ("apply --filename=quota.yaml", "--force"),
     ("credential", "--all-regions"),
+    ("secret audit", "--all-regions"),
     ("secret compare", "--all-regions"),
     ("secret rotate", "--all-regions"),
     ("secret outdated", "--all-regions"),
