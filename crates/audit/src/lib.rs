@@ -15,6 +15,10 @@
 //!   sync covers all records that were queued during the previous sync.
 //! - **Invariant:** [`Audit::record`] never blocks. Dropped records are counted, and the count is
 //!   recorded as soon as the trail is writable.
+//! - **Invariant:** a record is acknowledged only if its file is still in the trail's directory
+//!   after the sync.
+//! - **Invariant:** while the disk works, each refusal is recorded, or counted under its caller's
+//!   name (`refusals.rs`).
 //!
 //! `pi-region` decides what to record, commits heads to the Raft log, and has the key of [`names`].
 

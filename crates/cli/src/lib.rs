@@ -6,10 +6,16 @@
 //! turn the responses into text. Payloads come from `credential` and `docker_login`, and manifests
 //! from `manifest`.
 //!
-//! **Invariant:** standard output carries only data. Notes, warnings and errors go to standard
-//! error, and errors always through `Context::error`.
-//! **Invariant:** passwords, payloads and keys have types that are wiped on drop and have no
-//! `Debug`. No message quotes one.
+//! **Invariants:**
+//! - Standard output carries only data. Notes, warnings and errors go to standard error, and errors
+//!   always through `Context::error`.
+//! - Passwords, payloads and keys have types that are wiped on drop and have no `Debug`. No message
+//!   quotes one.
+//! - No control character reaches a terminal (`context.rs`), and free text in a suggested command
+//!   is quoted. Both use `pi_types::terminal`.
+//! - `pi cluster deploy` and `restore` run the program `pi-region`, locally and over `ssh`
+//!   (`commands/cluster/file/machines/pi_region.rs`). Linking its code would put RocksDB and
+//!   decryption into the client.
 
 #![warn(unreachable_pub)]
 

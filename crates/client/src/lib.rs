@@ -8,6 +8,9 @@
 //! - Every attempt of one mutation that can have reached the log carries the same request id.
 //! - A mutation is *unavailable* only if no attempt can have reached the log, otherwise *unknown*.
 //! - No error, log line or `Debug` of this crate shows a payload or a token.
+//! - A login command runs only from the user's own configuration (`load.rs`).
+//! - Connections to gateways race, but a request goes to one gateway at a time (`gateways.rs`).
+//! - No answer makes a client date a token later than its own clock does (`clock.rs`).
 //!
 //! # Example
 //!

@@ -1,8 +1,10 @@
 //! Runs a multi-region cluster of real processes on one machine, for `pi-dev`, end-to-end tests,
 //! chaos tests and benchmarks. Not for production. Start reading at [`Cluster`].
 //!
-//! **Invariant:** no process is restarted automatically. A killed node stays down until the caller
-//! starts it or runs `up`.
+//! **Invariants:**
+//! - No process is restarted automatically. A killed one stays down until the caller starts it or
+//!   runs `up`.
+//! - A Raft group is formed once per directory, whatever data was lost.
 
 #![warn(unreachable_pub)]
 

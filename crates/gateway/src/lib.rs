@@ -11,6 +11,8 @@
 //! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
 //! - Each region has its own connections, queues, tasks and limits, so a failed one does not slow
 //!   the others. Only the totals of requests, large requests and unread answers are shared.
+//! - The answer is "nothing changed" only if no attempt can have reached a node that would act on
+//!   it. That includes the earlier attempts of a client's gRPC library (`repeated.rs`).
 //!
 //! Out of scope: caches, authorization, and balancing reads over followers.
 

@@ -8,9 +8,14 @@
 //! images on disk.
 //!
 //! **Invariants:**
-//! - Payloads are only in memory. One is wiped when its secret or its last pod is deleted.
-//! - The kubelet pulls and reports only while it has a lease. The lease ends after three quarters
-//!   of the region's heartbeat timeout, or when another kubelet takes over the machine.
+//! - A pod waits for its secrets, and uses only blobs that its namespace may use (`docs/adr/0011`).
+//! - Payloads are only in memory. One is wiped when its secret is deleted or no pod names it.
+//! - No text from a registry reaches a status or an event, because it could echo the credential.
+//! - The kubelet pulls and reports only while it has a lease. The lease ends when the region has
+//!   not acknowledged the kubelet for three quarters of the heartbeat timeout, or when another
+//!   kubelet takes over the machine.
+//! - If a machine has two kubelets, only one acts (`instance.rs`; the rule is in
+//!   `crates/node/src/pods/heartbeats.rs`).
 
 #![warn(unreachable_pub)]
 

@@ -8,8 +8,11 @@
 //! Encryption is the only cost per request: a [`Stream`] buffers writes until HTTP/2 flushes, so
 //! that they become one TLS record and one system call.
 //!
-//! **Invariant:** a connection uses TLS, unless [`Security::Plaintext`] was chosen explicitly and
-//! both ends are on loopback.
+//! **Invariants:**
+//! - A connection uses TLS, unless [`Security::Plaintext`] was chosen explicitly and both ends are
+//!   on loopback. Only monitoring may use plaintext on other addresses, with
+//!   `monitor.insecure_plaintext`.
+//! - A process has at most one pending lookup of a name, which outlives its callers (`dns.rs`).
 
 #![warn(unreachable_pub)]
 

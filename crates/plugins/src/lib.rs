@@ -6,9 +6,13 @@
 //! (`login.rs`).
 //!
 //! Invariants:
-//! - A plugin exits within `RUN_TIMEOUT`, even if its caller, the gateway or the region hangs. Only
-//!   DNS lookups add to that, by at most [`dns::LOOKUP_MAX`].
+//! - A plugin exits within five seconds (`RUN_TIMEOUT`), even if its caller, the gateway or the
+//!   region hangs. Only DNS lookups add to that, by at most 30 s ([`dns::LOOKUP_MAX`]).
 //! - A password is written only to standard output, as part of a response.
+//! - A later region's answer counts only if each earlier region also fails a request that was sent
+//!   after that answer. A timeout counts only if that request had 750 ms or more.
+//! - The helper reports every failure of `get` and `list` in a way that lets its caller continue
+//!   without Pi.
 
 #![warn(unreachable_pub)]
 

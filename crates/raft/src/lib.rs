@@ -9,6 +9,10 @@
 //!
 //! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
 //! (`pi-state`), authorization and errors for clients (`pi-node`).
+//!
+//! **Invariants** (more are in `OVERVIEW.md` and `docs/internals/raft-pitfalls.md`):
+//! - When a caller learns that a credential is disabled, it is already disabled on the node that
+//!   answered (`credentials.rs`).
 
 #![warn(unreachable_pub)]
 

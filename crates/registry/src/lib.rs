@@ -7,7 +7,8 @@
 //! **Invariants:**
 //! - A login is sent only to its registry and to the token server that this registry names. No
 //!   redirect takes it elsewhere.
-//! - No text from a registry is passed on, because it received the credential and may echo it.
+//! - No text from a registry reaches an error or a log, because the registry received the
+//!   credential and may echo it.
 
 #![warn(unreachable_pub)]
 

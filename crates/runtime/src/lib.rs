@@ -4,8 +4,13 @@
 //!
 //! The calling crates decide what a setting means, what to retry and what to log.
 //!
-//! **Invariant:** only entry points read the environment or signals (`config::load`, `server`,
-//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Other functions take arguments.
+//! **Invariants:**
+//! - Nothing here knows what a setting, a task or an error means.
+//! - Only entry points read the environment or signals (`config::load`, `server`,
+//!   `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Other functions take
+//!   arguments.
+//! - A panic aborts the process. Only its location is printed, because its message could quote a
+//!   secret.
 
 #![warn(unreachable_pub)]
 

@@ -1,11 +1,22 @@
 //! The deterministic state machine of a region. See `OVERVIEW.md`.
 //!
 //! It uses no IO, clock, randomness or wire types, so equal logs give equal states on all replicas.
+//! It works on any ordered key-value view, and never holds the whole state in memory.
 //!
 //! - A [`Command`] gets a [`Response`], even if it is refused. A [`Fatal`] error stops the node.
 //! - [`Txn`] applies committed entries to a [`Read`] view and yields [`Ops`] for the storage.
 //! - [`query`] reads a view, and [`check`] verifies its invariants.
 //! - The schema is in `keys.rs`.
+//!
+//! **Invariants:**
+//! - Equal logs give equal bytes and equal answers, however entries are grouped into transactions.
+//! - A command changes nothing if its credential does not allow it at that place in the log.
+//! - A kubelet reports only on pods that are bound to its machine, and only a node binds them.
+//! - The encryption seed of every stored payload exists. Once there is a seed, no unencrypted
+//!   payload is accepted.
+//! - A refusal is an answer, replicated and remembered like any other (`OVERVIEW.md` lists those
+//!   that are not remembered). Every other failure is [`Fatal`]. No command is fatal, whatever it
+//!   contains.
 
 #![warn(unreachable_pub)]
 

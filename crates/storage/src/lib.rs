@@ -4,6 +4,9 @@
 //! [`memory::MemoryStore`] for tests and simulation. [`marker`] ties a directory to one node. Log
 //! entries and the state's pairs are opaque bytes here. `position` has both stores' rules for log
 //! indexes. `high_water` records the log's end outside RocksDB, to detect lost entries.
+//!
+//! **Invariants** (more are in `OVERVIEW.md` and `docs/internals/raft-pitfalls.md`):
+//! - A snapshot contains only the state. A node's vote, log and marker are never copied with it.
 
 #![warn(unreachable_pub)]
 

@@ -9,9 +9,11 @@
 //!
 //! - **Invariant:** a write uses a linearizable read of Pi that began after the object was last
 //!   seen, and is conditional on the object's resource version. The object therefore cannot hold
-//!   anything newer, however many syncs run and whichever of them are cut off.
-//! - **Invariant:** a Secret with another owner's labels is never changed.
-//! - **Invariant:** a copy is deleted only if the region that answers has or had its secret.
+//!   anything newer, however many syncs run and whichever of them are cut off. So no sync can undo
+//!   the work of another.
+//! - **Invariant:** a Secret with the labels of another cluster, region, tenant or namespace is
+//!   never changed.
+//! - **Invariant:** a copy is deleted only if the Raft group that answers has or had its secret.
 //! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 
 #![warn(unreachable_pub)]

@@ -21,6 +21,10 @@
 //!
 //! Existence and quota checks are in `pi-state`, encryption in `pi-seal`, and error codes in
 //! `pi-proto`.
+//!
+//! **Invariants:**
+//! - A value of a validated type is valid: its one constructor and its CBOR decoding both check it.
+//! - Operators, gateways and nodes have no permission for a tenant's secrets.
 
 #![warn(unreachable_pub)]
 
