@@ -7,3 +7,4 @@ mod metadata;
 mod modules;
 mod repository;
 mod sources;
+mod tour;
