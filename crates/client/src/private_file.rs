@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use pi_runtime::files;
-use pi_types::terminal::{set_off, shell_word};
+use pi_types::terminal::{in_backticks, shell_word};
 use zeroize::Zeroizing;
 
 /// The limit of both kinds of file. It leaves space for a system's CA bundle, of about 220 kB.
@@ -72,7 +72,7 @@ impl<'a> PrivateFile<'a> {
         }
 
         let path = self.path.display().to_string();
-        let command = set_off(&format!("chmod 600 {}", shell_word(&path)));
+        let command = in_backticks(&format!("chmod 600 {}", shell_word(&path)));
         Err(format!(
             "the {what} {path} {reason}, but other users can read or change it (mode {mode:04o}, expected \
              0600). {advice} {command}"

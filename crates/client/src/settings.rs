@@ -9,7 +9,7 @@ use std::time::Duration;
 use pi_auth::AccessKeyId;
 use pi_auth::oidc::Unverified;
 use pi_runtime::platform::CA_BUNDLE;
-use pi_types::terminal::{set_off, shell_word};
+use pi_types::terminal::{in_backticks, shell_word};
 use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
 use crate::config::Config;
@@ -268,7 +268,7 @@ impl Settings {
     pub fn regions(&self) -> Result<&Regions, Unusable> {
         self.regions.as_ref().ok_or_else(|| {
             let context = shell_word(if self.context.is_empty() { "NAME" } else { &self.context });
-            let command = set_off(&format!("pi config set-context {context} --region REGION"));
+            let command = in_backticks(&format!("pi config set-context {context} --region REGION"));
             let default =
                 if self.is_editable() { format!(". To set a default: {command}") } else { String::new() };
             Unusable::Given(format!(

@@ -25,6 +25,6 @@ pub use cluster::{Cluster, ProcessStatus};
 pub use credentials::Keys;
 pub use ports::{ReservedPorts, reserve_address};
 pub use process::{Process, Role, bin_dir};
-pub use registry::{Answer, Index, Registry, Request};
+pub use registry::{Index, Registry, RegistryResponse, Request};
 pub use spec::Spec;
 pub use wait::{PATIENCE, eventually};

@@ -88,7 +88,7 @@ pub struct Index {
 
 /// A response of the registry.
 #[derive(Debug)]
-pub struct Answer {
+pub struct RegistryResponse {
     /// The HTTP status.
     pub status: StatusCode,
     /// All headers.
@@ -248,7 +248,7 @@ impl Registry {
         path: &str,
         kind: Option<&str>,
         body: Vec<u8>,
-    ) -> Result<Answer> {
+    ) -> Result<RegistryResponse> {
         let what = format!("{method} {path}");
         let mut request = self.request(path, Some((PUSHER, &self.password)))?;
         if let Some(kind) = kind {
@@ -261,7 +261,7 @@ impl Registry {
     }
 
     /// Sends a GET request, with an optional user and password.
-    pub async fn get(&self, path: &str, credential: Option<(&str, &str)>) -> Result<Answer> {
+    pub async fn get(&self, path: &str, credential: Option<(&str, &str)>) -> Result<RegistryResponse> {
         let request = self.request(path, credential)?.header(header::ACCEPT, image::MANIFEST);
         self.send(request.header(header::ACCEPT, image::INDEX), Bytes::new()).await
     }
@@ -275,13 +275,13 @@ impl Registry {
         Ok(request.header(header::AUTHORIZATION, basic))
     }
 
-    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Answer> {
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<RegistryResponse> {
         // A pooled connection would not survive a restart of the registry.
         let request = request.header(header::CONNECTION, "close").body(body)?;
         let response = self.client.execute(request.try_into()?).await.context("calling the registry")?;
 
         let (status, headers) = (response.status(), response.headers().clone());
-        Ok(Answer { status, headers, body: response.bytes().await? })
+        Ok(RegistryResponse { status, headers, body: response.bytes().await? })
     }
 
     /// All requests since the first start, oldest first, except pushes. A pending request appears

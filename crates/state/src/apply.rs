@@ -140,8 +140,8 @@ impl<'a> Txn<'a> {
                 why: "attempted to apply the same Raft log entry twice".to_owned(),
             });
         }
-        let place = match self.authorize(command).and_then(|()| self.admit(command)) {
-            Ok(Admitted::New(place)) => place,
+        let allowance = match self.authorize(command).and_then(|()| self.admit(command)) {
+            Ok(Admitted::New(allowance)) => allowance,
             Ok(Admitted::Retry(first_answer)) => return Ok(*first_answer),
             // Refusals of steps 2 and 3 are not stored, so a retry is checked again.
             Err(stop) => return Ok(self.respond(stop.into_outcome()?)),
@@ -150,7 +150,7 @@ impl<'a> Txn<'a> {
         let outcome = self.execute(index, command).or_else(Stop::into_outcome)?;
         let response = self.respond(outcome);
         if response.outcome.is_final() {
-            self.remember(command, &response, place)?;
+            self.remember(command, &response, allowance)?;
         }
         Ok(response)
     }

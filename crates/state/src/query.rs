@@ -31,7 +31,7 @@ pub use tenants::*;
 
 /// The full name of a secret or a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place<N> {
+pub struct ObjectPath<N> {
     /// The owner.
     pub tenant: TenantId,
     /// The namespace.
@@ -40,7 +40,7 @@ pub struct Place<N> {
     pub name: N,
 }
 
-impl<N> Place<N> {
+impl<N> ObjectPath<N> {
     fn key(&self) -> (&TenantId, &Namespace, &N) {
         (&self.tenant, &self.namespace, &self.name)
     }

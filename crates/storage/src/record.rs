@@ -33,7 +33,7 @@ pub(crate) fn log_key(index: u64) -> [u8; 8] {
 
 /// A decoded record with its checksums.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct DecodedRecord {
     pub(crate) record: LogRecord,
     /// The previous record's checksum.
     pub(crate) chain: u32,
@@ -54,7 +54,7 @@ pub(crate) fn encode_log(record: &LogRecord, chain: u32, out: &mut Vec<u8>) -> u
 }
 
 /// Decodes and verifies a record. Fails if `key` is not that of `index`.
-pub(crate) fn decode_log(index: u64, key: &[u8], value: &[u8]) -> Result<Stored> {
+pub(crate) fn decode_log(index: u64, key: &[u8], value: &[u8]) -> Result<DecodedRecord> {
     if key != log_key(index) {
         let key = Bytes::copy_from_slice(key);
         return Err(damaged(
@@ -78,11 +78,11 @@ pub(crate) fn decode_log(index: u64, key: &[u8], value: &[u8]) -> Result<Stored>
     if checksum(index, term, chain, entry) != crc {
         return Err(damaged(index, "checksum mismatch"));
     }
-    Ok(Stored { record: LogRecord { index, term, bytes: Bytes::copy_from_slice(entry) }, chain, crc })
+    Ok(DecodedRecord { record: LogRecord { index, term, bytes: Bytes::copy_from_slice(entry) }, chain, crc })
 }
 
 /// Checks that `stored` was written after a record with the checksum `before`.
-pub(crate) fn check_chain(before: u32, stored: &Stored) -> Result<()> {
+pub(crate) fn check_chain(before: u32, stored: &DecodedRecord) -> Result<()> {
     let why = "broken checksum chain between this Raft log record and the previous one";
     if stored.chain == before { Ok(()) } else { Err(damaged(stored.record.index, why)) }
 }

@@ -73,6 +73,6 @@ pub fn shell_path(path: &Path) -> String {
 }
 
 /// Quotes a command for use in a sentence. Backticks leave single quotes to the command's words.
-pub fn set_off(command: &str) -> String {
+pub fn in_backticks(command: &str) -> String {
     format!("`{command}`")
 }

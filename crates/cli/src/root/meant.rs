@@ -83,7 +83,7 @@ pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<St
 fn in_group(group: &Command, verb: &str) -> Option<String> {
     let synonyms = SYNONYMS.iter().filter(|(others, _)| others.contains(&verb)).flat_map(|(_, ours)| *ours);
     let command = [&verb].into_iter().chain(synonyms).find_map(|name| group.find_subcommand(name))?;
-    Some(pi_types::terminal::set_off(&["pi", group.get_name(), command.get_name()].join(" ")))
+    Some(pi_types::terminal::in_backticks(&["pi", group.get_name(), command.get_name()].join(" ")))
 }
 
 #[cfg(test)]

@@ -68,8 +68,8 @@ enum Observed {
 pub(super) struct Secret {
     /// The pods that name the secret.
     pub pods: BTreeSet<PodKey>,
-    seen: Observed,
-    /// Counts the changes of `seen`, to detect outdated fetches.
+    observed: Observed,
+    /// Counts the changes of `observed`, to detect outdated fetches.
     changes: u64,
     /// The version in memory. It is current only while the `u64` equals `changes`.
     held: Option<(Version, u64)>,
@@ -77,7 +77,7 @@ pub(super) struct Secret {
     is_new: bool,
     fetching: Option<Fetching>,
     /// Consecutive denied fetches. Every pod is tried before the secret counts as forbidden.
-    forbidden: usize,
+    denials: usize,
     failure: Option<Cause>,
     retries: Retries,
     due_ms: Option<u64>,
@@ -137,7 +137,7 @@ impl Planner {
 
     pub(super) fn present(&mut self, key: &SecretPath, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
-        if secret.seen == Observed::Present(version) {
+        if secret.observed == Observed::Present(version) {
             // A restarted watch lists the known version again, so the region is reachable. If the
             // payload is missing, fetch it now, unless a retry for another cause is scheduled.
             let was_unreachable = matches!(secret.failure, Some(Cause::Unreachable));
@@ -148,10 +148,10 @@ impl Planner {
             return;
         }
 
-        secret.seen = Observed::Present(version);
+        secret.observed = Observed::Present(version);
         secret.changes += 1;
         secret.retries = None;
-        secret.forbidden = 0;
+        secret.denials = 0;
 
         if secret.holds(version) {
             // A fetch returned this version before the stream reported it.
@@ -164,11 +164,11 @@ impl Planner {
 
     pub(super) fn absent(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
-        if secret.seen != Observed::Absent {
-            secret.seen = Observed::Absent;
+        if secret.observed != Observed::Absent {
+            secret.observed = Observed::Absent;
             secret.changes += 1;
         }
-        self.lose(key);
+        self.not_found(key);
     }
 
     pub(super) fn fetched(&mut self, key: &SecretPath, number: u64, result: Result<Version, Cause>) {
@@ -179,14 +179,14 @@ impl Planner {
         let is_outdated = at_change != secret.changes;
         match result {
             // The secret was deleted during the fetch. The stream will show if it comes back.
-            _ if is_outdated && secret.seen == Observed::Absent => self.lose(key),
+            _ if is_outdated && secret.observed == Observed::Absent => self.not_found(key),
             Ok(version) => {
-                let is_current = !is_outdated || secret.seen == Observed::Present(version);
+                let is_current = !is_outdated || secret.observed == Observed::Present(version);
                 secret.is_new |= !secret.holds(version);
                 secret.held = Some((version, if is_current { secret.changes } else { at_change }));
                 secret.failure = None;
                 secret.retries = None;
-                secret.forbidden = 0;
+                secret.denials = 0;
                 if is_current {
                     let is_new = std::mem::take(&mut secret.is_new);
                     self.reconcile_pods_of(key, is_new);
@@ -195,9 +195,9 @@ impl Planner {
                 }
             }
             Err(_) if is_outdated => self.fetch(key),
-            Err(Cause::Forbidden) if secret.forbidden + 1 < secret.pods.len() => {
+            Err(Cause::Forbidden) if secret.denials + 1 < secret.pods.len() => {
                 // The pod may just have been deleted, so try the next pod that names the secret.
-                secret.forbidden += 1;
+                secret.denials += 1;
                 self.fetch(key);
             }
             Err(cause) => {
@@ -205,7 +205,11 @@ impl Planner {
                 if cause.is_transient() || self.broken {
                     secret.retry(key, &mut self.timers);
                 }
-                if cause == Cause::NotFound { self.lose(key) } else { self.reconcile_pods_of(key, false) }
+                if cause == Cause::NotFound {
+                    self.not_found(key)
+                } else {
+                    self.reconcile_pods_of(key, false)
+                }
             }
         }
     }
@@ -216,7 +220,7 @@ impl Planner {
     }
 
     /// Handles a secret that does not exist: wipes its payload and cancels the pulls that need it.
-    fn lose(&mut self, key: &SecretPath) {
+    fn not_found(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.failure = Some(Cause::NotFound);
         if secret.held.take().is_some() {
@@ -241,7 +245,7 @@ impl Planner {
             return;
         };
         // Any pod that names the secret authorizes the fetch.
-        let turn = secret.forbidden % secret.pods.len().max(1);
+        let turn = secret.denials % secret.pods.len().max(1);
         let Some(pod) = secret.pods.iter().nth(turn).cloned() else { return };
         self.fetches += 1;
         self.actions.push(Action::Fetch(key.clone(), self.fetches, pod.uid));
@@ -252,7 +256,7 @@ impl Planner {
     pub(super) fn secret_is_due(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.due_ms = None;
-        secret.forbidden = 0;
+        secret.denials = 0;
         if secret.is_wanted(&self.pods) && (self.broken || secret.failure.is_some_and(Cause::is_transient)) {
             self.fetch(key);
         }

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use pi_proto::admin::v1::{
     GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest, SetHistoryResponse,
 };
-use pi_state::query::{SecretPlace, VersionCount, VersionId};
+use pi_state::query::{SecretPath, VersionCount, VersionId};
 use pi_state::{CommandKind, Header, Outcome, query};
 use pi_types::limits::VERSION_AGE_MS_MAX;
 use serde_json::json;
@@ -135,7 +135,7 @@ async fn step(core: &Core, last: &mut Option<Pass>) -> Result<()> {
 
 /// Erases an earlier payload. Succeeds if it is already gone.
 pub(crate) async fn drop_version(core: &Core, version: VersionId) -> Result<()> {
-    let VersionId { place: SecretPlace { tenant, namespace, name }, uid, generation } = version;
+    let VersionId { path: SecretPath { tenant, namespace, name }, uid, generation } = version;
     let kind = CommandKind::DropVersion { namespace, name, uid, generation };
     match core.propose_as_node(Some(tenant), kind, Instant::now() + TIMEOUT).await? {
         Outcome::VersionDropped => Ok(()),

@@ -4,7 +4,7 @@
 //! the fewest pods wins, and names break ties, so the plan is deterministic. The state machine
 //! checks each decision again when it applies it.
 
-use pi_state::query::{BoundPod, PodPlace};
+use pi_state::query::{BoundPod, PodPath};
 use pi_state::{MachineMeta, Placement};
 use pi_types::Uid;
 use pi_types::pod::POD_SCHEDULED;
@@ -19,7 +19,7 @@ pub(super) struct Candidate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
     /// The pod's tenant, namespace and name.
-    pub place: PodPlace,
+    pub path: PodPath,
     pub uid: Uid,
     /// What happens to the pod.
     pub placement: Placement,
@@ -27,9 +27,9 @@ pub(super) struct Decision {
 
 /// Places the pending pods, oldest first. Skips a pod that stays pending for an unchanged reason.
 pub(super) fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Decision> {
-    waiting.sort_by(|a, b| (a.pod.create_time_ms, &a.place).cmp(&(b.pod.create_time_ms, &b.place)));
+    waiting.sort_by(|a, b| (a.pod.create_time_ms, &a.path).cmp(&(b.pod.create_time_ms, &b.path)));
     let mut decisions = Vec::new();
-    for BoundPod { place, pod } in waiting {
+    for BoundPod { path, pod } in waiting {
         let fits = |candidate: &&mut Candidate| {
             candidate.is_live
                 && candidate.machine.pods < candidate.machine.pods_max
@@ -54,7 +54,7 @@ pub(super) fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> 
                 Placement::Pending(why)
             }
         };
-        decisions.push(Decision { place, uid: pod.uid, placement });
+        decisions.push(Decision { path, uid: pod.uid, placement });
     }
     decisions
 }
@@ -120,14 +120,14 @@ mod tests {
             message: reported.to_owned(),
             transition_ms: 0,
         });
-        let place = PodPlace {
+        let path = PodPath {
             tenant: "acme".parse().unwrap(),
             namespace: "default".parse().unwrap(),
             name: name.parse().unwrap(),
         };
         let pod = PodMeta {
-            namespace: place.namespace.clone(),
-            name: place.name.clone(),
+            namespace: path.namespace.clone(),
+            name: path.name.clone(),
             uid: Uid::from_bytes([1; 16]),
             labels: Labels::default(),
             pull_secrets: Vec::new(),
@@ -139,7 +139,7 @@ mod tests {
             update_time_ms: created,
             status,
         };
-        BoundPod { place, pod }
+        BoundPod { path, pod }
     }
 
     fn planned(waiting: Vec<BoundPod>, mut machines: Vec<Candidate>) -> Vec<String> {
@@ -147,8 +147,8 @@ mod tests {
         decisions
             .into_iter()
             .map(|it| match it.placement {
-                Placement::Bind(node) => format!("{} -> {node}", it.place.name),
-                Placement::Pending(why) => format!("{}: {why}", it.place.name),
+                Placement::Bind(node) => format!("{} -> {node}", it.path.name),
+                Placement::Pending(why) => format!("{}: {why}", it.path.name),
                 Placement::Lost(_) | Placement::Released(_) => unreachable!("nothing is lost while planning"),
             })
             .collect()

@@ -99,7 +99,7 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
     let Inputs { live, lost, .. } = inputs;
     let mut waiting: Vec<BoundPod> = Vec::new();
     loop {
-        let page = query::unbound_pods(&*view, waiting.last().map(|last| &last.place), PAGE)?;
+        let page = query::unbound_pods(&*view, waiting.last().map(|last| &last.path), PAGE)?;
         let complete = page.len() < PAGE;
         waiting.extend(page);
         if complete || waiting.len() >= WAITING_MAX {
@@ -114,13 +114,13 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
         if deleted_ms.is_none() && !lost.contains(name) {
             continue;
         }
-        for BoundPod { place, pod } in query::pods_of_machine(&*view, name, None)? {
+        for BoundPod { path, pod } in query::pods_of_machine(&*view, name, None)? {
             let placement = match pod.status.phase {
                 _ if deleted_ms.is_some() => Placement::Released(name.clone()),
                 Phase::Pending | Phase::Running => Placement::Lost(name.clone()),
                 Phase::Succeeded | Phase::Failed | Phase::Unknown => continue,
             };
-            decisions.push(Decision { place, uid: pod.uid, placement });
+            decisions.push(Decision { path, uid: pod.uid, placement });
         }
     }
 
@@ -137,9 +137,9 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
 /// Succeeds if every decision was applied or rejected. A rejection means that the state has
 /// changed, and that change starts another round.
 async fn propose(core: &Core, decisions: Vec<Decision>) -> Result<()> {
-    let proposals = futures::stream::iter(decisions).map(|Decision { place, uid, placement }| {
-        let kind = CommandKind::PlacePod { namespace: place.namespace, name: place.name, uid, placement };
-        core.propose_as_node(Some(place.tenant), kind, Instant::now() + PROPOSE_TIMEOUT)
+    let proposals = futures::stream::iter(decisions).map(|Decision { path, uid, placement }| {
+        let kind = CommandKind::PlacePod { namespace: path.namespace, name: path.name, uid, placement };
+        core.propose_as_node(Some(path.tenant), kind, Instant::now() + PROPOSE_TIMEOUT)
     });
 
     let mut outcomes = proposals.buffer_unordered(PROPOSALS_MAX);

@@ -126,16 +126,16 @@ impl Task {
         // Send the new and changed pods, and collect the secrets that all bound pods name.
         let mut gone: BTreeSet<(TenantId, Uid)> = self.pods.keys().cloned().collect();
         let mut named: BTreeSet<Secret> = BTreeSet::new();
-        for BoundPod { place, pod } in query::pods_of_machine(&*view, &self.machine, None)? {
-            let key = (place.tenant.clone(), pod.uid);
+        for BoundPod { path, pod } in query::pods_of_machine(&*view, &self.machine, None)? {
+            let key = (path.tenant.clone(), pod.uid);
             gone.remove(&key);
             for secret in &pod.pull_secrets {
-                named.insert((place.tenant.clone(), pod.namespace.clone(), secret.clone()));
+                named.insert((path.tenant.clone(), pod.namespace.clone(), secret.clone()));
             }
             if self.pods.insert(key, pod.revision) != Some(pod.revision) {
-                let manifest = query::pod_manifest(&*view, &place.tenant, &pod)?;
+                let manifest = query::pod_manifest(&*view, &path.tenant, &pod)?;
                 let pod = Some(Pod { manifest, ..pod.into_wire(self.service.core.region()) });
-                self.send(Event::Pod(wire::BoundPod { tenant: place.tenant.to_string(), pod })).await?;
+                self.send(Event::Pod(wire::BoundPod { tenant: path.tenant.to_string(), pod })).await?;
             }
         }
 

@@ -13,7 +13,7 @@ use pi_cluster_file::restore::{Opened, Rehearsal};
 use pi_node::config::Checked;
 use pi_runtime::process::User;
 use pi_seal::Keyring;
-use pi_state::query::{self, ResealBatch, SecretPlace};
+use pi_state::query::{self, ResealBatch, SecretPath};
 use pi_state::{Fatal, Read};
 use pi_storage::rocks::RocksStore;
 use pi_types::SeedId;
@@ -27,7 +27,7 @@ const BATCH: usize = 256;
 const AUDIT_BYTES: usize = 8 << 20;
 
 /// Reads the next payloads that use another encryption seed than the given one.
-type Scan = fn(&dyn Read, &SeedId, Option<&SecretPlace>, usize) -> Result<ResealBatch, Fatal>;
+type Scan = fn(&dyn Read, &SeedId, Option<&SecretPath>, usize) -> Result<ResealBatch, Fatal>;
 
 /// Restores into the data directory of `config`.
 pub(crate) fn run(config: &Checked, input: &Input) -> Result<Rehearsal> {
@@ -66,7 +66,7 @@ fn open_payloads(config: &Checked, keyring: &Keyring) -> Result<Opened> {
         loop {
             // No encrypted payload has the seed `NONE`, so the scan finds them all.
             let batch = scan(&state, &SeedId::NONE, after.as_ref(), BATCH)?;
-            for (SecretPlace { tenant, namespace, name }, payload) in &batch.found {
+            for (SecretPath { tenant, namespace, name }, payload) in &batch.found {
                 let context =
                     config.identity.seal_context(tenant, namespace, name, payload.uid, payload.generation);
                 match keyring.open(&context, &payload.sealed) {

@@ -15,7 +15,7 @@ use pi_types::limits::{
     CREDENTIALS_PER_TENANT_MAX, REQUEST_AGE_MS_MAX, REQUESTS_PER_TENANT_MAX, REQUESTS_RESERVED_PER_CREDENTIAL,
 };
 
-use super::requests::Place;
+use super::requests::Allowance;
 use super::{Stop, Txn, require};
 use crate::CommandKind::{DeleteCredential, DeleteSecret, SetCredentialDisabled, SetHistory, UpdateSecret};
 use crate::keys::records::Reserve;
@@ -35,18 +35,18 @@ const _: () = assert!(
 
 impl Txn<'_> {
     /// Finds a place for a request whose table is full, or refuses it.
-    pub(super) fn place_beyond_limit(&mut self, command: &Command) -> Result<Place, Stop> {
+    pub(super) fn allowance_beyond_limit(&mut self, command: &Command) -> Result<Allowance, Stop> {
         require(self.header.log_format >= REQUEST_RESERVES, Reject::RequestTableFull)?;
 
         if let Caller::Credential(id) = command.caller
             && self.tenant(command.tenant.as_ref())?.requests < REQUESTS_WITH_RESERVES_MAX
             && self.reserve(id)?.used < REQUESTS_RESERVED_PER_CREDENTIAL
         {
-            return Ok(Place::Reserve(id));
+            return Ok(Allowance::Reserve(id));
         }
 
         require(self.only_removes(command)?, Reject::RequestTableFull)?;
-        Ok(Place::IfChanged)
+        Ok(Allowance::IfChanged)
     }
 
     /// Counts one request against a credential's reserve.

@@ -149,10 +149,10 @@ impl Txn<'_> {
         };
         let (tenant, namespace, _) = path;
         if let Some(at) = evicted {
-            self.release(tenant, &versions.remove(at))?;
+            self.remove_from_index_and_counts(tenant, &versions.remove(at))?;
         }
 
-        self.register(tenant, &version)?;
+        self.add_to_index_and_counts(tenant, &version)?;
         versions.push(version);
         self.overlay.put(VERSIONS, path, &versions)?;
 
@@ -196,7 +196,7 @@ impl Txn<'_> {
             versions.iter_mut().find(|it| (it.secret.uid, it.secret.generation, it.seed_id) == expected);
         let version = version.ok_or(Reject::ResealMissed)?;
         check_resealed(new, &version.secret)?;
-        if let Some(seal_again) = self.refuse_seed(new.seed_id)? {
+        if let Some(seal_again) = self.seal_again_if_unusable(new.seed_id)? {
             return Ok(seal_again);
         }
 
@@ -270,7 +270,7 @@ impl Txn<'_> {
         let (tenant, ..) = path;
         let (erased, kept): (Vec<_>, Vec<_>) = self.versions(path)?.into_iter().partition(matches);
         for version in &erased {
-            self.release(tenant, version)?;
+            self.remove_from_index_and_counts(tenant, version)?;
         }
         if kept.is_empty() {
             self.overlay.delete(VERSIONS, path)?;
@@ -282,7 +282,7 @@ impl Txn<'_> {
 
     /// Adds a version to the index and to the counts of its namespace and its tenant. Its seed
     /// already counts it.
-    fn register(&mut self, tenant: &TenantId, version: &Version) -> Result<(), Fatal> {
+    fn add_to_index_and_counts(&mut self, tenant: &TenantId, version: &Version) -> Result<(), Fatal> {
         let namespace = &version.secret.namespace;
         let last = version.end_revision;
         self.overlay.insert(VERSIONS_BY_AGE, (tenant, namespace, last), &IndexedVersion::of(version))?;
@@ -297,7 +297,7 @@ impl Txn<'_> {
     }
 
     /// Removes a version from the index and from the counts of its namespace, tenant and seed.
-    fn release(&mut self, tenant: &TenantId, version: &Version) -> Result<(), Fatal> {
+    fn remove_from_index_and_counts(&mut self, tenant: &TenantId, version: &Version) -> Result<(), Fatal> {
         let namespace = &version.secret.namespace;
         self.overlay.delete(VERSIONS_BY_AGE, (tenant, namespace, version.end_revision))?;
 

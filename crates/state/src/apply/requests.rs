@@ -55,7 +55,7 @@ use pi_types::{RequestId, TenantId};
 
 use super::{Stop, Txn, require};
 use crate::forgotten::Forgotten;
-use crate::keys::request::{self, Request, RequestSubject};
+use crate::keys::request::{self, Request, RequestTarget};
 use crate::keys::{REQUESTS, Range, TENANTS};
 use crate::overlay::Pair;
 use crate::{CLOCKS_MAY_GO_BACK, Command, Fatal, Reject, Response};
@@ -74,14 +74,14 @@ const _: () = assert!(EVICTED_PER_ENTRY > 1, "eviction must remove requests fast
 
 /// A request that was not refused.
 pub(super) enum Admitted {
-    New(Place),
+    New(Allowance),
     /// It ran before, with this answer.
     Retry(Box<Response>),
 }
 
 /// Where the answer to a new request is remembered.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum Allowance {
     /// Within the table's limit.
     Table,
     /// Among the few requests that this credential may add to a full table (`full_table.rs`).
@@ -98,7 +98,7 @@ impl Txn<'_> {
         // a log time that fast clocks had advanced would refuse the command that resets it.
         if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
             self.now_ms = command.time_ms;
-            return Ok(Admitted::New(Place::Table));
+            return Ok(Admitted::New(Allowance::Table));
         }
 
         self.now_ms = match self.next_log_time(command) {
@@ -111,7 +111,7 @@ impl Txn<'_> {
         self.evict_old(EVICTION_SLACK_MS)?;
 
         // A retry gets its first answer. If that may be gone, the request must not run again.
-        let Some(target) = target else { return Ok(Admitted::New(Place::Table)) };
+        let Some(target) = target else { return Ok(Admitted::New(Allowance::Table)) };
         if let Some(first) = self.overlay.get(REQUESTS, command.request_key())? {
             return Ok(Admitted::Retry(Box::new(replay(first, target).ok_or(Reject::RequestReused)?)));
         }
@@ -126,10 +126,10 @@ impl Txn<'_> {
             let is_shrinking = more_in_future || self.is_too_old(&self.header.requests_from);
             let has_room = self.tenant(tenant)?.requests < REQUESTS_PER_TENANT_MAX;
             if !has_room && !is_shrinking {
-                return self.place_beyond_limit(command).map(Admitted::New);
+                return self.allowance_beyond_limit(command).map(Admitted::New);
             }
         }
-        Ok(Admitted::New(Place::Table))
+        Ok(Admitted::New(Allowance::Table))
     }
 
     /// Stores the answer to a new request, if its kind is remembered.
@@ -137,13 +137,13 @@ impl Txn<'_> {
         &mut self,
         command: &Command,
         response: &Response,
-        place: Place,
+        allowance: Allowance,
     ) -> Result<(), Fatal> {
         let Some(target) = request::target(command) else { return Ok(()) };
-        match place {
-            Place::Reserve(id) => self.use_reserve(id)?,
-            Place::IfChanged if self.header.revision != self.entry_revision => return Ok(()),
-            Place::Table | Place::IfChanged => {}
+        match allowance {
+            Allowance::Reserve(id) => self.use_reserve(id)?,
+            Allowance::IfChanged if self.header.revision != self.entry_revision => return Ok(()),
+            Allowance::Table | Allowance::IfChanged => {}
         }
 
         self.overlay.insert(REQUESTS, command.request_key(), &Request::new(target, response))?;
@@ -263,7 +263,7 @@ impl Txn<'_> {
 }
 
 /// The first answer, unless the request id was used for another target.
-fn replay(first: Request<'_>, target: RequestSubject<'_>) -> Option<Response> {
+fn replay(first: Request<'_>, target: RequestTarget<'_>) -> Option<Response> {
     (first.target() == target).then(|| first.replay())
 }
 

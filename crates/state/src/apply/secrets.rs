@@ -71,7 +71,7 @@ impl Txn<'_> {
         let used = record.secrets;
         let quota = record.secrets_quota();
         require(used < quota, Reject::QuotaExceeded { used, quota })?;
-        if let Some(seal_again) = self.refuse_seed(payload.seed_id)? {
+        if let Some(seal_again) = self.seal_again_if_unusable(payload.seed_id)? {
             return Ok(seal_again);
         }
 
@@ -117,7 +117,7 @@ impl Txn<'_> {
                 return Ok(Outcome::Reseal { uid, generation });
             }
             check_payload(payload)?;
-            if let Some(seal_again) = self.refuse_seed(payload.seed_id)? {
+            if let Some(seal_again) = self.seal_again_if_unusable(payload.seed_id)? {
                 return Ok(seal_again);
             }
         }
@@ -201,7 +201,7 @@ impl Txn<'_> {
 
         require(seed_id == old_seed, Reject::ResealMissed)?;
         check_resealed(new, &secret)?;
-        if let Some(seal_again) = self.refuse_seed(new.seed_id)? {
+        if let Some(seal_again) = self.seal_again_if_unusable(new.seed_id)? {
             return Ok(seal_again);
         }
 

@@ -72,7 +72,7 @@ impl Txn<'_> {
     }
 
     /// Returns [`Outcome::SealAgain`] if a payload with this seed cannot be accepted.
-    pub(super) fn refuse_seed(&mut self, id: SeedId) -> Result<Option<Outcome>, Fatal> {
+    pub(super) fn seal_again_if_unusable(&mut self, id: SeedId) -> Result<Option<Outcome>, Fatal> {
         let is_usable = match id {
             SeedId::NONE => self.security()?.active_seed == SeedId::NONE,
             _ => self.uses(id)?.is_some(),

@@ -29,15 +29,15 @@ pub(crate) struct CachedTenant {
     key: Vec<u8>,
     /// The value in the state.
     stored: Option<Vec<u8>>,
-    /// Whether it is in [`Tenants::loaded`].
-    is_loaded: bool,
+    /// Whether it is in [`Tenants::in_use`].
+    is_in_use: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Tenants {
     records: BTreeMap<Box<str>, CachedTenant>,
     /// The tenants that this transaction loaded, with their records at that time.
-    loaded: Vec<(Box<str>, Tenant)>,
+    in_use: Vec<(Box<str>, Tenant)>,
 }
 
 impl Tenants {
@@ -54,23 +54,23 @@ impl Tenants {
             let stored = base.get(&key)?;
             let record =
                 stored.as_ref().map_or(Ok(Tenant::default()), |value| TENANTS.decode(&key, value))?;
-            let cached = CachedTenant { record, oldest: Default::default(), key, stored, is_loaded: false };
+            let cached = CachedTenant { record, oldest: Default::default(), key, stored, is_in_use: false };
             self.records.insert(name.into(), cached);
         }
         let cached = self.records.get_mut(name).expect("the tenant's record was just inserted");
-        if !cached.is_loaded {
-            cached.is_loaded = true;
-            self.loaded.push((name.into(), cached.record));
+        if !cached.is_in_use {
+            cached.is_in_use = true;
+            self.in_use.push((name.into(), cached.record));
         }
         Ok(cached)
     }
 
     /// Writes the changed records. A record that equals the default is deleted.
     pub(crate) fn flush(&mut self, overlay: &mut Overlay<'_>) -> Result<(), Fatal> {
-        for (name, before) in self.loaded.drain(..) {
+        for (name, before) in self.in_use.drain(..) {
             let cached =
                 self.records.get_mut(&name).expect("a loaded tenant record stays cached until it is written");
-            cached.is_loaded = false;
+            cached.is_in_use = false;
             if cached.record != before {
                 let value = (cached.record != Tenant::default()).then(|| codec::encode(&cached.record));
                 let stored = std::mem::replace(&mut cached.stored, value.clone());

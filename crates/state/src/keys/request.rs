@@ -8,7 +8,7 @@ use crate::{Caller, Command, CommandKind, Response};
 
 /// What a request id was used for: method, namespace and name. Reusing the id for another target
 /// is refused. Payloads and labels are not compared, because a retry has another ciphertext.
-pub(crate) type RequestSubject<'a> = (Method, &'a str, &'a str);
+pub(crate) type RequestTarget<'a> = (Method, &'a str, &'a str);
 
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Request<'a> {
@@ -23,11 +23,11 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new((method, namespace, name): RequestSubject<'a>, response: &'a Response) -> Self {
+    pub(crate) fn new((method, namespace, name): RequestTarget<'a>, response: &'a Response) -> Self {
         Self { method, namespace: namespace.into(), name: name.into(), response: Cow::Borrowed(response) }
     }
 
-    pub(crate) fn target(&self) -> RequestSubject<'_> {
+    pub(crate) fn target(&self) -> RequestTarget<'_> {
         (self.method, &self.namespace, &self.name)
     }
 
@@ -81,7 +81,7 @@ pub(crate) enum Method {
 ///
 /// Commands of nodes and kubelets need no stored answer: they are safe to repeat, or name the state
 /// that they expect. A key rotation also sends one for each secret, which could fill the table.
-pub(crate) fn target(command: &Command) -> Option<RequestSubject<'_>> {
+pub(crate) fn target(command: &Command) -> Option<RequestTarget<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {
         return None;

@@ -2,7 +2,7 @@
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId, Uid};
 
-use super::{ListQuery, Place, ResealBatch, SecretPlace, list_range};
+use super::{ListQuery, ObjectPath, ResealBatch, SecretPath, list_range};
 use crate::keys::records::IndexedVersion;
 use crate::keys::{SECRETS, VERSIONS, VERSIONS_BY_AGE, secret};
 use crate::{Fatal, Header, Origin, Read, SecretMeta, Version};
@@ -11,7 +11,7 @@ use crate::{Fatal, Header, Origin, Read, SecretMeta, Version};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionId {
     /// The secret's full name.
-    pub place: SecretPlace,
+    pub path: SecretPath,
     /// The secret's uid when it had the payload.
     pub uid: Uid,
     /// The secret's generation (its count of payloads) when it had the payload.
@@ -38,7 +38,7 @@ pub struct VersionCount {
     pub deleted_secrets: u64,
     /// Tenants that have earlier payloads.
     pub tenants: u64,
-    last_scanned: Option<SecretPlace>,
+    last_scanned: Option<SecretPath>,
     last_tenant: Option<TenantId>,
 }
 
@@ -49,22 +49,22 @@ impl VersionCount {
         let is_usable = |version: &&Version| {
             now_ms < version.keep_until_ms() && !header.cleared_history_after(version.end_revision)
         };
-        let range = VERSIONS.after(self.last_scanned.as_ref().map(Place::key));
+        let range = VERSIONS.after(self.last_scanned.as_ref().map(ObjectPath::key));
         let (scanned, more) = range.page(state, scan_max, |key, value| {
             let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
             let usable = VERSIONS.decode(key, value)?.iter().filter(is_usable).count();
-            Ok(Some((Place { tenant, namespace, name }, usable as u64)))
+            Ok(Some((ObjectPath { tenant, namespace, name }, usable as u64)))
         })?;
 
-        for (place, usable) in scanned {
+        for (path, usable) in scanned {
             if usable > 0 {
                 self.payloads += usable;
                 self.secrets += 1;
-                self.deleted_secrets += u64::from(!SECRETS.contains(state, place.key())?);
-                self.tenants += u64::from(self.last_tenant.as_ref() != Some(&place.tenant));
-                self.last_tenant = Some(place.tenant.clone());
+                self.deleted_secrets += u64::from(!SECRETS.contains(state, path.key())?);
+                self.tenants += u64::from(self.last_tenant.as_ref() != Some(&path.tenant));
+                self.last_tenant = Some(path.tenant.clone());
             }
-            self.last_scanned = Some(place);
+            self.last_scanned = Some(path);
         }
         Ok(more)
     }
@@ -113,19 +113,20 @@ pub fn deleted(state: &dyn Read, query: &ListQuery<'_>) -> Result<(Vec<Version>,
 pub fn versions_to_reseal(
     state: &dyn Read,
     seed_id: &SeedId,
-    after: Option<&SecretPlace>,
+    after: Option<&SecretPath>,
     scan_max: usize,
 ) -> Result<ResealBatch, Fatal> {
-    let (scanned, more) = VERSIONS.after(after.map(Place::key)).page(state, scan_max, |key, value| {
-        let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
-        Ok(Some((Place { tenant, namespace, name }, VERSIONS.decode(key, value)?)))
-    })?;
-    let next = if more { scanned.last().map(|(place, _)| place.clone()) } else { None };
+    let (scanned, more) =
+        VERSIONS.after(after.map(ObjectPath::key)).page(state, scan_max, |key, value| {
+            let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
+            Ok(Some((ObjectPath { tenant, namespace, name }, VERSIONS.decode(key, value)?)))
+        })?;
+    let next = if more { scanned.last().map(|(path, _)| path.clone()) } else { None };
 
     let mut found = Vec::new();
-    for (place, versions) in scanned {
+    for (path, versions) in scanned {
         let outdated = versions.iter().filter(|version| version.seed_id != *seed_id);
-        found.extend(outdated.map(|version| (place.clone(), version.payload())));
+        found.extend(outdated.map(|version| (path.clone(), version.payload())));
     }
     Ok(ResealBatch { found, next })
 }
@@ -148,7 +149,7 @@ pub fn versions_to_drop(
     let mut found = Vec::new();
     for ((tenant, namespace, end_revision), IndexedVersion { name, uid, generation, end_ms }) in scanned {
         if end_ms <= time_ms || header.cleared_history_after(end_revision) {
-            found.push(VersionId { place: Place { tenant, namespace, name }, uid, generation });
+            found.push(VersionId { path: ObjectPath { tenant, namespace, name }, uid, generation });
         }
     }
     Ok(VersionBatch { found, next })

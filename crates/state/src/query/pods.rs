@@ -7,7 +7,7 @@ use pi_types::credential::NodeName;
 use pi_types::pod::Event;
 use pi_types::{Namespace, PodName, SecretName, TenantId, Uid};
 
-use super::{ListQuery, Place, Usage, list_range, read_tenant};
+use super::{ListQuery, ObjectPath, Usage, list_range, read_tenant};
 use crate::keys::records::Binding;
 use crate::keys::{BOUND_PODS, MACHINES, MANIFESTS, POD_EVENTS, PODS, UNBOUND_PODS};
 use crate::{Fatal, MachineMeta, PodMeta, Read};
@@ -16,13 +16,13 @@ use crate::{Fatal, MachineMeta, PodMeta, Read};
 pub type PodListQuery<'a> = ListQuery<'a, PodName>;
 
 /// The full name of a pod.
-pub type PodPlace = Place<PodName>;
+pub type PodPath = ObjectPath<PodName>;
 
 /// A pod with its full name. Despite the type's name, [`unbound_pods`] returns it too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundPod {
     /// The pod's tenant, namespace and name.
-    pub place: PodPlace,
+    pub path: PodPath,
     /// The pod.
     pub pod: PodMeta,
 }
@@ -91,22 +91,18 @@ fn resolve(
     let pod = pod.ok_or_else(|| {
         Fatal::corrupt(key, "a worker machine's pod list contains a pod that does not exist")
     })?;
-    Ok(BoundPod { place: Place { tenant, namespace, name }, pod })
+    Ok(BoundPod { path: ObjectPath { tenant, namespace, name }, pod })
 }
 
 /// The next `limit` pods that wait for a machine, ordered by tenant, namespace and name.
-pub fn unbound_pods(
-    state: &dyn Read,
-    after: Option<&PodPlace>,
-    limit: usize,
-) -> Result<Vec<BoundPod>, Fatal> {
-    UNBOUND_PODS.after(after.map(Place::key)).take(state, limit, |key, _| {
+pub fn unbound_pods(state: &dyn Read, after: Option<&PodPath>, limit: usize) -> Result<Vec<BoundPod>, Fatal> {
+    UNBOUND_PODS.after(after.map(ObjectPath::key)).take(state, limit, |key, _| {
         let (tenant, namespace, name) = UNBOUND_PODS.decode_key(key)?;
         let pod = pod(state, &tenant, &namespace, &name)?;
         let pod = pod.ok_or_else(|| {
             Fatal::corrupt(key, "the list of unscheduled pods contains a pod that does not exist")
         })?;
-        Ok(Some(BoundPod { place: Place { tenant, namespace, name }, pod }))
+        Ok(Some(BoundPod { path: ObjectPath { tenant, namespace, name }, pod }))
     })
 }
 

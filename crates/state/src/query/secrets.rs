@@ -2,20 +2,20 @@
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId};
 
-use super::{ListQuery, Place, Usage, list_range, read_tenant};
+use super::{ListQuery, ObjectPath, Usage, list_range, read_tenant};
 use crate::keys::{SECRETS, secret};
 use crate::{Fatal, Read, SealedPayload, SecretMeta};
 
 /// The full name of a secret.
-pub type SecretPlace = Place<SecretName>;
+pub type SecretPath = ObjectPath<SecretName>;
 
 /// One batch of [`payloads_to_reseal`] or [`payloads_without_summary`].
 #[derive(Clone, Debug)]
 pub struct ResealBatch {
     /// The payloads that must be encrypted again.
-    pub found: Vec<(SecretPlace, SealedPayload)>,
+    pub found: Vec<(SecretPath, SealedPayload)>,
     /// The `after` of the next call; `None` at the end.
-    pub next: Option<SecretPlace>,
+    pub next: Option<SecretPath>,
 }
 
 /// A secret without its payload.
@@ -61,7 +61,7 @@ pub fn usage(state: &dyn Read, tenant: &TenantId) -> Result<Usage, Fatal> {
 pub fn payloads_to_reseal(
     state: &dyn Read,
     seed_id: &SeedId,
-    after: Option<&SecretPlace>,
+    after: Option<&SecretPath>,
     scan_max: usize,
 ) -> Result<ResealBatch, Fatal> {
     scan_payloads(state, after, scan_max, |_, sealed_with| sealed_with != *seed_id)
@@ -70,7 +70,7 @@ pub fn payloads_to_reseal(
 /// Scans the next `scan_max` secrets for those whose metadata lacks the registries and expiry time.
 pub fn payloads_without_summary(
     state: &dyn Read,
-    after: Option<&SecretPlace>,
+    after: Option<&SecretPath>,
     scan_max: usize,
 ) -> Result<ResealBatch, Fatal> {
     scan_payloads(state, after, scan_max, |secret, _| secret.summary.is_none())
@@ -78,17 +78,17 @@ pub fn payloads_without_summary(
 
 fn scan_payloads(
     state: &dyn Read,
-    after: Option<&SecretPlace>,
+    after: Option<&SecretPath>,
     scan_max: usize,
     is_wanted: impl Fn(&SecretMeta, SeedId) -> bool,
 ) -> Result<ResealBatch, Fatal> {
-    let (scanned, more) = SECRETS.after(after.map(Place::key)).page(state, scan_max, |key, value| {
+    let (scanned, more) = SECRETS.after(after.map(ObjectPath::key)).page(state, scan_max, |key, value| {
         let (tenant, namespace, name) = SECRETS.decode_key(key)?;
         let (secret, payload) = secret::decode(key, value)?;
         let payload = is_wanted(&secret, payload.seed_id).then(|| payload.to_sealed(&secret));
-        Ok(Some((Place { tenant, namespace, name }, payload)))
+        Ok(Some((ObjectPath { tenant, namespace, name }, payload)))
     })?;
-    let next = if more { scanned.last().map(|(place, _)| place.clone()) } else { None };
-    let found = scanned.into_iter().filter_map(|(place, payload)| Some((place, payload?))).collect();
+    let next = if more { scanned.last().map(|(path, _)| path.clone()) } else { None };
+    let found = scanned.into_iter().filter_map(|(path, payload)| Some((path, payload?))).collect();
     Ok(ResealBatch { found, next })
 }

@@ -20,7 +20,9 @@ use crate::error::Result;
 use crate::failpoint;
 use crate::high_water::{HighWater, Watermark};
 use crate::position::{check_follows, check_range, check_vote, log_id, not_in_log, term};
-use crate::record::{CHAIN_START, Stored, check_chain, damaged, decode_log, decode_u64, encode_log, log_key};
+use crate::record::{
+    CHAIN_START, DecodedRecord, check_chain, damaged, decode_log, decode_u64, encode_log, log_key,
+};
 
 pub(super) struct Log {
     writer: Mutex<Writer>,
@@ -276,7 +278,7 @@ fn scan(
     database: &Database,
     from: u64,
     to: Option<u64>,
-    visit: &mut dyn FnMut(Stored) -> Result<ControlFlow<()>>,
+    visit: &mut dyn FnMut(DecodedRecord) -> Result<ControlFlow<()>>,
 ) -> Result<()> {
     let mut options = ReadOptions::default();
     // Only an open or a lagging follower reads the stored log, and only once.

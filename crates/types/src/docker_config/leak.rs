@@ -31,10 +31,10 @@ const STEPS_PER_WORD: usize = 4;
 /// Kubernetes' limit for all annotations. A larger value is refused for its size in any case.
 const SEARCHED_BYTES_MAX: usize = 256 * 1024;
 /// A password of at least this length is reported wherever it occurs, even inside a longer word.
-const DISTINCT_BYTES_MIN: usize = 8;
+const SUBSTRING_MATCH_BYTES_MIN: usize = 8;
 /// A password of at least this length is reported if it is a whole word. A shorter one could occur
 /// by chance, so it is reported only if the text also has its username or "passw".
-const DISTINCT_WORD_BYTES_MIN: usize = 6;
+const WORD_MATCH_BYTES_MIN: usize = 6;
 
 const BASE64: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::Indifferent);
 
@@ -49,13 +49,13 @@ pub fn drop_revealing(annotations: &mut BTreeMap<String, String>, payload: &[u8]
         return Vec::new();
     }
     let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
-    let wanted = Wanted::of(&entries);
+    let passwords = Passwords::of(&entries);
     let mut budget = Budget { own: 0, shared: SHARED_STEPS };
 
     let mut warnings = Vec::new();
     annotations.retain(|key, value| {
         budget.own = STEPS_PER_BYTE * value.len();
-        let cause = match reveals(value, &wanted, &mut budget) {
+        let cause = match reveals(value, &passwords, &mut budget) {
             Ok(false) => return true,
             Ok(true) => "it contains a password or other secret data",
             Err(OverBudget) => {
@@ -86,7 +86,7 @@ impl Budget {
 }
 
 /// Searches each distinct decoding once, those with the fewest layers first.
-fn reveals(annotation: &str, wanted: &Wanted<'_>, budget: &mut Budget) -> Result<bool, OverBudget> {
+fn reveals(annotation: &str, passwords: &Passwords<'_>, budget: &mut Budget) -> Result<bool, OverBudget> {
     if annotation.len() > SEARCHED_BYTES_MAX {
         return Ok(false);
     }
@@ -95,7 +95,7 @@ fn reveals(annotation: &str, wanted: &Wanted<'_>, budget: &mut Budget) -> Result
     let mut next = 0;
     while let Some((text, layers)) = texts.get(next) {
         next += 1;
-        if has_payload(text) || wanted.is_in(text, budget)? {
+        if has_payload(text) || passwords.is_in(text, budget)? {
             return Ok(true);
         }
         if *layers == LAYERS_MAX {
@@ -124,8 +124,8 @@ fn has_payload(text: &str) -> bool {
 }
 
 /// The passwords and tokens of a payload.
-struct Wanted<'a> {
-    /// The passwords shorter than `DISTINCT_WORD_BYTES_MIN`, each with the users that have it.
+struct Passwords<'a> {
+    /// The passwords shorter than `WORD_MATCH_BYTES_MIN`, each with the users that have it.
     short: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// All passwords and those users, by their first byte. One pass over a text finds them all.
     by_first_byte: Vec<Candidates<'a>>,
@@ -144,7 +144,7 @@ fn bit(byte: u8) -> u64 {
     1 << (byte % 64)
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> Passwords<'a> {
     fn of(entries: &'a [RawEntry]) -> Self {
         let mut short: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         let mut words = BTreeMap::new();
@@ -155,7 +155,7 @@ impl<'a> Wanted<'a> {
 
             for secret in [password, &entry.identity_token, &entry.registry_token].map(|it| it.trim()) {
                 words.insert(secret, true);
-                if (1..DISTINCT_WORD_BYTES_MIN).contains(&secret.len()) {
+                if (1..WORD_MATCH_BYTES_MIN).contains(&secret.len()) {
                     short.entry(secret).or_default().insert(entry.username.as_str());
                     words.entry(entry.username.as_str()).or_insert(false);
                 }
@@ -187,8 +187,8 @@ impl<'a> Wanted<'a> {
                 }
                 let is_whole = !text[..at].ends_with(char::is_alphanumeric)
                     && !text[at + word.len()..].starts_with(char::is_alphanumeric);
-                let distinct_bytes = if is_whole { DISTINCT_WORD_BYTES_MIN } else { DISTINCT_BYTES_MIN };
-                if is_password && word.len() >= distinct_bytes {
+                let bytes_min = if is_whole { WORD_MATCH_BYTES_MIN } else { SUBSTRING_MATCH_BYTES_MIN };
+                if is_password && word.len() >= bytes_min {
                     return Ok(true);
                 }
                 if is_whole {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use pi_types::terminal::{escaped, escaped_lines, is_control, set_off, shell_word};
+use pi_types::terminal::{escaped, escaped_lines, in_backticks, is_control, shell_word};
 
 #[test]
 fn control_characters_become_text() {
@@ -13,8 +13,8 @@ fn control_characters_become_text() {
 
 #[test]
 fn a_command_is_quoted_with_backticks() {
-    assert_eq!(set_off("chmod 600 a"), "`chmod 600 a`");
-    assert_eq!(set_off("chmod 600 'a b'"), "`chmod 600 'a b'`");
+    assert_eq!(in_backticks("chmod 600 a"), "`chmod 600 a`");
+    assert_eq!(in_backticks("chmod 600 'a b'"), "`chmod 600 'a b'`");
 }
 
 #[test]

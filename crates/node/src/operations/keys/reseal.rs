@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _};
-use pi_state::query::{ResealBatch, SecretPlace, Seeds, VersionId};
+use pi_state::query::{ResealBatch, SecretPath, Seeds, VersionId};
 use pi_state::{CommandKind, Fatal, Outcome, RESEALS_ADD_SUMMARIES, Read, Reject, SealedPayload, query};
 use pi_types::SeedId;
 use pi_types::docker_config::Summary;
@@ -108,7 +108,7 @@ impl Duty for Summaries {
             return Ok(Next::Period);
         };
 
-        let scan = |state: &dyn Read, after: Option<&SecretPlace>| {
+        let scan = |state: &dyn Read, after: Option<&SecretPath>| {
             query::payloads_without_summary(state, after, BATCH)
         };
         match pass(node, active, scan, IfUnreadable::Keep).await? {
@@ -148,8 +148,8 @@ struct StalledPass {
 
 impl StalledPass {
     fn is_repaired(&self, state: &dyn Read) -> Result<bool> {
-        let Some(VersionId { place, uid, generation }) = &self.blocker else { return Ok(false) };
-        let current = query::get(state, &place.tenant, &place.namespace, &place.name)?;
+        let Some(VersionId { path, uid, generation }) = &self.blocker else { return Ok(false) };
+        let current = query::get(state, &path.tenant, &path.namespace, &path.name)?;
         Ok(current.is_none_or(|it| (it.uid, it.generation) != (*uid, *generation)))
     }
 }
@@ -229,12 +229,12 @@ async fn retire_unused(node: &Keys, seeds: &Seeds, active: SeedId) -> Result<()>
 
 /// Reseals the current payloads, and then the earlier ones.
 async fn reseal_all(node: &Keys, active: SeedId) -> Result<Pass> {
-    let scan = |state: &dyn Read, after: Option<&SecretPlace>| {
+    let scan = |state: &dyn Read, after: Option<&SecretPath>| {
         query::payloads_to_reseal(state, &active, after, BATCH)
     };
     let current = pass(node, active, scan, IfUnreadable::Keep).await?;
 
-    let scan = |state: &dyn Read, after: Option<&SecretPlace>| {
+    let scan = |state: &dyn Read, after: Option<&SecretPath>| {
         query::versions_to_reseal(state, &active, after, BATCH)
     };
     let earlier = pass(node, active, scan, IfUnreadable::Drop).await?;
@@ -250,17 +250,17 @@ async fn reseal_all(node: &Keys, active: SeedId) -> Result<Pass> {
 async fn pass(
     node: &Keys,
     active: SeedId,
-    scan: impl Fn(&dyn Read, Option<&SecretPlace>) -> Result<ResealBatch, Fatal>,
+    scan: impl Fn(&dyn Read, Option<&SecretPath>) -> Result<ResealBatch, Fatal>,
     if_unreadable: IfUnreadable,
 ) -> Result<Pass> {
     let mut pass = Pass::default();
-    let mut after: Option<SecretPlace> = None;
+    let mut after: Option<SecretPath> = None;
     loop {
         let batch = scan(&*node.core.replica().read_stale(), after.as_ref())?;
         let mut done = futures::stream::iter(batch.found)
-            .map(|(place, payload)| {
-                let id = VersionId { place: place.clone(), uid: payload.uid, generation: payload.generation };
-                reseal(node, active, place, payload, if_unreadable).map(|attempt| (id, attempt))
+            .map(|(path, payload)| {
+                let id = VersionId { path: path.clone(), uid: payload.uid, generation: payload.generation };
+                reseal(node, active, path, payload, if_unreadable).map(|attempt| (id, attempt))
             })
             .buffer_unordered(CONCURRENCY);
         while let Some((id, attempt)) = done.next().await {
@@ -290,12 +290,12 @@ async fn pass(
 async fn reseal(
     node: &Keys,
     active: SeedId,
-    place: SecretPlace,
+    path: SecretPath,
     stored: SealedPayload,
     if_unreadable: IfUnreadable,
 ) -> Result<Attempt> {
     let deadline = Instant::now() + TIMEOUT;
-    let SecretPlace { tenant, namespace, name } = place;
+    let SecretPath { tenant, namespace, name } = path;
     let context =
         node.core.identity().seal_context(&tenant, &namespace, &name, stored.uid, stored.generation);
     let plaintext = match node.sealing.open(&context, &stored, deadline).await {
@@ -303,8 +303,8 @@ async fn reseal(
         Err(Error::DoesNotOpen(_)) if if_unreadable == IfUnreadable::Drop => {
             let SealedPayload { uid, generation, .. } = stored;
             tracing::warn!(%tenant, %namespace, %name, generation, "erasing an earlier payload that cannot be decrypted");
-            let place = SecretPlace { tenant, namespace, name };
-            drop_version(&node.core, VersionId { place, uid, generation }).await?;
+            let path = SecretPath { tenant, namespace, name };
+            drop_version(&node.core, VersionId { path, uid, generation }).await?;
             return Ok(Attempt::Resealed);
         }
         Err(Error::DoesNotOpen(error)) => {

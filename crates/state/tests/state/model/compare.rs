@@ -137,7 +137,7 @@ fn machines(state: &MemoryState, model: &Model) -> TestCaseResult {
 
     for machine in &machines {
         let bound = query::pods_of_machine(state, &machine.name, None)?;
-        let bound: BTreeMap<_, _> = bound.into_iter().map(|bound| (bound.place, bound.pod)).collect();
+        let bound: BTreeMap<_, _> = bound.into_iter().map(|bound| (bound.path, bound.pod)).collect();
         prop_assert_eq!(bound, model.pods_of(&machine.name));
     }
 

@@ -79,7 +79,7 @@ struct View<'a> {
 }
 
 /// A secret as the proposer reads it. A missing secret gets values that match nothing.
-struct Stored {
+struct ObservedSecret {
     uid: Uid,
     generation: u64,
     revision: u64,
@@ -89,7 +89,7 @@ struct Stored {
     source: u64,
 }
 
-impl Stored {
+impl ObservedSecret {
     fn missing() -> Self {
         Self { uid: uid(0), generation: 0, revision: 0, bytes: 1, seed_id: SeedId::NONE, source: 0 }
     }
@@ -219,7 +219,7 @@ impl View<'_> {
                 }))
             }
             Step::DropVersion { secret, back } => {
-                let Stored { uid, generation, .. } = self.version(secret, back);
+                let ObservedSecret { uid, generation, .. } = self.version(secret, back);
                 let (namespace, name) = (parse(secret.namespace), parse(secret.name));
                 CommandKind::DropVersion { namespace, name, uid, generation }
             }
@@ -323,11 +323,11 @@ impl View<'_> {
         }
     }
 
-    fn secret(&self, path: Path) -> Stored {
+    fn secret(&self, path: Path) -> ObservedSecret {
         let place = (parse(path.namespace), parse(path.name));
         match self.model.tenants.get(path.tenant).and_then(|tenant| tenant.secrets.get(&place)) {
-            Some((secret, sealed)) => Stored::of(secret, sealed, 0),
-            None => Stored::missing(),
+            Some((secret, sealed)) => ObservedSecret::of(secret, sealed, 0),
+            None => ObservedSecret::missing(),
         }
     }
 
@@ -339,18 +339,20 @@ impl View<'_> {
     }
 
     /// The payload `back` steps before the current one.
-    fn version(&self, path: Path, back: usize) -> Stored {
+    fn version(&self, path: Path, back: usize) -> ObservedSecret {
         let Some(earlier) = back.checked_sub(1) else { return self.secret(path) };
         let versions = self.model.versions((path.tenant, &parse(path.namespace), &parse(path.name)));
         let version = versions.iter().rev().nth(earlier);
-        version.map_or_else(Stored::missing, |it| Stored::of(&it.secret, &it.payload, it.origin.revision))
+        version.map_or_else(ObservedSecret::missing, |it| {
+            ObservedSecret::of(&it.secret, &it.payload, it.origin.revision)
+        })
     }
 
     /// The fields `payload` and `equal_to` of an update.
     fn update_payload(
         &self,
         update: PayloadUpdate,
-        stored: &Stored,
+        stored: &ObservedSecret,
     ) -> (Option<SealedPayload>, Option<(Uid, u64)>) {
         match update {
             PayloadUpdate::Keep => (None, None),

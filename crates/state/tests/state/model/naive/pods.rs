@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pi_state::query::{ChangeKind, PodChange, PodPlace};
+use pi_state::query::{ChangeKind, PodChange, PodPath};
 use pi_state::{
     KubeletMeta, MachineMeta, NewKubelet, NewPod, Outcome, Placement, PodMeta, PodReport, Reject,
 };
@@ -57,13 +57,13 @@ impl Model {
         self.machines.keys().map(|name| self.machine(name).expect("the machine exists"))
     }
 
-    pub fn pods_of(&self, node: &NodeName) -> BTreeMap<PodPlace, PodMeta> {
+    pub fn pods_of(&self, node: &NodeName) -> BTreeMap<PodPath, PodMeta> {
         let mut found = BTreeMap::new();
         for (id, tenant) in &self.tenants {
             for pod in tenant.pods.all().filter(|pod| pod.status.node.as_ref() == Some(node)) {
                 let (namespace, name) = place_of(pod);
-                let place = PodPlace { tenant: id.parse().expect("a tenant"), namespace, name };
-                found.insert(place, pod.clone());
+                let path = PodPath { tenant: id.parse().expect("a tenant"), namespace, name };
+                found.insert(path, pod.clone());
             }
         }
         found

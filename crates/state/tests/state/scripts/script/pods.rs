@@ -239,8 +239,8 @@ impl Script {
                 let node: NodeName = parse(args.next_pos().ok_or("pods_of MACHINE")?);
                 let tenant: Option<TenantId> = args.take_key("tenant").map(parse);
                 for bound in query::pods_of_machine(&self.state, &node, tenant.as_ref())? {
-                    let (place, uid) = (bound.place, uid_number(bound.pod.uid));
-                    writeln!(output, "{}/{}/{} uid={uid}", place.tenant, place.namespace, place.name)?;
+                    let (path, uid) = (bound.path, uid_number(bound.pod.uid));
+                    writeln!(output, "{}/{}/{} uid={uid}", path.tenant, path.namespace, path.name)?;
                 }
             }
             "unbound" => {
@@ -249,10 +249,10 @@ impl Script {
                 loop {
                     let page = query::unbound_pods(&self.state, after.as_ref(), limit)?;
                     for pod in &page {
-                        let place = &pod.place;
-                        writeln!(output, "{}/{}/{}", place.tenant, place.namespace, place.name)?;
+                        let path = &pod.path;
+                        writeln!(output, "{}/{}/{}", path.tenant, path.namespace, path.name)?;
                     }
-                    after = page.last().map(|it| it.place.clone());
+                    after = page.last().map(|it| it.path.clone());
                     if page.len() < limit {
                         break;
                     }
