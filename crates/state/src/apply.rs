@@ -98,6 +98,7 @@ pub struct Applied {
 /// The outcome that `command` would have as the next log entry. Its writes are discarded.
 pub fn dry_run(state: &dyn Read, command: &Command) -> Result<Outcome, Fatal> {
     let mut txn = Txn::begin(state)?;
+    // A revision is the base plus a log index. Any index after that of the last change will do.
     let last_change = txn.header.revision.saturating_sub(txn.header.revision_base);
     Ok(txn.apply(last_change.saturating_add(1), command)?.outcome)
 }
@@ -134,6 +135,7 @@ impl<'a> Txn<'a> {
     /// replica must stop without committing the transaction.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<Response, Fatal> {
         self.enter(index)?;
+        // This entry made the last change, so it was applied before. `enter` refuses older ones.
         if self.entry_revision == self.header.revision {
             return Err(Fatal::Command {
                 index,
@@ -292,7 +294,8 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// A tenant's record, or the region's own, to be changed in place.
+    /// A tenant's record, to be changed in place; `finish` writes it. `None` selects the record
+    /// that counts the requests of region-wide commands.
     fn tenant(&mut self, tenant: Option<&TenantId>) -> Result<&mut Tenant, Fatal> {
         Ok(&mut self.cache.tenants.load(self.base, tenant)?.record)
     }

@@ -107,6 +107,7 @@ pub fn check(state: &dyn Read) -> Result<Census, Fatal> {
             "inconsistent revisions in a stored watch event for a pod",
         )
     })?;
+    // `census` has the sums of the tenants' counts, and `found` what the tables really hold.
     let found = Census { secrets, requests, changes, pods, pod_changes, ..census };
     ensure(
         found == census,
@@ -153,7 +154,8 @@ fn check_tenants(state: &dyn Read, requests: &BTreeMap<Option<TenantId>, u64>) -
     Ok(sum)
 }
 
-/// Compares a feed's bounds with its changes, and returns their number.
+/// Compares the changes that are stored for a tenant's watches (a *feed*) with the count and the
+/// revisions in the tenant's record (its `Bounds`). Returns the number of changes.
 fn check_bounds<T: Clone>(
     state: &dyn Read,
     feed: FeedTable<'_, T>,

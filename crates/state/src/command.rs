@@ -34,8 +34,9 @@ pub const RESTRICTED_CREDENTIALS: u32 = 8;
 /// The first log format that can keep earlier payloads. An older node would erase them.
 pub const PAYLOAD_HISTORY: u32 = 8;
 
-/// The first log format in which a rollback evicts no earlier payload, and keeps personal logins
-/// marked. An older node would evict, and would leave the annotations unchanged.
+/// The first log format in which a rollback evicts no earlier payload, and restores the annotation
+/// that lists the payload's personal logins (`apply/history.rs`). An older node would evict, and
+/// would leave the annotations unchanged.
 pub const LOSSLESS_ROLLBACKS: u32 = 9;
 
 /// The first log format in which a tenant at its limit of remembered requests may still make some
@@ -107,8 +108,9 @@ pub enum CommandKind {
         name: SecretName,
         /// The new payload, sealed for the current uid and the next generation.
         payload: Option<SealedPayload>,
-        /// Sent instead of `payload` if the requested payload equals that of this uid and
-        /// generation. If the secret has changed since, the answer is `Outcome::Reseal`.
+        /// Sent instead of `payload` if the proposer has compared the plaintexts and found them
+        /// equal. It holds the uid and the generation of the stored payload that was compared. If
+        /// the secret has another payload by now, the answer is `Outcome::Reseal`.
         equal_to: Option<(Uid, u64)>,
         /// New labels.
         labels: Option<Labels>,

@@ -10,8 +10,9 @@
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 
-/// Gaps up to this length are closed immediately. Clocks that ran ahead by so little were wrong for
-/// longer than the gap, because a request is evicted only 10 minutes after it was made.
+/// Gaps up to this length (10 minutes) are closed immediately. If fast clocks caused the gap,
+/// closing it refuses correct requests for at most 10 minutes. That is no longer than the clocks
+/// were wrong, because a request that they dated is evicted only after 10 minutes.
 const GAP_MS_MIN: i64 = 600_000;
 /// Above this number of spans the oldest gap is closed, because its time has most likely passed.
 const SPANS_MAX: usize = 32;
@@ -34,6 +35,7 @@ impl Forgotten {
     /// Records the eviction of a request that was made at this time.
     pub(crate) fn add(&mut self, time_ms: i64) {
         let spans = &mut self.0;
+        // Extend the span before this time if it is near, or start a new span. `at` is its index.
         let next = spans.partition_point(|(from, _)| *from <= time_ms);
         let at = match next.checked_sub(1) {
             Some(before) if time_ms <= spans[before].1 => return,
@@ -46,10 +48,12 @@ impl Forgotten {
                 next
             }
         };
+        // The span may now be near the next one.
         if spans.get(at + 1).is_some_and(|(from, _)| from - time_ms <= GAP_MS_MIN) {
             self.close(at);
         }
-        // Later gaps stay open, because their time may still come.
+        // Close each earlier gap that is no longer than the span after it. Later gaps stay open,
+        // because clocks that were corrected may not have reached their time yet.
         for gap in (0..at).rev() {
             let gap_start = self.0[gap].1;
             let (from, to) = self.0[gap + 1];

@@ -1,5 +1,12 @@
 //! One table with the properties of every command, for upgrades, authorization and full disks. It
 //! has no default row, so a new command does not compile without its own.
+//!
+//! A row starts with the log format that the command needs. Formats from 6 on have constants in
+//! `command.rs`. The earlier ones appear as numbers, and added:
+//! - 2: the caller and encryption seeds. No command is written in an earlier format.
+//! - 3: pods and machines.
+//! - 4: a machine's active kubelet, deleting machines, the pod quota and reserved node ids.
+//! - 5: the command that raises the format.
 
 use pi_types::credential::{Grant, Role, Roles};
 
@@ -120,7 +127,8 @@ impl CommandKind {
 
             // The first step of replacing a node.
             Self::ReserveNode { .. } => row(4, Region, Users, Allowed),
-            // It needs the new format itself, so that an older node stops here and not later.
+            // The command is written in the format that it enables, so a node that is too old stops
+            // at this entry and not at some later one. Format 5 introduced the command.
             Self::RaiseFormat { format } => row((*format).clamp(5, NEWEST_FORMAT), Region, Users, Allowed),
         }
     }

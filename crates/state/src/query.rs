@@ -112,7 +112,8 @@ pub fn verify_digest(state: &dyn Read) -> Result<[u8; 16], Fatal> {
     Ok(check.digest())
 }
 
-/// Whether an answer is stored for the command's request id. If so, proposing it returns that.
+/// Whether an answer is stored for the command's request id. If so, the command is a retry, and
+/// applying it would not run it again.
 pub fn is_answered(state: &dyn Read, command: &Command) -> Result<bool, Fatal> {
     REQUESTS.contains(state, command.request_key())
 }

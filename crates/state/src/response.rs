@@ -80,8 +80,10 @@ pub enum Outcome {
     /// The command was refused.
     #[n(5)]
     Rejected(#[n(0)] Reject),
-    /// The payload was sealed for an outdated uid or generation. This answer is not remembered: the
-    /// node reseals and proposes again with the same request id.
+    /// The secret changed after the proposer read it, so the payload was sealed for an outdated uid
+    /// or generation. This answer is not remembered: the node seals the payload again and proposes
+    /// with the same request id. It is unrelated to the command `Reseal`, whose answer is
+    /// `Resealed`.
     #[n(6)]
     Reseal {
         /// The current uid.
@@ -227,7 +229,7 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Return {
-    /// It is the current payload.
+    /// The secret already had the requested payload, so nothing changed.
     #[n(1)]
     Unchanged,
     /// The secret got a new generation.

@@ -1,4 +1,6 @@
-//! The earlier payloads of a secret, as they are stored. `apply/history.rs` has the rules.
+//! The earlier payloads of a secret (its *versions*), as they are stored. A region keeps a payload
+//! after an update or a delete, so that a rollback can restore it. `apply/history.rs` has the
+//! rules.
 
 use minicbor::{Decode, Encode};
 use pi_types::SeedId;
@@ -25,7 +27,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The substitute for a payload that was stored without history: the secret's last change.
+    /// The origin to assume for a payload that was stored while history was off, and so has none:
+    /// the secret's last change, by an unknown author.
     pub(crate) fn unknown(secret: &SecretMeta) -> Self {
         Self {
             revision: secret.revision,
@@ -40,8 +43,9 @@ impl Origin {
         (self.revision..=secret.revision).contains(&revision)
     }
 
-    /// If the current payload of `secret` is the one of `revision`, or a rollback's copy of that
-    /// one, returns the revision that stored it.
+    /// Detects that a rollback to `revision` has nothing to do. `self` is the origin of the current
+    /// payload of `secret`. If the secret had that payload at `revision`, or an earlier rollback
+    /// has copied it from there, returns the revision that stored the original.
     pub(crate) fn source_of(&self, secret: &SecretMeta, revision: u64) -> Option<u64> {
         if self.covers(secret, revision) {
             return Some(self.revision);

@@ -31,7 +31,7 @@ pub(crate) fn log_key(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
-/// A decoded record with its checksums.
+/// A log record as it was read from disk, with the checksums that link it to its neighbours.
 #[derive(Debug)]
 pub(crate) struct DecodedRecord {
     pub(crate) record: LogRecord,

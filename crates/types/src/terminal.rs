@@ -72,7 +72,8 @@ pub fn shell_path(path: &Path) -> String {
     shell_word(&path.to_string_lossy()).into_owned()
 }
 
-/// Quotes a command for use in a sentence. Backticks leave single quotes to the command's words.
+/// Puts a command in backticks, for use in a sentence. Single quotes would be ambiguous, because
+/// the command's own words may be quoted with them.
 pub fn in_backticks(command: &str) -> String {
     format!("`{command}`")
 }

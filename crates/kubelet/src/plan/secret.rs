@@ -1,7 +1,12 @@
 //! The planner's rules for secrets: when to fetch and when to forget them.
 //!
-//! The watch stream reports every creation, change and deletion, and a new version is fetched
-//! immediately. Timers only retry failed fetches, and poll while the stream is broken.
+//! The region's watch stream reports every creation, change and deletion of a secret that a pod on
+//! this machine names, but carries no payload. The planner fetches a new version immediately.
+//! Timers only retry failed fetches, and poll while the stream is broken.
+//!
+//! A secret can change while a fetch is in flight, and the stream and the fetch arrive in any
+//! order. So each secret counts the changes that the stream has reported, and a fetch notes that
+//! count when it starts. If the count differs when the result arrives, the result may be outdated.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +23,8 @@ pub struct Version {
     pub generation: u64,
 }
 
-/// Why a secret is missing. It has no details of an attempt, so a retry does not change the status.
+/// Why a secret is missing. It has no details of a single attempt, so a retry that fails in the
+/// same way does not change the pod's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     /// The secret does not exist.
@@ -71,15 +77,20 @@ pub(super) struct Secret {
     observed: Observed,
     /// Counts the changes of `observed`, to detect outdated fetches.
     changes: u64,
-    /// The version in memory. It is current only while the `u64` equals `changes`.
+    /// The version whose payload is in memory, and the value of `changes` at which it was known to
+    /// be current. If `changes` has increased since, pods wait for a new fetch.
     held: Option<(Version, u64)>,
-    /// Whether `held` has changed and the pods' back-offs have not been reset yet.
+    /// Whether a fetch returned a new payload, and the pods have not yet been told to retry their
+    /// failed pulls with it. That is delayed until the payload is known to be current.
     is_new: bool,
     fetching: Option<Fetching>,
-    /// Consecutive denied fetches. Every pod is tried before the secret counts as forbidden.
+    /// The number of consecutive denied fetches. A fetch names one pod, and is denied if that pod
+    /// was just deleted. So every pod is tried in turn before the secret counts as forbidden.
     denials: usize,
+    /// Why the payload could not be fetched; `None` after a successful fetch.
     failure: Option<Cause>,
     retries: Retries,
+    /// When the scheduled retry or poll is due, if there is one.
     due_ms: Option<u64>,
 }
 
@@ -135,6 +146,7 @@ impl Planner {
         }
     }
 
+    /// Handles the stream's report that the secret exists in this version.
     pub(super) fn present(&mut self, key: &SecretPath, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.observed == Observed::Present(version) {
@@ -162,6 +174,7 @@ impl Planner {
         self.reconcile_pods_of(key, false);
     }
 
+    /// Handles the stream's report that the secret does not exist.
     pub(super) fn absent(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.observed != Observed::Absent {
@@ -171,6 +184,8 @@ impl Planner {
         self.not_found(key);
     }
 
+    /// Handles the result of the fetch with this number. The result of an abandoned fetch is
+    /// ignored.
     pub(super) fn fetched(&mut self, key: &SecretPath, number: u64, result: Result<Version, Cause>) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         let Some(Fetching { at_change, .. }) = secret.fetching.take_if(|fetch| fetch.number == number) else {
@@ -181,6 +196,7 @@ impl Planner {
             // The secret was deleted during the fetch. The stream will show if it comes back.
             _ if is_outdated && secret.observed == Observed::Absent => self.not_found(key),
             Ok(version) => {
+                // The stream reported no change meanwhile, or reported exactly this version.
                 let is_current = !is_outdated || secret.observed == Observed::Present(version);
                 secret.is_new |= !secret.holds(version);
                 secret.held = Some((version, if is_current { secret.changes } else { at_change }));
@@ -202,6 +218,7 @@ impl Planner {
             }
             Err(cause) => {
                 secret.failure = Some(cause);
+                // Other failures last until the secret changes, which a working stream reports.
                 if cause.is_transient() || self.broken {
                     secret.retry(key, &mut self.timers);
                 }
@@ -244,7 +261,7 @@ impl Planner {
         let Some(secret) = self.secrets.get_mut(key).filter(|secret| secret.fetching.is_none()) else {
             return;
         };
-        // Any pod that names the secret authorizes the fetch.
+        // Any pod that names the secret authorizes the fetch. Each denial moves on to the next pod.
         let turn = secret.denials % secret.pods.len().max(1);
         let Some(pod) = secret.pods.iter().nth(turn).cloned() else { return };
         self.fetches += 1;
@@ -253,6 +270,8 @@ impl Planner {
         secret.cancel_retry(key, &mut self.timers);
     }
 
+    /// Handles the secret's timer: retries a fetch that failed, or polls while the stream is
+    /// broken. It does neither if all pods that name the secret already have their images.
     pub(super) fn secret_is_due(&mut self, key: &SecretPath) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.due_ms = None;
@@ -262,7 +281,8 @@ impl Planner {
         }
     }
 
-    /// Reconciles the secret's pods. If the payload `is_new`, failed pulls are retried immediately.
+    /// Decides the next pulls and status reports of the pods that name the secret. If the payload
+    /// `is_new`, failed pulls are retried immediately.
     fn reconcile_pods_of(&mut self, key: &SecretPath, is_new: bool) {
         for pod in self.secrets[key].pods.clone() {
             if is_new && let Some(pod) = self.pods.get_mut(&pod) {

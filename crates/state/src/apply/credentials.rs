@@ -62,7 +62,9 @@ impl Txn<'_> {
             return self.put_credential(new);
         };
 
-        // An access key from a manifest is predictable, so another caller may have registered it.
+        // The access key of a credential that an access manifest declares is predictable, so
+        // another caller may have registered it first. Only the same holder's credential may be
+        // changed.
         let is_same_holder = old.public_key == new.public_key
             && old.principal == new.principal
             && old.grant.tenant() == new.grant.tenant();
@@ -75,7 +77,8 @@ impl Txn<'_> {
             restrictions.check_roles(new.grant.roles()).map_err(refused)?;
         }
 
-        // New restrictions reset `created_ms`, because the expiry alert measures from that time.
+        // New restrictions reset `created_ms`, because they may include a new expiry time, and the
+        // alert for an expiring credential measures its lifetime from `created_ms`.
         let created_ms = if keeps_restrictions { old.created_ms } else { self.now_ms };
         let changed = old.grant != new.grant;
         self.set_credential(CredentialRecord { grant: new.grant.clone(), created_ms, ..old }, changed)
@@ -118,6 +121,7 @@ impl Txn<'_> {
         if let Some(tenant) = credential.grant.tenant() {
             self.overlay.unindex(TENANT_CREDENTIALS, (tenant, id))?;
         }
+        // A deleted operator leaves a record, so it still counts against the region's limit.
         if credential.grant == Grant::Operator {
             self.overlay.insert(DELETED_OPERATORS, id, &Empty)?;
         } else {
@@ -135,6 +139,7 @@ impl Txn<'_> {
         Ok(Outcome::CredentialDeleted { credential })
     }
 
+    /// Answers with the credential, and stores it if it has `changed`.
     fn set_credential(&mut self, credential: CredentialRecord, changed: bool) -> Handled {
         if changed {
             self.overlay.put(CREDENTIALS, credential.access_key_id, &StoredCredential::new(&credential))?;

@@ -16,8 +16,8 @@ use crate::keys::tenant::Feed;
 use crate::keys::{FeedTable, POD_FEED, Range, SECRET_FEED, TENANTS};
 use crate::{Fatal, PodMeta, SecretMeta};
 
-/// A full feed evicts one change for each new one, and a seek costs as much as reading a hundred.
-/// So one scan reads this many of the oldest changes, and caches them.
+/// A full feed evicts one change for each new one, and starting a scan costs as much as reading a
+/// hundred keys. So one scan reads this many of the oldest changes, and caches them.
 const READ_AHEAD: usize = 32;
 
 const _: () = assert!(FEED_EVENTS_PER_TENANT_MAX >= 2, "evicting the oldest event needs a next one");
@@ -68,6 +68,7 @@ impl Txn<'_> {
         } else {
             let first_key = table.key((tenant, bounds.first));
             let oldest = &mut cached.oldest[feed as usize];
+            // An eviction needs two changes: the one to evict, and the one that becomes the first.
             if oldest.len() < 2 {
                 oldest.clear();
                 let range = Range { from: first_key.clone(), ..table.under(tenant) };
@@ -88,6 +89,7 @@ impl Txn<'_> {
             }
 
             self.overlay.delete_hashed(first_key, hash)?;
+            // `compacted` is the last evicted revision. A watch that is behind it must list again.
             (bounds.compacted, bounds.first) = (first, next);
             assert!(bounds.first <= bounds.last, "the feed's bounds are in order");
         }

@@ -26,7 +26,8 @@ use crate::{Caller, Command, Fatal, REQUEST_RESERVES, Reject};
 /// replacing its credentials, and so gets fresh reserves, reaches it.
 const REQUESTS_WITH_RESERVES_MAX: u32 = 2 * REQUESTS_PER_TENANT_MAX;
 
-// A request is remembered for up to 11 minutes, which overlap three periods of a reserve.
+// A request is remembered for up to 11 minutes, because its id may be dated one minute ahead. That
+// time can overlap three ten-minute periods, so the table may hold three reserves of a credential.
 const _: () = assert!(
     REQUESTS_PER_TENANT_MAX + CREDENTIALS_PER_TENANT_MAX * 3 * REQUESTS_RESERVED_PER_CREDENTIAL
         <= REQUESTS_WITH_RESERVES_MAX,
@@ -34,7 +35,8 @@ const _: () = assert!(
 );
 
 impl Txn<'_> {
-    /// Finds a place for a request whose table is full, or refuses it.
+    /// Decides on a request whose tenant's table is full. It uses the credential's reserve if any
+    /// is left. Otherwise it runs only if all that it does is to remove something.
     pub(super) fn allowance_beyond_limit(&mut self, command: &Command) -> Result<Allowance, Stop> {
         require(self.header.log_format >= REQUEST_RESERVES, Reject::RequestTableFull)?;
 
@@ -59,7 +61,9 @@ impl Txn<'_> {
         self.overlay.put(RESERVES, id, &Reserve { used: reserve.used + 1, ..reserve })
     }
 
-    /// The use of a reserve in the current ten minutes. `abs_diff` allows for a clock set back.
+    /// How much of its reserve a credential has used in the current period. A period starts with
+    /// its first request and lasts ten minutes. `abs_diff` also ends it if the clock was set back
+    /// further than that.
     fn reserve(&mut self, id: AccessKeyId) -> Result<Reserve, Fatal> {
         let now_ms = self.now_ms;
         let is_current = |it: &Reserve| it.since_ms.abs_diff(now_ms) <= REQUEST_AGE_MS_MAX.unsigned_abs();

@@ -26,8 +26,9 @@ use crate::{Fatal, LOSSLESS_ROLLBACKS, Origin, Outcome, Reject, Return, Rollback
 /// than one.
 const EVICTED_PER_ENTRY: u32 = 8;
 
-/// The most namespaces that an eviction compares with the one that is changed. It bounds the work
-/// of one entry. Only a tenant with a quota above 63 can have versions in more.
+/// The most namespaces that an eviction reads to find the one with the most versions. It bounds the
+/// work of one entry. A tenant keeps 4 versions for each secret of its quota, so only one with a
+/// quota above 63 can have versions in more namespaces.
 const NAMESPACES_COMPARED: usize = 256;
 
 impl Txn<'_> {
@@ -52,6 +53,8 @@ impl Txn<'_> {
         })
     }
 
+    /// Makes a version the current payload again, by updating the secret or recreating a deleted
+    /// one.
     pub(super) fn roll_back(
         &mut self,
         tenant: &TenantId,
@@ -66,6 +69,7 @@ impl Txn<'_> {
         }
 
         let current = self.secret(path)?;
+        // Nothing changes if the secret already has the requested payload.
         if let (Some(Current { secret, origin, .. }), Some(revision)) = (&current, to_revision) {
             let origin = origin.clone().unwrap_or_else(|| Origin::unknown(secret));
             if let Some(source) = origin.source_of(secret, revision) {
@@ -74,6 +78,8 @@ impl Txn<'_> {
         }
 
         let mut versions = self.versions(path)?;
+        // Select the version again, because the history may have changed since the proposer read
+        // it.
         versions.retain(|version| !self.header.cleared_history_after(version.end_revision));
         require(current.is_some() || !versions.is_empty(), Reject::NotFound)?;
         let version = Version::select(&versions, to_revision).filter(|it| self.now_ms < it.keep_until_ms());
@@ -81,7 +87,7 @@ impl Txn<'_> {
         let source = version.origin.revision;
 
         // The proposer must prepare the copy again (`Reseal`) if it copied another version, or
-        // prepared an update of a secret that is gone.
+        // prepared an update of a secret that is gone. A copy for a create has generation 1.
         let fits =
             |copy: &&SealedPayload| rollback.source == source && (current.is_some() || copy.generation == 1);
         let Some(copy) = payload.as_ref().filter(fits) else {
@@ -111,6 +117,7 @@ impl Txn<'_> {
                 self.erase(path, |it| it.end_revision == version.end_revision)?;
                 Outcome::RolledBack { secret, source, how: Return::Restored }
             }
+            // `Reseal` or `SealAgain`: nothing was written, and the proposer prepares a new copy.
             seal_again => seal_again,
         })
     }
@@ -169,7 +176,8 @@ impl Txn<'_> {
         Ok(self.erase(path, |_| true)?.pop())
     }
 
-    /// Erases the versions of a deleted secret. Watchers have already seen the deletion.
+    /// Erases the versions of a secret that is already deleted. This adds nothing to the change
+    /// feed, which has already reported the deletion.
     pub(super) fn purge_deleted(&mut self, path: SecretPath<'_>) -> Handled {
         let (tenant, ..) = path;
         let Version { secret, .. } = self.purge(path)?.ok_or(Reject::NotFound)?;
@@ -183,7 +191,8 @@ impl Txn<'_> {
         Ok(Outcome::VersionDropped)
     }
 
-    /// Replaces a version's ciphertext. It may have been current when the proposer read it.
+    /// Replaces a version's ciphertext with one under another encryption seed. This also handles a
+    /// payload that was current when the proposer read it, and has become a version since.
     pub(super) fn reseal_version(
         &mut self,
         path: SecretPath<'_>,
@@ -220,8 +229,10 @@ impl Txn<'_> {
         Ok(())
     }
 
-    /// The namespace with the most versions. Of several, it is the one that has been idle longest.
-    /// `changed` is always compared, so it never evicts from a namespace with fewer versions.
+    /// The namespace with the most versions, and its count (its *share*). A tie goes to the one
+    /// that gained a version least recently. `changed` is compared even if it is beyond
+    /// `NAMESPACES_COMPARED`, so a change never evicts from a namespace that has fewer versions
+    /// than its own.
     fn largest_share(&mut self, tenant: &TenantId, changed: &Namespace) -> Result<(Namespace, Share), Fatal> {
         let own = self.overlay.get(VERSION_SHARES, (tenant, changed))?;
         let mut shares = Vec::from_iter(own.map(|share| (changed.clone(), share)));
@@ -331,8 +342,12 @@ impl Txn<'_> {
     }
 }
 
-/// The annotation `PERSONAL_LOGINS` lists the registries whose logins are chosen last. This adds
-/// `earlier`'s list, if any, to `current`'s, so that a restored login does not serve all users.
+/// The annotations of a secret after a rollback; `None` if `earlier` lists no personal logins.
+///
+/// A *personal login* is one that `docker login` stored for a registry that another secret already
+/// served. The annotation `PERSONAL_LOGINS` lists those registries, so that such a login is chosen
+/// last for a pull. This adds `earlier`'s list to `current`'s. Otherwise a restored personal login
+/// could be chosen for all users.
 fn with_personal_logins(
     current: &Annotations,
     earlier: &Annotations,

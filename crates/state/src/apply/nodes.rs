@@ -61,6 +61,8 @@ impl Txn<'_> {
             return invalid("node_id", format!("no id is left up to {ID_MAX}"));
         };
         ids.highest = node_id;
+        // A full list cancels its oldest reservation. That id is not reused, because `highest`
+        // stays.
         if ids.reserved.len() == NODE_IDS_RESERVED_MAX {
             ids.reserved.remove(0);
         }

@@ -81,7 +81,8 @@ impl Txn<'_> {
         Ok(Outcome::PodDeleted { pod, used, quota })
     }
 
-    /// Stores a kubelet's report. Repeating it changes nothing, and new events alone wake no watch.
+    /// Stores a kubelet's report. Repeating a report changes nothing. A report that only adds
+    /// events notifies no watcher, and leaves the pod's revision unchanged.
     pub(super) fn set_pod_status(&mut self, path: PodPath<'_>, uid: Uid, report: &PodReport) -> Handled {
         let pod = self.overlay.get(PODS, path)?.filter(|pod| pod.uid == uid).ok_or(Reject::PodNotFound)?;
         if let (Some(instance), Some(node)) = (report.instance, &pod.status.node) {

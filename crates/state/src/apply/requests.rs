@@ -79,14 +79,14 @@ pub(super) enum Admitted {
     Retry(Box<Response>),
 }
 
-/// Where the answer to a new request is remembered.
+/// Which limit the stored answer to a new request counts against.
 #[derive(Clone, Copy)]
 pub(super) enum Allowance {
-    /// Within the table's limit.
+    /// The tenant's ordinary limit. Commands whose answers are never stored get this too.
     Table,
-    /// Among the few requests that this credential may add to a full table (`full_table.rs`).
+    /// The few requests that this credential may add to a full table (`full_table.rs`).
     Reserve(AccessKeyId),
-    /// Beyond all limits, and only if the request changes something.
+    /// No limit. The request only removes something, and its answer is stored only if it did.
     IfChanged,
 }
 
@@ -123,6 +123,8 @@ impl Txn<'_> {
         if self.tenant(tenant)?.requests >= REQUESTS_PER_TENANT_MAX {
             self.evict_old(0)?;
             let more_in_future = self.clocks_may_go_back() && self.evict_future()?;
+            // `header.requests_from` is a lower bound of the stored ids. If it has expired, more
+            // requests may await eviction.
             let is_shrinking = more_in_future || self.is_too_old(&self.header.requests_from);
             let has_room = self.tenant(tenant)?.requests < REQUESTS_PER_TENANT_MAX;
             if !has_room && !is_shrinking {
@@ -158,6 +160,8 @@ impl Txn<'_> {
         let id = command.request_id.as_bytes();
         let latest_ms = self.header.log_time_ms.max(command.time_ms);
         let Err(reject) = check_window(latest_ms, id) else { return Ok(latest_ms) };
+        // The request is outside the window. If the proposer's clock is far behind the log time,
+        // fast clocks may have been corrected, so check the request against the proposer's time.
         let was_set_back = latest_ms.saturating_sub(command.time_ms) > REQUEST_AHEAD_MS_MAX;
         if !(was_set_back && self.clocks_may_go_back()) {
             return Err(reject);
@@ -180,6 +184,8 @@ impl Txn<'_> {
         let may_have_run = self.may_be_forgotten(command);
         answer.ok_or(Stop::Refused(match reject {
             Reject::RequestTooOld { age_ms } if !may_have_run => Reject::RequestLate { age_ms },
+            // It may have run while the clocks were ahead. `RequestTooOld` is the refusal that
+            // reports an unknown outcome.
             Reject::RequestFromFuture { .. } if may_have_run => Reject::RequestTooOld { age_ms: 0 },
             reject => reject,
         }))
@@ -229,6 +235,7 @@ impl Txn<'_> {
     /// Evicts requests that fast clocks left beyond the window. Returns whether there may be more.
     fn evict_future(&mut self) -> Result<bool, Fatal> {
         let from_ms = self.header.log_time_ms.saturating_add(REQUEST_AHEAD_MS_MAX + 1).max(0);
+        // A request id starts with its time in 6 big-endian bytes: the last 6 of the 8 of an `i64`.
         let found = self.overlay.scan(&requests_from(&from_ms.to_be_bytes()[2..]), EVICTED_PER_ENTRY)?;
         let count = found.len();
         for pair in found {
@@ -286,6 +293,7 @@ fn check_window(now_ms: i64, id: &[u8; 16]) -> Result<(), Reject> {
 
 /// How far a request id lies behind `time_ms`, in milliseconds; negative when ahead.
 fn age_ms(time_ms: i64, id: &[u8; 16]) -> i64 {
+    // The first 6 bytes of a UUIDv7 are its time in milliseconds since the Unix epoch.
     let [a, b, c, d, e, f, ..] = *id;
     time_ms.saturating_sub(i64::from_be_bytes([0, 0, a, b, c, d, e, f]))
 }

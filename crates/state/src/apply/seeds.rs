@@ -95,6 +95,8 @@ impl Txn<'_> {
             )
         };
         let left = uses.unwrap_or(0).checked_sub(1).ok_or_else(miscounted)?;
+        // A seed keeps its record at 0, because the record shows that the seed exists. The count of
+        // unencrypted payloads (`NONE`) has a record only while there are some.
         *uses = (left > 0 || id != SeedId::NONE).then_some(left);
         Ok(())
     }
@@ -120,6 +122,7 @@ impl Txn<'_> {
         Ok(())
     }
 
+    /// The region's record with the active seed and the number of credentials.
     pub(super) fn security(&mut self) -> Result<Security, Fatal> {
         Ok(self.overlay.get(SECURITY, ())?.unwrap_or_default())
     }

@@ -47,6 +47,9 @@ impl Txn<'_> {
                 if new.grant.tenant() != Some(tenant) {
                     return beyond(format!("you can create credentials only for tenant {tenant}"));
                 }
+                // A tenant's access keys contain a hash of its name. Without this check, a tenant
+                // could register another tenant's key in a region that lacks it, and receive the
+                // secrets that the key's holder stores there.
                 if new.access_key_id != new.access_key_id.marked_for(tenant) {
                     return beyond(format!(
                         "the access key was not generated for tenant {tenant}. Use pi 0.3.0 or later"
@@ -75,6 +78,7 @@ impl Txn<'_> {
     }
 }
 
+/// Refuses roles or an expiry time that exceed the caller's `own` grant.
 fn check_within(own: &Grant, roles: Roles, expire_time_ms: Option<i64>) -> Result<(), Stop> {
     if roles.contains(Role::Manager) {
         return beyond("only an operator can give the role manage");

@@ -1,4 +1,5 @@
-//! A write-back cache of the tenants' records. The record with the empty name is the region's.
+//! A write-back cache of the tenants' records, which hold their quotas and counts. One more record,
+//! with the empty name, counts the requests of region-wide commands.
 //!
 //! The records bypass the transaction's write buffer ([`Overlay`]) until the transaction ends, so
 //! no other code may touch their keys. They stay cached for the next transaction: every change
@@ -14,8 +15,9 @@ use crate::keys::{TENANTS, scope};
 use crate::overlay::Overlay;
 use crate::{Fatal, Read, codec};
 
-/// The cache is cleared above this many records. They take about 1 MB, plus up to 8 MB for
-/// [`CachedTenant::oldest`]. With more active tenants, most of `oldest` is cleared before its use.
+/// The cache is cleared when it has more than this many records. They take about 1 MB, plus up to 8
+/// MB for [`CachedTenant::oldest`]. If more tenants are active, most of the changes that were read
+/// ahead into `oldest` are discarded before an eviction can use them.
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
@@ -27,7 +29,8 @@ pub(crate) struct CachedTenant {
     /// stay valid, because changes are never rewritten and are evicted in this order.
     pub oldest: [VecDeque<(u64, PairHash)>; 2],
     key: Vec<u8>,
-    /// The value in the state.
+    /// The encoded record in the stored state; `None` if there is none. `flush` needs it to update
+    /// the state's checksum without a read.
     stored: Option<Vec<u8>>,
     /// Whether it is in [`Tenants::in_use`].
     is_in_use: bool,
@@ -36,7 +39,8 @@ pub(crate) struct CachedTenant {
 #[derive(Debug, Default)]
 pub(crate) struct Tenants {
     records: BTreeMap<Box<str>, CachedTenant>,
-    /// The tenants that this transaction loaded, with their records at that time.
+    /// The tenants that the current transaction uses, with their records before it. `flush`
+    /// compares only these, and not the whole cache.
     in_use: Vec<(Box<str>, Tenant)>,
 }
 

@@ -10,7 +10,9 @@ use crate::keys::records::IndexedVersion;
 use crate::keys::{TENANTS, VERSION_SHARES, VERSIONS, VERSIONS_BY_AGE, header};
 use crate::{Fatal, Header, PAYLOAD_HISTORY, Read};
 
-/// Counts each version for its encryption seed in `payloads_by_seed`. Returns the keys checked.
+/// Checks the three tables of versions, and adds each version to the count of its encryption seed
+/// in `payloads_by_seed`. Returns the number of keys in those tables, so that the caller can detect
+/// keys that belong to no table.
 pub(super) fn check(
     state: &dyn Read,
     header: &Header,
@@ -43,6 +45,8 @@ pub(super) fn check(
         Ok(())
     })?;
 
+    // A *share* is a namespace's count of versions. It must match the index, as must each tenant's
+    // count.
     let shares = VERSION_SHARES.each(state, |key, (tenant, namespace), share| {
         let indexed = count(state, &VERSIONS_BY_AGE.under(&tenant, Some(&namespace)))?;
         let is_right = indexed > 0 && indexed == u64::from(share.versions);
@@ -66,5 +70,6 @@ pub(super) fn check(
         header::KEY,
         "secret version history is in use, but the region's Raft log format is too old to support it",
     )?;
+    // The index has one key for each version that was found.
     Ok(names + shares + found)
 }

@@ -1,4 +1,7 @@
 //! Checks credentials, encryption seeds, audit log heads and node ids against indexes and counts.
+//!
+//! Each function returns the number of keys that it checked, so that `check.rs` can detect keys
+//! that belong to no table.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use crate::{Fatal, Read};
 /// The number of payloads that were found for each seed.
 type Payloads = BTreeMap<SeedId, u64>;
 
-/// Like each function in this file, returns the number of keys that it checked.
+/// Runs all checks of this file, and adds the counts of credentials, seeds and heads to `census`.
 pub(super) fn check(state: &dyn Read, payloads: Payloads, census: &mut Census) -> Result<u64, Fatal> {
     let key = &SECURITY.key(());
     let stored = SECURITY.get(state, ())?;

@@ -1,4 +1,5 @@
-//! The header: the one record that every transaction writes.
+//! The header: the one record that describes the whole state, with its revision, time and checksum.
+//! Every transaction that changes the state rewrites it.
 
 use minicbor::{Decode, Encode};
 
@@ -59,6 +60,7 @@ impl Default for Header {
             log_time_ms: 0,
             digest: [0; 16],
             log_format: 0,
+            // Above every request id, because no answer is stored yet.
             requests_from: [u8::MAX; 16],
             forgotten: Forgotten::default(),
             keeps_history: false,

@@ -1,4 +1,5 @@
-//! The records that are plain data. [`crate::codec`] has the rules for changing one.
+//! The small record types of the tables in `keys.rs`, which shows the key of each. Records that
+//! need more code have their own modules. [`crate::codec`] has the rules for changing a record.
 
 use std::borrow::Cow;
 
@@ -38,6 +39,7 @@ pub enum ChangeKind {
     Deleted,
 }
 
+/// One change of a secret or a pod, stored for watches.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) struct FeedEntry<'a, T: Clone> {
     #[n(0)]
@@ -55,7 +57,8 @@ pub(crate) struct StoredSeed {
     pub created_ms: i64,
 }
 
-/// The secret of an earlier payload, and when the payload was replaced or deleted.
+/// An entry of the index `VERSIONS_BY_AGE`: the secret that an earlier payload belonged to, and
+/// when the payload was replaced or deleted.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) struct IndexedVersion {
     #[n(0)]
@@ -75,7 +78,8 @@ impl IndexedVersion {
     }
 }
 
-/// A namespace's part of its tenant's earlier payloads.
+/// How many earlier payloads a namespace has. When a tenant has too many, the namespace with the
+/// largest share loses its oldest.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Share {
     /// The number of earlier payloads; at least 1.

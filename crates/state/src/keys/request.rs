@@ -1,4 +1,5 @@
-//! A remembered request: what its id was used for (its *target*), and the answer for a retry.
+//! The record that lets a retry get its first answer: what the request id was used for (its
+//! *target*), and the answer. `apply/requests.rs` has the rules for storing and evicting it.
 
 use std::borrow::Cow;
 
@@ -6,8 +7,11 @@ use minicbor::{Decode, Encode};
 
 use crate::{Caller, Command, CommandKind, Response};
 
-/// What a request id was used for: method, namespace and name. Reusing the id for another target
-/// is refused. Payloads and labels are not compared, because a retry has another ciphertext.
+/// What a request id was used for: method, namespace and name. Reusing the id for another target is
+/// refused. Payloads and labels are not compared, because a retry has another ciphertext.
+///
+/// A command that switches something on or off has no namespace, and stores the direction there. So
+/// an id that disabled a credential cannot be reused to enable it.
 pub(crate) type RequestTarget<'a> = (Method, &'a str, &'a str);
 
 #[derive(Debug, PartialEq, Encode, Decode)]

@@ -9,7 +9,9 @@ use pi_types::SeedId;
 use super::SECRETS;
 use crate::{Fatal, Origin, SealedPayload, SecretMeta, codec};
 
-/// Marks the table whose values are read and written with the functions of this module.
+/// The record type of `SECRETS`. It has no values and cannot be decoded, because a stored secret is
+/// two records in a row. So `Table::get` does not compile for that table, and callers must use the
+/// functions of this module.
 pub(crate) enum MetaAndPayload {}
 
 /// A payload that is sealed for its secret's uid and generation.

@@ -114,7 +114,8 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// The prefix ends with an ordinal or the 0x00 that ends a name, so adding 1 cannot overflow.
+    /// All keys that start with `from`. The range ends at the same prefix with its last byte raised
+    /// by 1. That byte is an ordinal or the 0x00 that ends a name, so it cannot overflow.
     fn with_prefix(from: Vec<u8>) -> Self {
         let mut to = from.clone();
         *to.last_mut().expect("a key starts with its table's prefix byte") += 1;
@@ -124,6 +125,7 @@ impl Range {
     /// Narrows the range to the keys greater than `key`, if one is given.
     pub(crate) fn after(self, key: Option<Vec<u8>>) -> Self {
         let Some(mut next) = key else { return self };
+        // The smallest byte string that is greater than `key`.
         next.push(0x00);
         Self { from: self.from.max(next), to: self.to }
     }

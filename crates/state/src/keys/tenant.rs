@@ -6,10 +6,12 @@ use pi_types::limits::{PODS_QUOTA_DEFAULT, SECRETS_QUOTA_DEFAULT};
 
 use crate::codec;
 
-/// Counts cover all namespaces. The default value is not stored.
+/// A tenant's quotas and counts, across all its namespaces. A record that equals the default is not
+/// stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Tenant {
-    /// `None` follows the default, even if a later version changes it.
+    /// The quota of secrets that an operator has set. `None` follows the default quota, even if a
+    /// later release changes that.
     #[n(0)]
     pub secrets_max: Option<u32>,
     #[n(1)]
@@ -44,7 +46,8 @@ pub(crate) enum Feed {
     Pods,
 }
 
-/// A feed has `events` changes with revisions in `first..=last`. Those up to `compacted` are gone.
+/// Which changes a feed holds: `events` of them, from the revision `first` to the revision `last`.
+/// `compacted` is the revision of the last change that was evicted, or 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Bounds {
     #[n(0)]

@@ -20,7 +20,8 @@ pub struct TenantExpiries {
 /// The earliest expiry among a secret's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecretExpiry {
-    /// When the secret last changed, in milliseconds since 1970.
+    /// When the secret last changed, in milliseconds since 1970. The metrics count the credential's
+    /// lifetime from this time.
     pub since_ms: i64,
     /// When the credential expires, in milliseconds since 1970.
     pub expire_time_ms: i64,
@@ -37,6 +38,8 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
         let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
             let secret = secret::decode_meta(key, value)?;
+            // A summary that release 0.6.0 or earlier stored may have the expiry of a Docker
+            // account's token, which is not a login. Such an expiry counts as unknown.
             let expire_time_ms =
                 secret.summary.and_then(|summary| summary.without_account_tokens().expire_time_ms());
             Ok(expire_time_ms

@@ -51,7 +51,8 @@ impl FeedEnd {
         self.0.last
     }
 
-    /// Whether the feed got exactly one change after `earlier`.
+    /// Whether the feed got exactly one change after `earlier`. A caller that knows this change can
+    /// then update its cache without reading the feed.
     pub fn is_next_after(self, Self(earlier): Self) -> bool {
         let Self(now) = self;
         if earlier.events < FEED_EVENTS_PER_TENANT_MAX {
@@ -92,6 +93,7 @@ fn read<T: Clone + Record, C>(
     change: fn(u64, ChangeKind, T) -> C,
 ) -> Changes<C> {
     let bounds = read_tenant(state, tenant)?.bounds(feed);
+    // A restore raises `revision_base` above all earlier revisions, so older watches list again.
     let oldest = bounds.compacted.max(Header::read(state)?.revision_base);
     if after < oldest {
         return Ok(Err(TooOld { oldest }));

@@ -4,9 +4,15 @@
 //! command lines into annotations with any name, so the values must be searched. A value may be
 //! encoded several times: a password in base64, in a base64 payload, in escaped JSON.
 //!
-//! Nested encodings can be removed in hundreds of orders, and a payload can have 200 passwords. So
-//! the search has a budget of steps: for decoded bytes, words and lines, and for comparisons with a
-//! password. An annotation that exceeds it is dropped too, because it may hide a password.
+//! For each annotation, the search looks for the payload's passwords in the value. It then applies
+//! each decoder (backslash escapes, shell quotes, percent escapes, base64) to the value, and
+//! repeats both steps on the results, up to four layers deep.
+//!
+//! That can yield hundreds of texts, and a payload can have 200 passwords. Nodes run the search on
+//! their callers' input, so its work must be bounded. It has a budget of *steps*, a rough unit of
+//! CPU time: decoding a byte costs one step, and words, lines and comparisons with a password cost
+//! what the constants below define. An annotation that exceeds the budget is dropped too, because
+//! it may hide a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,15 +26,17 @@ use crate::document::Text;
 
 /// How many layers of encoding are removed.
 const LAYERS_MAX: usize = 4;
-/// An annotation's own budget, for each of its bytes.
+/// Each annotation has its own budget of this many steps per byte of its value.
 const STEPS_PER_BYTE: usize = 16;
-/// A further budget that all annotations of a secret share. Short ones with many escapes need it.
+/// A further budget that all annotations of a secret share. A short value with many escapes needs
+/// it, because it has many decodings but a small budget of its own.
 const SHARED_STEPS: usize = 32 * 1024;
-/// A comparison takes a further step for this many bytes of a password.
+/// A comparison with a password costs one step, plus one for every so many bytes of the password.
 const COMPARED_BYTES_PER_STEP: usize = 32;
 /// The steps for decoding a word, joining a line, or noting a word that was found.
 const STEPS_PER_WORD: usize = 4;
-/// Kubernetes' limit for all annotations. A larger value is refused for its size in any case.
+/// Larger values are not searched. This is Kubernetes' limit for all annotations together, and a
+/// larger value is refused for its size in any case.
 const SEARCHED_BYTES_MAX: usize = 256 * 1024;
 /// A password of at least this length is reported wherever it occurs, even inside a longer word.
 const SUBSTRING_MATCH_BYTES_MIN: usize = 8;
@@ -90,6 +98,8 @@ fn reveals(annotation: &str, passwords: &Passwords<'_>, budget: &mut Budget) -> 
     if annotation.len() > SEARCHED_BYTES_MAX {
         return Ok(false);
     }
+    // A breadth-first queue of texts, each with the number of layers that were removed from it.
+    // Searched texts stay in it, so that an equal decoding is not added again.
     let mut texts = vec![(Zeroizing::new(annotation.to_owned()), 0)];
 
     let mut next = 0;
@@ -117,29 +127,33 @@ fn reveals(annotation: &str, passwords: &Passwords<'_>, budget: &mut Budget) -> 
     Ok(false)
 }
 
-/// Whether the text looks like any payload, even an earlier one whose password may still be valid.
+/// Whether the text looks like a `.dockerconfigjson` with credentials. It need not be the current
+/// payload: an earlier one's password may still be valid.
 fn has_payload(text: &str) -> bool {
     let has_field = |name| text.contains(name);
     has_field("\"auths\"") && ["\"auth\"", "\"password\"", "\"identitytoken\""].into_iter().any(has_field)
 }
 
-/// The passwords and tokens of a payload.
+/// The passwords and tokens of a payload, indexed for the search.
 struct Passwords<'a> {
     /// The passwords shorter than `WORD_MATCH_BYTES_MIN`, each with the users that have it.
     short: BTreeMap<&'a str, BTreeSet<&'a str>>,
-    /// All passwords and those users, by their first byte. One pass over a text finds them all.
+    /// The words to search for: all passwords, and the usernames in `short`. The index is a word's
+    /// first byte, so one pass over a text finds them all.
     by_first_byte: Vec<Candidates<'a>>,
 }
 
 /// The words with the same first byte.
 #[derive(Clone, Default)]
 struct Candidates<'a> {
-    /// The [`bit`] of each byte that can follow the first. It saves most comparisons.
+    /// A filter that saves most comparisons: the [`bit`] of the second byte of each word. If the
+    /// bit of the text's next byte is not set, no word can match. A word of one byte sets all bits.
     second_bytes: u64,
     /// Each word, and whether it is a password.
     words: Vec<(&'a str, bool)>,
 }
 
+/// Maps a byte to one of 64 bits. Four bytes share each bit, which only costs needless comparisons.
 fn bit(byte: u8) -> u64 {
     1 << (byte % 64)
 }
@@ -172,6 +186,8 @@ impl<'a> Passwords<'a> {
         Self { short, by_first_byte }
     }
 
+    /// Whether the text contains one of the passwords. The shorter a password is, the more evidence
+    /// it needs: see `SUBSTRING_MATCH_BYTES_MIN` and `WORD_MATCH_BYTES_MIN`.
     fn is_in(&self, text: &str, budget: &mut Budget) -> Result<bool, OverBudget> {
         let bytes = text.as_bytes();
         let mut whole_words = BTreeSet::new();
@@ -207,7 +223,8 @@ impl<'a> Passwords<'a> {
 }
 
 /// Replaces the escapes that begin with `mark`. For the text after a mark, `decode` returns the
-/// character that it stands for and the length of the escape.
+/// character that it stands for and the length of the escape after the mark. The result is empty if
+/// the text has no escape.
 fn replaced(text: &str, mark: u8, decode: impl Fn(&[u8]) -> Option<(char, usize)>) -> Text {
     let mut plain = Text::default();
     let (bytes, mut at, mut copied) = (text.as_bytes(), 0, 0);
@@ -259,7 +276,8 @@ fn percent_decoded(text: &str) -> Text {
     replaced(text, b'%', |rest| Some((hex_char(rest, 2).filter(char::is_ascii)?, 2)))
 }
 
-/// The words that could be base64. Four characters encode three bytes, and fewer are no text.
+/// The words that could be base64. Words under four characters are skipped, because they encode at
+/// most two bytes.
 fn base64_words(text: &str) -> impl Iterator<Item = &[u8]> {
     let words = text.as_bytes().split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
     words.filter(|word| word.len() >= 4)
