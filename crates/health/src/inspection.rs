@@ -13,7 +13,7 @@ use crate::health::{Health, Limits};
 pub const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's status, or why it did not answer.
-pub type Answer = Result<Box<StatusResponse>, PeerError>;
+pub type StatusResult = Result<Box<StatusResponse>, PeerError>;
 
 /// The statuses of all members, as one node has just collected them.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ pub struct Inspected {
     /// Its entry in the membership.
     pub member: Member,
     /// The member's status, or why it did not answer.
-    pub status: Answer,
+    pub status: StatusResult,
     /// A short form of its status, which arrives even over a link that loses large packets.
     pub brief: Option<Box<StatusResponse>>,
 }

@@ -34,4 +34,4 @@ mod tests;
 mod tolerance;
 
 pub use advice::Setup;
-pub use inspection::{Answer, Inspected, Inspection, PEER_TIMEOUT};
+pub use inspection::{Inspected, Inspection, PEER_TIMEOUT, StatusResult};

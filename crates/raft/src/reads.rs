@@ -48,8 +48,8 @@ pub enum ReadError {
 }
 
 /// A round's result: all entries below this index must be applied before reading.
-type Answer = Result<u64, ReadError>;
-type Reader = oneshot::Sender<Answer>;
+type RoundResult = Result<u64, ReadError>;
+type Reader = oneshot::Sender<RoundResult>;
 
 /// The queue of readers that wait for a round.
 pub(crate) struct Reads {
@@ -94,7 +94,7 @@ impl Reads {
     }
 
     /// Joins the next round immediately. The returned future waits for the round's result.
-    pub(crate) fn join_round(&self) -> Result<impl Future<Output = Answer> + Send + use<>, ReadError> {
+    pub(crate) fn join_round(&self) -> Result<impl Future<Output = RoundResult> + Send + use<>, ReadError> {
         let (answer, answered) = oneshot::channel();
         self.waiting.try_send(answer).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
@@ -112,7 +112,7 @@ pub struct ReadAhead {
     pub revision: u64,
     /// The view contains all entries below this index.
     pub(crate) end: u64,
-    pub(crate) answer: BoxFuture<'static, Answer>,
+    pub(crate) answer: BoxFuture<'static, RoundResult>,
     pub(crate) deadline: Instant,
 }
 
@@ -156,10 +156,10 @@ async fn round(group: &Group, elections: &Elections, readers: Vec<Reader>) {
     }
 }
 
-async fn read_index(group: &Group, elections: &Elections) -> Answer {
+async fn read_index(group: &Group, elections: &Elections) -> RoundResult {
     // This node may be cut off while another leads, so the reader should try elsewhere.
     let unconfirmed = ReadError::NotLeader { leader: None };
-    if elections.yielding().is_some() {
+    if elections.saving_vote_for_peer().is_some() {
         return Err(ReadError::NotLeader { leader: elections.leader(&group.metrics().borrow_watched()) });
     }
     // A round sends heartbeats, so none may start while the election logic has paused them.
@@ -188,7 +188,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_view_is_current_only_if_it_covers_the_read_index() {
-        let ahead = |answer: BoxFuture<'static, Answer>| {
+        let ahead = |answer: BoxFuture<'static, RoundResult>| {
             let deadline = Instant::now() + std::time::Duration::from_secs(1);
             ReadAhead { view: Arc::new(MemoryState::new()), revision: 5, end: 7, answer, deadline }
                 .is_current()

@@ -195,7 +195,7 @@ impl Replica {
         if self.stopped() {
             return Err(ProposeError::Stopped);
         }
-        self.check_lease()?;
+        self.check_accepts_writes()?;
 
         // From here on, a failure may leave the outcome unknown.
         let (sender, answered) = oneshot::channel();
@@ -381,9 +381,9 @@ impl Replica {
 
     /// Refuses a write while this node gives up its leadership or has lost its majority. The write
     /// would probably hang, and this way the client knows that nothing was done.
-    fn check_lease(&self) -> Result<(), ProposeError> {
+    fn check_accepts_writes(&self) -> Result<(), ProposeError> {
         let elections = &self.inner.elections;
-        if elections.yielding().is_some() {
+        if elections.saving_vote_for_peer().is_some() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
         if elections.has_lost_majority(&self.inner.group.metrics().borrow_watched()) {

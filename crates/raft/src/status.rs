@@ -104,7 +104,7 @@ pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>, elections: &Elections) 
         voters: membership.voter_ids().collect(),
         voter_sets: membership.membership().get_joint_config().clone(),
         leader: elections.leader(metrics),
-        term: elections.yielding().map_or(metrics.current_term, |vote| vote.leader_id.term),
+        term: elections.saving_vote_for_peer().map_or(metrics.current_term, |vote| vote.leader_id.term),
         membership_index: membership.log_id().map_or(0, |log_id| log_id.index),
     }
 }

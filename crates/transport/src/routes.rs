@@ -20,7 +20,7 @@ use crate::local::LocalNode;
 use crate::operations::service::Operations;
 use crate::service::RaftService;
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Routes {
     pub(crate) node: Arc<LocalNode>,
@@ -33,7 +33,7 @@ impl Routes {
         self.node.sender(request.extensions(), peer.as_ref()).map_err(|error| self.node.refuse(error))
     }
 
-    fn answer<T>(&self, result: Result<T, Error>) -> Answer<T> {
+    fn answer<T>(&self, result: Result<T, Error>) -> RpcResult<T> {
         result.map(Response::new).map_err(|error| self.node.refuse(error))
     }
 }
@@ -45,28 +45,28 @@ impl pb::raft_server::Raft for Routes {
     async fn append_stream(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
-    ) -> Answer<Self::AppendStreamStream> {
+    ) -> RpcResult<Self::AppendStreamStream> {
         Ok(Response::new(self.raft.append_stream(request)))
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotFrame>>,
-    ) -> Answer<pb::SnapshotResponse> {
+    ) -> RpcResult<pb::SnapshotResponse> {
         self.answer(self.raft.install_snapshot(request).await)
     }
 
-    async fn append(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {
+    async fn append(&self, request: Request<pb::AppendRequest>) -> RpcResult<pb::AppendResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.raft.append(from, request.into_inner()).await)
     }
 
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> Answer<pb::VoteResponse> {
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> RpcResult<pb::VoteResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.raft.vote(from, request.get_ref()).await)
     }
 
-    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Answer<pb::VoteResponse> {
+    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> RpcResult<pb::VoteResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.raft.pre_vote(from, request.get_ref()))
     }
@@ -74,37 +74,37 @@ impl pb::raft_server::Raft for Routes {
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
-    ) -> Answer<pb::TransferLeaderResponse> {
+    ) -> RpcResult<pb::TransferLeaderResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.raft.transfer_leader(from, request.get_ref()).await)
     }
 
-    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyResponse> {
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> RpcResult<pb::IdentifyResponse> {
         self.sender(&request, &request.get_ref().peer)?;
         Ok(Response::new(self.operations.identify(&self.node)))
     }
 
-    async fn get_status(&self, request: Request<pb::GetStatusRequest>) -> Answer<StatusResponse> {
+    async fn get_status(&self, request: Request<pb::GetStatusRequest>) -> RpcResult<StatusResponse> {
         self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.status(request.get_ref()))
     }
 
-    async fn forward_status(&self, request: Request<pb::ForwardStatusRequest>) -> Answer<StatusResponse> {
+    async fn forward_status(&self, request: Request<pb::ForwardStatusRequest>) -> RpcResult<StatusResponse> {
         self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.forward_status(&self.node, request.get_ref()).await)
     }
 
-    async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
+    async fn drain(&self, request: Request<pb::DrainRequest>) -> RpcResult<pb::DrainResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.change_drain(&self.node, from, |handler| handler.drain()))
     }
 
-    async fn undrain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
+    async fn undrain(&self, request: Request<pb::DrainRequest>) -> RpcResult<pb::DrainResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.change_drain(&self.node, from, |handler| handler.undrain()))
     }
 
-    async fn get_readers(&self, request: Request<pb::GetReadersRequest>) -> Answer<ListReadersResponse> {
+    async fn get_readers(&self, request: Request<pb::GetReadersRequest>) -> RpcResult<ListReadersResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.readers(&self.node, from, request.get_ref()))
     }
@@ -112,7 +112,7 @@ impl pb::raft_server::Raft for Routes {
     async fn search_audit(
         &self,
         request: Request<pb::SearchAuditRequest>,
-    ) -> Answer<pb::SearchAuditResponse> {
+    ) -> RpcResult<pb::SearchAuditResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.search_audit(&self.node, from, request.get_ref()).await)
     }
@@ -120,7 +120,7 @@ impl pb::raft_server::Raft for Routes {
     async fn report_audit_head(
         &self,
         request: Request<pb::ReportAuditHeadRequest>,
-    ) -> Answer<pb::ReportAuditHeadResponse> {
+    ) -> RpcResult<pb::ReportAuditHeadResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
         self.answer(self.operations.report_audit_head(from, request.get_ref()))
     }

@@ -37,7 +37,7 @@ use crate::types::{LogId, Member, NodeId, TypeConfig, Vote};
 type Append = AppendEntriesRequest<TypeConfig>;
 type Metrics = RaftMetrics<TypeConfig>;
 type OpenraftInstant = InstantOf<TypeConfig>;
-type Answer<T> = Result<T, Fatal<TypeConfig>>;
+type OpenraftResult<T> = Result<T, Fatal<TypeConfig>>;
 
 /// openraft's settings for elections. Its timers serve only as deadlines and as a last resort.
 pub(crate) fn configure(timing: &Timing) -> Config {
@@ -114,16 +114,16 @@ impl SharedElection {
     }
 
     /// Sends the state machine the event `begin` now, and `end` when the result is dropped.
-    fn during(self: &Arc<Self>, begin: Event, end: Event) -> EndsWith {
+    fn during(self: &Arc<Self>, begin: Event, end: Event) -> StepOnDrop {
         self.step(begin);
-        EndsWith(Arc::clone(self), end)
+        StepOnDrop(Arc::clone(self), end)
     }
 }
 
 #[derive(Debug)]
-struct EndsWith(Arc<SharedElection>, Event);
+struct StepOnDrop(Arc<SharedElection>, Event);
 
-impl Drop for EndsWith {
+impl Drop for StepOnDrop {
     fn drop(&mut self) {
         self.0.step(self.1.clone());
     }
@@ -134,7 +134,7 @@ impl Drop for EndsWith {
 pub struct OpenStream {
     /// The sender.
     pub from: NodeId,
-    _open: EndsWith,
+    _open: StepOnDrop,
 }
 
 /// A replica's elections; cheap to clone. The transport passes peers' requests through it.
@@ -151,7 +151,7 @@ impl Elections {
     }
 
     /// Sends the state machine its ticks, and carries out their actions. Ends when openraft does.
-    pub(crate) async fn run(self) -> Answer<()> {
+    pub(crate) async fn run(self) -> OpenraftResult<()> {
         let mut logged = None;
         loop {
             self.group.metrics().borrow_watched().running_state.clone()?;
@@ -184,7 +184,7 @@ impl Elections {
         }
     }
 
-    async fn campaign(&self, lost_leader: Option<Vote>) -> Answer<()> {
+    async fn campaign(&self, lost_leader: Option<Vote>) -> OpenraftResult<()> {
         // openraft has no call to end the old leader's lease. A leader transfer has just that
         // effect on a node that is not its target, so fake one to the old leader itself.
         if let Some(vote) = lost_leader {
@@ -223,7 +223,7 @@ impl Elections {
 
     /// Starts to hand over to `to`. It cannot be cancelled: this node serves no further request in
     /// its term, even if `to` is never elected.
-    pub(crate) async fn hand_over(&self, to: NodeId) -> Answer<()> {
+    pub(crate) async fn hand_over(&self, to: NodeId) -> OpenraftResult<()> {
         self.group.trigger().transfer_leader(to).await?;
         self.observe_and_step(Event::HandOver);
         Ok(())
@@ -251,13 +251,13 @@ impl Elections {
     }
 
     /// The vote for another node that this node is still saving, if any.
-    pub(crate) fn yielding(&self) -> Option<Vote> {
-        self.shared.machine.lock().yielding()
+    pub(crate) fn saving_vote_for_peer(&self) -> Option<Vote> {
+        self.shared.machine.lock().saving_vote_for_peer()
     }
 
     /// The leader as far as this node knows.
     pub(crate) fn leader(&self, metrics: &Metrics) -> Option<NodeId> {
-        match self.yielding() {
+        match self.saving_vote_for_peer() {
             Some(vote) => vote.committed.then_some(vote.leader_id.voted_for),
             None => metrics.current_leader,
         }
@@ -265,7 +265,7 @@ impl Elections {
 
     /// Whether this node leads and has not voted for a successor.
     pub fn leads(&self, metrics: &Metrics) -> bool {
-        metrics.state == ServerState::Leader && self.yielding().is_none()
+        metrics.state == ServerState::Leader && self.saving_vote_for_peer().is_none()
     }
 
     /// Whether this leader had answers from a majority, but none within its lease.
@@ -329,7 +329,7 @@ impl Elections {
 
     /// Lets openraft answer a request without entries. It does not wait for later entries to be
     /// synced, but does wait for a vote, a truncation or the installation of a snapshot.
-    pub async fn heartbeat(&self, request: Append) -> Answer<AppendResult<TypeConfig>> {
+    pub async fn heartbeat(&self, request: Append) -> OpenraftResult<AppendResult<TypeConfig>> {
         let _waiting = self.shared.during(Event::HeartbeatWaits, Event::HeartbeatEnded);
         self.group.append_entries(request).await.map_err(|RaftError::Fatal(fatal)| fatal)
     }
@@ -362,7 +362,7 @@ impl Elections {
     pub async fn accept_hand_over(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
-    ) -> Answer<TransferLeaderResponse<TypeConfig>> {
+    ) -> OpenraftResult<TransferLeaderResponse<TypeConfig>> {
         self.shared.step(Event::LeaderResigned(*request.from_leader()));
         self.group.handle_transfer_leader(request).await
     }

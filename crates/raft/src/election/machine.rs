@@ -33,7 +33,7 @@ const STAGGER: Duration = Duration::from_millis(20);
 /// the other followers refuse until they notice the loss too.
 const RETRY_AFTER: Duration = Duration::from_millis(25);
 /// How long a campaign makes attempts.
-const CAMPAIGN: Duration = Duration::from_millis(750);
+const CAMPAIGN_LENGTH: Duration = Duration::from_millis(750);
 
 /// One node's part in elections.
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl Election {
             Event::VoteRequested => actions.extend(self.wants_successor(now).then_some(Action::IgnoreLease)),
 
             Event::HandOver => self.hand_over(),
-            Event::RuntimeLate(delay) => actions.extend(self.cover_delay(delay)),
+            Event::RuntimeLate(delay) => actions.extend(self.standby_heartbeats(delay)),
         }
         actions
     }
@@ -179,7 +179,7 @@ impl Election {
 
     /// The vote for another node that this node is saving. openraft reports its former role until
     /// that vote is durable, which on a hanging disk is never.
-    pub fn yielding(&self) -> Option<Vote> {
+    pub fn saving_vote_for_peer(&self) -> Option<Vote> {
         let is_saving = matches!(self.state, State::Voting { .. });
         (is_saving && self.vote.leader_id.voted_for != self.node_id).then_some(self.vote)
     }
@@ -233,7 +233,7 @@ impl Election {
             }
             State::Campaigning(campaign, _) if now >= campaign.next_attempt => {
                 campaign.next_attempt = now + campaign.pause;
-                campaign.pause = CAMPAIGN.min(2 * campaign.pause);
+                campaign.pause = CAMPAIGN_LENGTH.min(2 * campaign.pause);
                 Some(Action::Campaign { lost_leader })
             }
             State::Leading(leadership) if now >= leadership.next_heartbeat => {
@@ -286,7 +286,8 @@ impl Election {
         self.state = match survivors.position(|id| *id == self.node_id) {
             Some(place) => {
                 let start = now + STAGGER * place as u32;
-                let campaign = Campaign { next_attempt: start, pause: RETRY_AFTER, ends: start + CAMPAIGN };
+                let campaign =
+                    Campaign { next_attempt: start, pause: RETRY_AFTER, ends: start + CAMPAIGN_LENGTH };
                 State::Campaigning(campaign, Vacancy { campaigns: vacancy.campaigns + 1, ..vacancy })
             }
             None => State::GivenUp(ElectionTimer::begin(now), vacancy),
@@ -445,7 +446,7 @@ impl Election {
     }
 
     /// Has the standby thread send heartbeats for a busy leader, but not for one that is stuck.
-    fn cover_delay(&self, delay: Duration) -> Option<Action> {
+    fn standby_heartbeats(&self, delay: Duration) -> Option<Action> {
         let leads = matches!(self.state, State::Leading(_)) && self.vote.committed;
         (leads && delay < self.timeouts.timing.delay_max())
             .then_some(Action::SendStandbyHeartbeats(self.vote))

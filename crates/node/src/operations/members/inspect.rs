@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join_all, select_ok};
-use pi_health::{Answer, Inspected, Inspection, PEER_TIMEOUT};
+use pi_health::{Inspected, Inspection, PEER_TIMEOUT, StatusResult};
 use pi_raft::{Members, NodeId};
 use pi_transport::{OperationsHandler as _, PeerError, StatusDetail};
 
@@ -45,7 +45,13 @@ impl Operations {
     }
 
     /// Asks a peer for its status. If the link to it is down, also asks through the other peers.
-    async fn ask(&self, members: &Members, id: NodeId, detail: StatusDetail, limit: Duration) -> Answer {
+    async fn ask(
+        &self,
+        members: &Members,
+        id: NodeId,
+        detail: StatusDetail,
+        limit: Duration,
+    ) -> StatusResult {
         let direct = |limit| self.network.status(id, &members.nodes[&id], detail, limit);
         if !self.is_link_down(id) {
             return direct(limit).await.map(Box::new);
