@@ -27,6 +27,9 @@ pub struct Credentials {
 }
 
 /// Identifies a period in which [`Credentials`] equalled the credentials in the state.
+///
+/// A request notes the version when it is authenticated. While that version is current, it need not
+/// read its credential from the state again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CredentialsVersion(u64);
 

@@ -1,4 +1,5 @@
-//! openraft's state machine, over `pi_state` and any [`Store`]. Any failure here stops the node.
+//! Implements openraft's state machine: applies committed entries with `pi_state`, writes the
+//! result to a [`Store`], and builds and installs snapshots. Any failure here stops the node.
 //!
 //! All ready entries run in one `pi_state::Txn`, which decides their effects. The changes, the
 //! applied position and the membership are committed atomically. Then, in this order, the in-memory
@@ -32,7 +33,8 @@ use crate::view::SharedView;
 /// Maximum entries per transaction. Bounds how long readers and snapshots wait for a batch.
 pub const APPLY_ENTRIES_MAX: usize = 256;
 
-/// Maximum batches that a subscriber may lag. A slower one receives `RecvError::Lagged`.
+/// Maximum batches by which a subscriber of [`Touched`] may lag. A slower one receives
+/// `RecvError::Lagged`.
 const TOUCHED_MAX: usize = 256;
 
 /// The part of the state that a batch of entries changed.
@@ -44,7 +46,7 @@ pub enum Touched {
     Some {
         /// The tenants whose secrets or pods changed, without duplicates.
         tenants: Arc<[TenantId]>,
-        /// The machines whose pods changed, without duplicates.
+        /// The kubelets' machines that changed or whose pods changed, without duplicates.
         machines: Arc<[NodeName]>,
     },
 }
@@ -72,7 +74,7 @@ pub(crate) struct Progress {
     pub(crate) touched: broadcast::Sender<Touched>,
     /// Counts batches that changed pods or machines.
     pub(crate) pods: watch::Sender<u64>,
-    /// Counts changes of the encryption seeds.
+    /// Counts changes of the encryption seeds, from which the payloads' keys are derived.
     pub(crate) seeds: watch::Sender<u64>,
     pub(crate) metrics: ReplicaMetrics,
     /// The latest format of commands that the log may hold.
@@ -164,6 +166,8 @@ impl Machine {
                 EntryPayload::Blank => txn.skip(index),
                 EntryPayload::Membership(membership) => {
                     let ids: Vec<_> = membership.nodes().map(|(id, _)| *id).collect();
+                    // The region's very first entry sets the log's format, to the latest one that
+                    // all initial members read.
                     if self.applied.is_none() && self.membership == StoredMembership::default() {
                         let formats = membership.nodes().map(|(_, member)| member.log_format);
                         txn.begin_with_format(formats.min().unwrap_or_default());
@@ -209,7 +213,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Applies the membership entry that begins a new group.
+    /// Applies the membership entry that begins a new group, offline, for `rebootstrap.rs`.
     pub(crate) fn begin_group(self, at: LogId, membership: Membership) -> io::Result<()> {
         let reader = self.store.reader();
         let mut txn = Txn::begin(&*reader).map_err(io::Error::other)?;
@@ -291,6 +295,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         E: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
         while let Some(first) = entries.next().await {
+            // The batch takes the entries that are available without waiting.
             let ready = (1..APPLY_ENTRIES_MAX).map_while(|_| entries.next().now_or_never().flatten());
             let batch: io::Result<_> = std::iter::once(first).chain(ready).collect();
             let result = batch.and_then(|batch| self.apply_batch(batch));

@@ -2,6 +2,9 @@
 //!
 //! Each step requires the membership that it was planned on, so concurrent changes cannot undo each
 //! other. `pi-node` decides which step is safe and comes next.
+//!
+//! A change of voters can take two log entries. The first starts a *joint configuration*, in which
+//! both the old and the new voters need a majority, and the second ends it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -37,7 +40,7 @@ pub enum Change {
     Leave(NodeId),
     /// Updates a member's addresses or the id of its data directory (store).
     Update(NodeId, Member),
-    /// Leaves a joint configuration that an interrupted change of voters left behind.
+    /// Ends a joint configuration that an interrupted change of voters left behind.
     Settle,
 }
 
@@ -80,6 +83,7 @@ impl Replica {
         let guards = [Precondition::LastMembershipLogId { last_membership_log_id: membership }];
         let group = self.raft().clone();
         // Spawned, because a change can take two entries and must survive a cancelled caller.
+        // `true` keeps a removed voter as a learner.
         let changing =
             tokio::spawn(async move { group.change_membership_if(members(change), true, guards).await });
         match tokio::time::timeout_at(deadline.into(), changing).await {
@@ -95,7 +99,7 @@ impl Replica {
 }
 
 /// Whether `node`, which is not a member, used to be one. Ids are never reused, so an id that was
-/// issued and is not reserved belonged to a removed member.
+/// issued, and is not reserved for a node that has yet to join, belonged to a removed member.
 pub fn has_left(store: &dyn Store, node: NodeId) -> io::Result<bool> {
     let ids = query::node_ids(&*store.reader()).map_err(io::Error::other)?;
     Ok(node <= ids.highest && !ids.reserved.contains(&node))
@@ -119,6 +123,7 @@ fn members(change: Change) -> ChangeMembers<NodeId, Member> {
         // because the transport checks the member's store id.
         Change::Update(node, member) => ChangeMembers::SetNodes(BTreeMap::from([(node, member)])),
         Change::Leave(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
+        // An empty change, with which openraft only completes the joint configuration.
         Change::Settle => ChangeMembers::AddVoterIds(BTreeSet::new()),
     }
 }

@@ -4,8 +4,9 @@
 //! round takes all waiting readers, so a burst costs one message to openraft's core. A few rounds
 //! may overlap, so that a reader need not wait for the end of one that it just missed.
 //!
-//! Reads never rely on the leader's lease. A follower that has given up on its leader votes during
-//! the lease, and a suspended clock breaks it too.
+//! Reads never rely on the leader's *lease*, the time after a heartbeat in which followers would
+//! elect no other leader. Our followers vote during the lease once they consider the leader dead,
+//! and the clock of a suspended machine stops, so its leader would miss the lease's expiry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -159,6 +160,7 @@ async fn round(group: &Group, elections: &Elections, readers: Vec<Reader>) {
 async fn read_index(group: &Group, elections: &Elections) -> RoundResult {
     // This node may be cut off while another leads, so the reader should try elsewhere.
     let unconfirmed = ReadError::NotLeader { leader: None };
+    // While this node saves a vote for another, openraft is blocked and still reports its old role.
     if elections.saving_vote_for_peer().is_some() {
         return Err(ReadError::NotLeader { leader: elections.leader(&group.metrics().borrow_watched()) });
     }

@@ -69,9 +69,11 @@ pub fn survey(store: &dyn Store) -> io::Result<Survey> {
     Ok(survey)
 }
 
-/// Starts a group of `members`. `node_id` is the store's own node and must be one of them. Another
-/// member whose data directory's id is unknown starts as a learner
-/// ([`crate::Members::awaits_voters`]). Fails if the store is empty.
+/// Starts a group of `members`. `node_id` is the store's own node and must be one of them. Fails if
+/// the store is empty.
+///
+/// Any other member starts as a voter only if the id of its data directory is known. Otherwise it
+/// is a learner until the running group has recorded that id ([`crate::Members::awaits_voters`]).
 pub fn run(
     store: Arc<dyn Store>,
     node_id: NodeId,

@@ -178,7 +178,8 @@ impl Replica {
     ) -> Result<Response, ProposeError> {
         let deadline = deadline.into();
 
-        // Older nodes would stop at a command that they cannot read.
+        // Older nodes would stop at a command that they cannot read. `RaiseFormat` is exempt,
+        // because it is written in the very format that it enables.
         let needed = command.kind.properties().format;
         let allowed = self.log_format();
         if needed > allowed && !matches!(command.kind, CommandKind::RaiseFormat { .. }) {
@@ -230,7 +231,8 @@ impl Replica {
         if !idle || self.stopped() || self.leader() != Some(self.inner.node_id) {
             return None;
         }
-        // The order matters: the revision must cover `end`, and the view must cover the revision.
+        // A batch may be applied meanwhile, so read in this order: `end`, the revision, the view.
+        // Then each is at least as new as the one before.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
         let answer = self.inner.reads.join_round().ok()?.boxed();
@@ -305,7 +307,8 @@ impl Replica {
         status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.elections)
     }
 
-    /// The same as [`Members::awaits_voters`], but cheap enough for every write.
+    /// Whether the region was just restored and still has only one voter. Unlike
+    /// [`Members::awaits_voters`] on [`Replica::members`], it is cheap enough for every write.
     pub fn awaits_voters(&self) -> bool {
         let metrics = self.inner.group.metrics();
         let metrics = metrics.borrow_watched();
@@ -406,6 +409,7 @@ impl Replica {
         Some([take(&self.inner.proposals, 1)?, take(&self.inner.proposal_bytes, bytes.try_into().ok()?)?])
     }
 
+    /// A rejection in the form of the state machine's, for a command that never reached the log.
     fn refuse(&self, reject: Reject) -> Response {
         let revision =
             pi_state::Header::read(&*self.inner.store.reader()).map_or(0, |header| header.revision);
@@ -450,6 +454,7 @@ async fn watch_openraft(group: Group, fatal: FatalSignal) {
         tokio::time::sleep(WATCHDOG_INTERVAL).await;
         let running = metrics.borrow_watched().running_state.clone();
         match running {
+            // The channel has closed, so openraft's task has ended without publishing an error.
             Ok(()) if matches!(metrics.changed().now_or_never(), Some(Err(_))) => {
                 return fatal.trip("Raft stopped unexpectedly and reported no reason");
             }

@@ -67,8 +67,11 @@ impl Members {
         if unknown.len() == self.nodes.len() { BTreeSet::new() } else { unknown }
     }
 
-    /// Whether the group was just restored: one node votes, and the former voters wait as learners
-    /// until it has recorded the stores of a majority.
+    /// Whether the group was just restored and still has only one voter, the restored node.
+    ///
+    /// The other members' data directories were not known at the restore, so they start as
+    /// learners. They become voters once a majority of the future voters have reported the ids of
+    /// their directories. Until then, `pi-node` refuses changes, which would be on one disk only.
     pub fn awaits_voters(&self) -> bool {
         self.voters.len() == 1 && !self.unrecorded().is_empty()
     }
@@ -117,6 +120,7 @@ pub(crate) fn status(
     let (applied_index, header) = applied_index_and_header(store)?;
     Ok(Status {
         role: match metrics.state {
+            // openraft still reports a leader while it saves its vote for a successor.
             ServerState::Leader if elections.leads(metrics) => Role::Leader,
             ServerState::Leader | ServerState::Follower => Role::Follower,
             ServerState::Candidate => Role::Candidate,

@@ -44,8 +44,9 @@ pub struct LogBounds {
 pub trait StateView: Send + Sync + 'static {
     /// The applied position and membership. Must come from the view, never from the live state.
     fn meta(&self) -> &SnapshotMeta;
-    /// The number of pairs and their digest in key order, which [`StateReceiver::finish`] checks.
-    /// The state's header record has a digest of all other pairs. This one also covers the header.
+    /// The number of key-value pairs and their digest in key order, which
+    /// [`StateReceiver::finish`] checks. This is not the digest that the state keeps in its header
+    /// record: that one covers all pairs but the header, and this one covers the header too.
     fn totals(&self) -> io::Result<(u64, [u8; 16])>;
     /// Calls `visit(key, value)` for every pair in key order.
     #[expect(
@@ -184,7 +185,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// Freezes the current state. Called between two commits; must return within 50 ms.
     fn freeze(&self) -> io::Result<Box<dyn StateView>>;
-    /// *Durable.* Makes a frozen view this node's current snapshot, replacing the one before.
+    /// *Durable.* Makes a frozen view this node's current snapshot, unless that one is newer.
     fn publish(&self, view: Box<dyn StateView>) -> io::Result<()>;
     /// The current snapshot, if there is one.
     fn current(&self) -> io::Result<Option<Arc<dyn StateView>>>;
@@ -211,8 +212,9 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Sets the amount of reserved disk space, which the next open releases. Has no effect in
-    /// memory, or on a file system that cannot preallocate.
+    /// Sets the amount of preallocated disk space. The next open releases it, so that a node can
+    /// restart on a full disk. Has no effect in memory, or on a file system that cannot
+    /// preallocate.
     fn reserve(&self, _bytes: u64) -> io::Result<()> {
         Ok(())
     }

@@ -46,7 +46,8 @@ pub struct Member {
     pub client_address: String,
     /// The id of the store (data directory) that the node joined with.
     pub store: StoreId,
-    /// For the region's first members, the latest command format that all of them read; else 0.
+    /// For the members that formed the region, the latest command format that all of them read. The
+    /// new region's log starts with that format. 0 for members that joined later.
     pub log_format: u32,
 }
 
@@ -117,7 +118,8 @@ random_id! {
     /// Identifies one incarnation of a region's group. A restore or a recovery starts a new one,
     /// which excludes the former nodes.
     ///
-    /// Later ids are greater: they start with a timestamp (UUIDv7), the first with zeros.
+    /// A later group has a greater id, because it starts with a timestamp (UUIDv7). In the id of a
+    /// region's first group, that timestamp is zero.
     GroupId
 }
 
@@ -129,6 +131,7 @@ impl GroupId {
         for member in members {
             id.iter_mut().zip(member.store.0).for_each(|(id, store)| *id ^= store);
         }
+        // Zero the 48 bits of a UUIDv7's timestamp, so that every later group has a greater id.
         id[..6].fill(0);
         Self(id)
     }
@@ -174,7 +177,7 @@ pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Typ
 /// A snapshot's metadata.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 
-/// The index after a position.
+/// The index after `log_id`, or 0 for `None`. In this crate, an `end` is such an exclusive bound.
 pub(crate) fn end_of(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index.saturating_add(1))
 }

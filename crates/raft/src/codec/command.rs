@@ -1,7 +1,9 @@
 //! The formats of commands. [`encode`] and [`decode`] convert to and from `pi.raft.v1.Command`.
 //!
-//! A command is written in the earliest format that can express it, so an older node stops only at
-//! a command that it would misread. It is proposed only if the region's log allows that format.
+//! A *format* is a version number that each command carries. A node stops at a command whose format
+//! is newer than it knows. A command is written in the earliest format that can express it, so an
+//! older node stops only at a command that it would misread. The leader proposes it only if the
+//! region's log allows that format; an operator raises that limit by finalizing an upgrade.
 //!
 //! | format | adds |
 //! |--:|---|

@@ -1,7 +1,7 @@
 //! Connects the election state machine to openraft, the clock and the transport.
 //!
 //! Every workaround for openraft's elections is here. `docs/internals/raft-pitfalls.md` has the
-//! details under the numbers.
+//! details, under the numbers in parentheses.
 //!
 //! - openraft's timers are also its deadlines for requests, which a slow disk would miss (P15).
 //!   `configure` makes them long, and `run` has short timers of its own.
@@ -39,10 +39,13 @@ type Metrics = RaftMetrics<TypeConfig>;
 type OpenraftInstant = InstantOf<TypeConfig>;
 type OpenraftResult<T> = Result<T, Fatal<TypeConfig>>;
 
-/// openraft's settings for elections. Its timers serve only as deadlines and as a last resort.
+/// openraft's settings for elections. Its timers serve only as deadlines for requests, and to start
+/// an election if ours do not.
 pub(crate) fn configure(timing: &Timing) -> Config {
     // An append's deadline is openraft's heartbeat interval, and a vote's its minimum election
-    // timeout. The transport uses three quarters of each.
+    // timeout. The transport waits for only three quarters of each (openraft's `soft_ttl`). The
+    // factor 4 / 3 makes up for that, so a candidate waits for a vote for the whole `patience_ms`.
+    // openraft's lease is its maximum election timeout.
     let append_deadline_ms = timing.heartbeat_ms.max(timing.patience_ms);
     let vote_deadline_ms = timing.election_min_ms.max(append_deadline_ms * 4 / 3 + 1);
     let lease_ms = vote_deadline_ms + (timing.election_max_ms - timing.election_min_ms);
@@ -60,7 +63,7 @@ pub(crate) fn configure(timing: &Timing) -> Config {
     }
 }
 
-/// See [`Observation::replicated`].
+/// The last entry that a majority of each set of voters has; see [`Observation::replicated`].
 fn replicated(metrics: &Metrics) -> Option<LogId> {
     let known = metrics.replication.as_ref()?;
     let of_majority = |voters: &BTreeSet<NodeId>| {
@@ -120,6 +123,7 @@ impl SharedElection {
     }
 }
 
+/// Sends its event to the state machine when it is dropped.
 #[derive(Debug)]
 struct StepOnDrop(Arc<SharedElection>, Event);
 
@@ -132,7 +136,7 @@ impl Drop for StepOnDrop {
 /// Counts as an open append stream until it is dropped.
 #[derive(Debug)]
 pub struct OpenStream {
-    /// The sender.
+    /// The peer that opened the stream.
     pub from: NodeId,
     _open: StepOnDrop,
 }
@@ -160,6 +164,7 @@ impl Elections {
                 match action {
                     Action::SendHeartbeats if self.pauses_heartbeats() => {}
                     Action::SendHeartbeats => self.group.trigger().heartbeat().await?,
+                    // The argument of `elect` says whether to ask for pre-votes first.
                     Action::ElectSelf => self.group.trigger().elect(false).await?,
                     Action::Campaign { lost_leader } => {
                         // Log once per lost leader, not for every attempt.
@@ -274,8 +279,11 @@ impl Elections {
             && !metrics.membership_config.voter_ids().eq([metrics.id])
     }
 
-    /// A leader that can send but not receive must let the others elect a new one. So without a
-    /// majority, it sends heartbeats for one of openraft's leases, and then none for two.
+    /// Whether this leader must send no heartbeats now.
+    ///
+    /// The heartbeats of a leader that can send but not receive would keep the followers from ever
+    /// electing another. So while no majority answers, it repeats a cycle of three of openraft's
+    /// leases: it sends heartbeats during the first, and none during the other two.
     pub(crate) fn pauses_heartbeats(&self) -> bool {
         let metrics = self.group.metrics();
         let metrics = metrics.borrow_watched();
@@ -285,8 +293,8 @@ impl Elections {
         !leases.is_multiple_of(3) && self.has_lost_majority(&metrics)
     }
 
-    /// The vote with which the transport's standby thread sends heartbeats, if it should send some
-    /// now that the node's busy runtime is late by `delay`.
+    /// Called by the transport's standby thread when the node's busy runtime is late by `delay`.
+    /// Returns the vote with which that thread must send heartbeats, or `None` to send none.
     pub fn standby_vote(&self, delay: Duration) -> Option<Vote> {
         match self.observe_and_step(Event::RuntimeLate(delay))[..] {
             [Action::SendStandbyHeartbeats(vote)] => Some(vote),
@@ -352,7 +360,8 @@ impl Elections {
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         let has_given_up = self.observe_and_step(Event::VoteRequested).contains(&Action::IgnoreLease);
         if is_hand_over || has_given_up {
-            // The only effect is that openraft ignores the lease of this vote.
+            // Present the request as part of a hand-over by this node's current leader. The only
+            // effect is that openraft ignores that leader's lease.
             request.leadership_transfer_from = Some(self.newest_vote());
         }
         self.group.vote(request).await
@@ -370,8 +379,10 @@ impl Elections {
 
 /// A candidate's requests for votes that have no answer yet.
 ///
-/// A pre-vote needs no sync, so it can overtake the vote for the previous term. openraft would then
-/// abandon an election that it is about to win.
+/// A peer syncs a vote to its disk before it answers, but not a pre-vote. So its pre-vote for the
+/// next term can arrive before its vote for the current one. openraft would then start a new
+/// election, and abandon one that it is about to win. The transport therefore treats a peer's
+/// pre-vote as refused while that peer's vote is pending.
 #[derive(Debug, Default)]
 pub struct PendingVotes(Mutex<HashMap<NodeId, Weak<()>>>);
 

@@ -1,5 +1,12 @@
-//! The election state machine's input and output. A `Vote` is openraft's: a term and the node voted
-//! for. It is *committed* once that node has won, and then identifies the leader.
+//! The input and output of the election state machine (`machine.rs`), which times heartbeats and
+//! elections. `adapter.rs` sends it the events and carries out its actions. The events about saving
+//! a vote come from the log store.
+//!
+//! - A `Vote` is openraft's: a term and the node voted for. It is *committed* once that node has
+//!   won, and then identifies the leader and its term.
+//! - A *pre-vote* is a trial vote: a candidate asks whether it would win, without raising any term.
+//! - A *hand-over* is a planned transfer of leadership to another node.
+//! - An *append stream* is a long-lived RPC on which a leader sends entries or heartbeats.
 
 use std::time::Duration;
 
@@ -11,32 +18,36 @@ use crate::types::{LogId, NodeId, Vote};
 /// The input of [`Election::step`](super::Election::step).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Time has passed. It must arrive at [`Election::deadline`](super::Election::deadline).
+    /// Time has passed, so the timers are checked. The caller must send the next tick at
+    /// [`Election::deadline`](super::Election::deadline).
     Tick,
-    /// openraft's current state. It precedes each event whose answer depends on it.
+    /// openraft's current state. The state machine cannot query openraft, so the caller sends this
+    /// before each event whose actions depend on that state.
     Observed(Observation),
 
-    /// The node has begun to save a new vote. openraft does nothing else meanwhile.
+    /// This node has begun to write a new vote to its disk. openraft is blocked until it is saved.
     SavingVote(Vote),
     /// The vote of `SavingVote` is durable.
     SavedVote,
 
-    /// Peers can reach this node from now on.
+    /// This node's Raft listener accepts peers from now on.
     ListenerOpened,
-    /// Peers can no longer reach this node, so the leader's silence is no sign of its failure.
+    /// The Raft listener has closed. Missing heartbeats now do not mean that the leader has failed.
     ListenerClosed,
-    /// A peer has opened an append stream.
+    /// A peer has opened an append stream to this node.
     StreamOpened(NodeId),
-    /// One of a peer's append streams has ended.
+    /// One of a peer's append streams has ended. If it was the leader's last, it may have exited.
     StreamClosed(NodeId),
 
     /// The leader with this vote has sent a heartbeat or entries.
     LeaderRequest(Vote),
-    /// The leader with this vote is handing over, and serves no more requests.
+    /// The leader with this vote has announced a hand-over, and serves no more requests.
     LeaderResigned(Vote),
-    /// The answer to [`Action::ProbeLeader`], if the process is dead.
+    /// [`Action::ProbeLeader`] has found that the process of the leader with this vote is dead.
+    /// No event reports a probe with any other result.
     LeaderDead(Vote),
-    /// A heartbeat waits for openraft, and so perhaps for the disk. No further one comes meanwhile.
+    /// This node has passed a received heartbeat to openraft, where it may block on disk I/O. The
+    /// next heartbeat is not read meanwhile, so the election timer must not run.
     HeartbeatWaits,
     /// The heartbeat of `HeartbeatWaits` was answered or dropped.
     HeartbeatEnded,
@@ -51,9 +62,10 @@ pub enum Event {
     /// A candidate asks for this node's vote.
     VoteRequested,
 
-    /// This node is to hand over to another one.
+    /// This node, the leader, has started a hand-over.
     HandOver,
-    /// The node's runtime has been too busy for heartbeats for this long.
+    /// This node's tokio runtime has been too busy to send heartbeats for this long. Reported by
+    /// the transport's *standby thread*, which watches that runtime from outside.
     RuntimeLate(Duration),
 }
 
@@ -62,20 +74,22 @@ pub enum Event {
 pub enum Action {
     /// Send a heartbeat to each member.
     SendHeartbeats,
-    /// Send heartbeats with this vote from a separate thread, because the runtime is too busy.
+    /// Send heartbeats with this vote from the standby thread, because the runtime is too busy.
     SendStandbyHeartbeats(Vote),
-    /// Find out whether the process of the leader with this vote is dead.
+    /// Connect to the leader with this vote, to find out whether its process is dead.
     ProbeLeader(Vote),
     /// Ask for pre-votes, and for votes if a majority grants them.
     Campaign {
-        /// The vote of the leader that this node has given up on.
+        /// The vote of the leader that this node has given up on; `None` if it knows of no other
+        /// node that has won its term.
         lost_leader: Option<Vote>,
     },
-    /// Become leader without asking, because there is no other voter.
+    /// Become leader without asking for pre-votes, because there is no other voter.
     ElectSelf,
     /// Grant the requested pre-vote. Without this action, it is refused.
     GrantPreVote,
-    /// Decide on the requested vote as if the leader's lease had ended.
+    /// Let openraft decide on the requested vote as if the leader's *lease* had expired. That is
+    /// the time after a leader's last request, during which openraft refuses all candidates.
     IgnoreLease,
 }
 
@@ -84,7 +98,7 @@ pub enum Action {
 pub struct Observation {
     /// The node's role.
     pub role: ServerState,
-    /// The vote that belongs to the role. It is outdated while a newer one is saved.
+    /// The vote that openraft reports with `role`. Both are outdated while a newer vote is saved.
     pub vote: Vote,
     /// The voters, in ascending order.
     pub voters: Vec<NodeId>,
@@ -92,9 +106,10 @@ pub struct Observation {
     pub last_log: Option<LogId>,
     /// The last entry that the node knows to be committed.
     pub committed: Option<LogId>,
-    /// The last entry that the leader knows a majority to have. It also rises while followers catch
-    /// up with earlier terms, which commits nothing.
+    /// On a leader, the last entry that it knows a majority to have. This can rise while
+    /// `committed` does not, because Raft commits entries of earlier terms only together with one
+    /// of the current term. So it shows progress while followers catch up.
     pub replicated: Option<LogId>,
-    /// When the leader sent the last request that a majority has answered.
+    /// On a leader, when it sent the last request that a majority has answered.
     pub majority_heard_at: Option<Instant>,
 }

@@ -1,4 +1,6 @@
-//! The election state machine of one node.
+//! The election state machine of one node: decides when it sends heartbeats, starts an election
+//! and grants pre-votes. It does no I/O and reads no clock, so tests can script it. `adapter.rs`
+//! connects it to openraft, and `event.rs` explains its input, its output and their terms.
 //!
 //! ```text
 //!                     timeout, or the leader is dead
@@ -26,8 +28,9 @@ use super::event::{Action, Event, Observation};
 use super::timeouts::{Timeouts, Timing};
 use crate::types::{LogId, NodeId, Vote};
 
-/// The delay between the campaigns of two followers. Without it, two candidates could split the
-/// vote, unless each needs the other's pre-vote.
+/// The delay between the campaigns of two followers, which start in the order of their ids. If
+/// enough other voters are up, two simultaneous candidates could each win a majority of pre-votes
+/// without the other's, and then split the vote.
 const STAGGER: Duration = Duration::from_millis(20);
 /// The first delay between a campaign's attempts; it doubles each time. Retries are needed because
 /// the other followers refuse until they notice the loss too.
@@ -43,6 +46,7 @@ pub struct Election {
     timeouts: Timeouts,
     /// The newest vote, even if it is not durable yet. No other node knows of a newer one.
     vote: Vote,
+    /// openraft's state at the last `Event::Observed`.
     raft: Observation,
     inbox: Inbox,
 }
@@ -51,9 +55,9 @@ pub struct Election {
 enum State {
     /// Waits for the leader or candidate of the newest vote. That candidate may be this node.
     Following(ElectionTimer),
-    /// Saves a new vote. No timeout runs, so that others are not blamed for this node's disk.
+    /// Saves a new vote. No timeout runs, so that a slow disk on this node causes no election.
     Voting { since: Instant },
-    /// Waits for no leader, and supports candidates.
+    /// Has no leader, and grants pre-votes. A voter campaigns when the timer expires.
     GivenUp(ElectionTimer, Vacancy),
     /// Asks for pre-votes.
     Campaigning(Campaign, Vacancy),
@@ -63,8 +67,10 @@ enum State {
     HandingOver,
 }
 
+/// A stopwatch for the time without a request from a leader. `count_silence` advances it.
 #[derive(Clone, Copy, Debug)]
 struct ElectionTimer {
+    /// The time counted so far. The node gives up when this reaches the election timeout.
     length: Duration,
     counted_until: Instant,
 }
@@ -72,14 +78,17 @@ struct ElectionTimer {
 /// What a node has done since it gave up waiting for its leader or candidate.
 #[derive(Clone, Copy, Debug, Default)]
 struct Vacancy {
+    /// The number of campaigns that it has started.
     campaigns: u32,
     /// The highest term for which it has granted a pre-vote.
     supported_term: u64,
 }
 
+/// The schedule of one campaign, which asks for pre-votes repeatedly.
 #[derive(Clone, Copy, Debug)]
 struct Campaign {
     next_attempt: Instant,
+    /// The delay between the next attempt and the one after it.
     pause: Duration,
     ends: Instant,
 }
@@ -91,7 +100,7 @@ struct Leadership {
     progressed_at: Instant,
 }
 
-/// What arrives from the peers.
+/// What this node knows about its incoming connections and requests.
 #[derive(Debug, Default)]
 struct Inbox {
     /// Whether this node's listener accepts peers.
@@ -102,7 +111,7 @@ struct Inbox {
     last_request: Option<(Vote, Instant)>,
     /// The vote of the last leader that has resigned.
     resigned: Option<Vote>,
-    /// The number of heartbeats that wait for openraft.
+    /// The number of received heartbeats that openraft has not answered yet.
     waiting_heartbeats: usize,
 }
 
@@ -251,8 +260,9 @@ impl Election {
             return Duration::ZERO;
         };
 
-        // Count the time only while this node could have heard the leader. A closed listener, a
-        // slow disk or a late tick here is no sign that the leader has failed.
+        // Count the time only while this node could have received the leader's requests. A closed
+        // listener or a blocked heartbeat resets the timer. A late tick means that this node was
+        // stalled itself, so each tick counts for at most one interval.
         if self.inbox.is_open && self.inbox.waiting_heartbeats == 0 {
             silence.length += (now - silence.counted_until).min(interval);
             silence.counted_until = now;
@@ -274,13 +284,15 @@ impl Election {
             State::GivenUp(_, vacancy) => vacancy,
             State::Following(_) if self.vote.committed => Vacancy::default(),
             State::Following(_) => {
-                // An election has failed, perhaps for lack of time. The next one gets more.
+                // No node has won the election of the newest vote, perhaps for lack of time.
+                // Recording the expired timeout as a delay lengthens the next one.
                 self.timeouts.delays.record(self.timeouts.election(now), now);
                 Vacancy::default()
             }
             _ => return,
         };
 
+        // This node's place among the remaining voters delays its campaign. A learner has none.
         let lost = self.other_leader();
         let mut survivors = self.raft.voters.iter().filter(|id| Some(**id) != lost);
         self.state = match survivors.position(|id| *id == self.node_id) {
@@ -294,6 +306,7 @@ impl Election {
         };
     }
 
+    /// Stores openraft's state, and starts or stops leading if the role has changed.
     fn observe(&mut self, raft: Observation, now: Instant) {
         let before = std::mem::replace(&mut self.raft, raft);
         let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
@@ -310,6 +323,8 @@ impl Election {
                 if has_progressed {
                     leadership.progressed_at = now;
                 }
+                // A majority has answered again. The age that its previous answer had reached shows
+                // how long the lease must be.
                 if let (Some(earlier), Some(later)) = (before.majority_heard_at, self.raft.majority_heard_at)
                     && earlier != later
                 {
@@ -332,7 +347,8 @@ impl Election {
         self.state = State::Following(ElectionTimer::begin(now));
     }
 
-    /// A node that has just started waits for no leader, so it supports a running election.
+    /// A node that has just started has no contact with a leader yet. It counts as having given up,
+    /// so that an election in progress gets its pre-vote without waiting for a timeout.
     fn open_inbox(&mut self, now: Instant) {
         self.inbox.is_open = true;
         if let State::Following(_) = self.state {
@@ -347,7 +363,8 @@ impl Election {
         }
     }
 
-    /// A dead process closes its streams, so there is no need to wait for the timeout.
+    /// Probes the leader when its last stream has closed. The streams of a dead process close
+    /// immediately, so this detects it sooner than the election timeout.
     fn close_stream(&mut self, from: NodeId) -> Option<Action> {
         let open = self.inbox.streams.get_mut(&from)?;
         *open -= 1;
@@ -374,6 +391,8 @@ impl Election {
             return;
         }
 
+        // Gaps between one leader's requests lengthen the election timeout, unless a gap is so long
+        // that it was a failure.
         if let Some((previous, at)) = self.inbox.last_request.replace((vote, now))
             && previous == vote
             && now - at < self.timeouts.timing.delay_max()
@@ -396,7 +415,9 @@ impl Election {
         self.restart_timer(now);
     }
 
-    /// Decides on a pre-vote. Of two rivals only one grants the other's, so no vote is split.
+    /// Decides on a pre-vote. If two nodes campaign concurrently, only the one that ranks lower
+    /// grants the other's, so they do not split the vote. The more recent log ranks higher, and
+    /// with equal logs the lower node id.
     fn pre_vote(&mut self, vote: Vote, last_log: Option<LogId>, now: Instant) -> Option<Action> {
         let could_win = vote >= self.raft.vote && last_log >= self.raft.last_log;
         if !could_win || !self.wants_successor(now) {
@@ -410,12 +431,13 @@ impl Election {
             && vacancy.campaigns == 1
             && !ranks_higher
         {
-            // The rival has given up too, so it would grant this node's pre-vote.
+            // The rival has given up too and would grant this node's pre-vote, so ask immediately.
             campaign.next_attempt = now;
             return None;
         }
 
-        // Give the candidate time to win, but only once per term: it may be unable to.
+        // Postpone this node's own campaign, so that the candidate has time to win. Do so only once
+        // per term, or a candidate that cannot win would postpone it forever.
         let term = vote.leader_id.term;
         if let State::GivenUp(_, vacancy) | State::Campaigning(_, vacancy) = self.state
             && term > vacancy.supported_term
@@ -431,7 +453,8 @@ impl Election {
         match self.state {
             State::Following(_) | State::Voting { .. } => false,
             State::GivenUp(..) | State::Campaigning(..) => true,
-            // Two leases, because the target of a hand-over may need that long to ask for votes.
+            // A leader supports a successor only after two leases without an answer from a
+            // majority. Two, because the target of a hand-over may need that long to ask for votes.
             State::Leading(_) | State::HandingOver => {
                 let is_overdue = |heard_at| now - heard_at > 2 * self.lease(now);
                 self.raft.majority_heard_at.is_some_and(is_overdue) && !self.is_only_voter()
@@ -445,7 +468,8 @@ impl Election {
         }
     }
 
-    /// Has the standby thread send heartbeats for a busy leader, but not for one that is stuck.
+    /// Lets the transport's standby thread send heartbeats while this leader's runtime is late by
+    /// `delay`. From `delay_max` on, the leader counts as stuck, and the followers must replace it.
     fn standby_heartbeats(&self, delay: Duration) -> Option<Action> {
         let leads = matches!(self.state, State::Leading(_)) && self.vote.committed;
         (leads && delay < self.timeouts.timing.delay_max())

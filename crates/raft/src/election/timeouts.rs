@@ -1,4 +1,8 @@
-//! Timeouts that follow the measured delays of the group.
+//! The election timeout and the leader's lease, which adapt to the delays that a node measures.
+//!
+//! Each is `MARGIN` times the longest recent delay. It grows to at most `patience_ms`, and is never
+//! shorter than configured. So a healthy group replaces a failed leader quickly, and a group with
+//! slow disks or links keeps its leader. `machine.rs` records the delays.
 
 use std::time::Duration;
 
@@ -6,8 +10,9 @@ use tokio::time::Instant;
 
 /// A delay lengthens a timeout for at least this long, and at most twice as long.
 const MEMORY: Duration = Duration::from_secs(10);
-/// A timeout is this multiple of the longest recent delay. It is below 3, so that punctual
-/// heartbeats never lengthen a valid `election_min_ms`.
+/// A timeout is this multiple of the longest recent delay. It is below 3, so that the normal gap
+/// of one heartbeat interval does not lengthen a timeout of three intervals, such as the default
+/// `election_min_ms`.
 const MARGIN: f64 = 2.5;
 
 /// Heartbeat and election timing, in milliseconds.
@@ -17,11 +22,13 @@ const MARGIN: f64 = 2.5;
 pub struct Timing {
     /// The interval between heartbeats.
     pub heartbeat_ms: u64,
-    /// More than two heartbeats. The election timeout is midway between this and `election_max_ms`.
+    /// The election timeout is midway between this and `election_max_ms`. It must exceed two
+    /// heartbeat intervals.
     pub election_min_ms: u64,
-    /// The length of the leader's lease.
+    /// Also the leader's lease: how long it accepts writes without an answer from a majority.
     pub election_max_ms: u64,
-    /// How long a late answer still counts, and the limit up to which timeouts grow.
+    /// The longest delay that counts as slowness and not as a failure. Deadlines for peers' answers
+    /// derive from it, and the timeouts grow up to it.
     pub patience_ms: u64,
     /// The deadline for sending and installing a snapshot.
     pub snapshot_ms: u64,
@@ -50,7 +57,8 @@ impl Timing {
         Duration::from_millis(self.patience_ms)
     }
 
-    /// How long a candidate waits for a vote.
+    /// How long a candidate waits for a vote. It mirrors `configure` in `adapter.rs`: the transport
+    /// waits for three quarters of openraft's minimum election timeout.
     pub fn vote_deadline(&self) -> Duration {
         Duration::from_millis(self.patience_ms.max(self.heartbeat_ms).max(self.election_min_ms * 3 / 4))
     }
@@ -62,7 +70,8 @@ pub(super) struct Timeouts {
     pub(super) timing: Timing,
     /// Normal delays, such as gaps between heartbeats, that must not cause an election.
     pub(super) delays: Peak,
-    /// On a leader, how old a majority's last answer was when the next one arrived.
+    /// On a leader, how old a majority's last answer was when the next one arrived. The lease
+    /// must outlast these gaps.
     pub(super) answer_ages: Peak,
 }
 
@@ -87,7 +96,8 @@ impl Timeouts {
     }
 }
 
-/// The longest delay of the current period of `MEMORY` and of the one before it.
+/// The longest recent delay. Time is divided into periods of length `MEMORY`, and only the maxima
+/// of the current and the previous period are kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Peak {
     period_began: Instant,

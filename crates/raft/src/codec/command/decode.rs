@@ -33,6 +33,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command> {
         return Err(Error::Format { what: COMMAND, found: command.format, read });
     }
     let tenant = match &command.kind {
+        // An operator sets a quota, so the tenant is stored as the target, inside `SetQuota`.
         Some(Kind::SetQuota(quota)) if command.tenant.is_empty() => quota.tenant.clone(),
         Some(Kind::SetQuota(_)) => {
             return Err(invalid(COMMAND, "the top-level tenant field must be empty in a SetQuota command"));
@@ -104,7 +105,8 @@ fn kind(kind: Kind) -> Result<CommandKind> {
             name: valid(RESEAL, reseal.name)?,
             expect_seed: seed(&reseal.expect_seed)?,
         },
-        // Formats before 4 always set the secrets quota but omit a 0, so "neither" means that 0.
+        // Before format 4, this command always set the quota of secrets, and protobuf omitted the
+        // field if it was 0. So a command with neither field sets that quota to 0.
         Kind::SetQuota(pb::SetQuota { secrets_max: None, pods_max: None, .. }) => {
             SetQuota { secrets_max: Some(0), pods_max: None }
         }

@@ -244,7 +244,8 @@ fn event(Event { kind, reason, message, source, first_ms, last_ms, count }: Even
     pb::PodEvent { warning: kind == EventKind::Warning, reason, message, source, first_ms, last_ms, count }
 }
 
-/// The index of `value`. An unlisted value gets an invalid one, so its proposal is refused.
+/// The index of `value` in `values`. An unlisted value gets an index past the end. That does not
+/// decode, and the proposer decodes each command first, so it never reaches the log.
 fn number<T: PartialEq>(values: &[T], value: T) -> u32 {
     values.iter().position(|listed| *listed == value).unwrap_or(values.len()) as u32
 }
