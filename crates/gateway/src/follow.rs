@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::config::Nodes;
 use crate::node::Node;
 use crate::region::Region;
-use crate::view::{Answer, POLL_TIMEOUT, View};
+use crate::view::{POLL_TIMEOUT, PollAnswer, View};
 
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
@@ -92,7 +92,7 @@ impl Schedule {
 }
 
 /// Polls one node. The response is `None` if the call fails or the node is in another region.
-pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<Answer>) {
+pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<PollAnswer>) {
     // Connecting has its own timeout, and takes several round trips.
     if !node.connect_all().await {
         region.set_foreign_server(&node.address, node.refusal.lock().clone());
@@ -121,7 +121,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         &node.address,
         other.map(|other| format!("it belongs to region {}", other.region)),
     );
-    (node, answer.map(|members| Answer { members, round_trip: sent.elapsed() }))
+    (node, answer.map(|members| PollAnswer { members, round_trip: sent.elapsed() }))
 }
 
 /// `None` for any error.

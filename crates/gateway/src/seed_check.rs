@@ -13,7 +13,7 @@ use pi_runtime::shutdown::Shutdown;
 use crate::follow::poll_node;
 use crate::groups::is_pristine;
 use crate::region::Region;
-use crate::view::Answer;
+use crate::view::PollAnswer;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Consecutive failed checks before a seed is outdated. They must take longer than detecting that a
@@ -31,7 +31,7 @@ pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Re
             checks = 0;
             continue;
         }
-        let found = without_member(&region).await;
+        let found = seeds_without_member(&region).await;
         checks = if found == suspects { checks.saturating_add(1) } else { 1 };
         suspects = found;
         if suspects.is_empty() || checks >= FAILED_CHECKS {
@@ -58,7 +58,7 @@ fn set_outdated(region: &Region, outdated: &[String]) {
 
 /// The seeds at which no member answers. Comparing addresses is not enough, because a seed may be a
 /// DNS name or a load balancer.
-async fn without_member(region: &Region) -> Vec<String> {
+async fn seeds_without_member(region: &Region) -> Vec<String> {
     let members = region.route().nodes.clone();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
@@ -72,7 +72,7 @@ async fn without_member(region: &Region) -> Vec<String> {
     // A generated configuration lists a new node before it joins. Such a seed is not outdated,
     // unless the gateway would find no member at all after a restart.
     if names_a_member || answers.len() < before {
-        let waits_to_join = |answer: &Answer| is_pristine(&answer.members);
+        let waits_to_join = |answer: &PollAnswer| is_pristine(&answer.members);
         answers.retain(|(_, answer)| !answer.as_ref().is_some_and(waits_to_join));
     }
     answers.iter().map(|(seed, _)| seed.address.clone()).collect()

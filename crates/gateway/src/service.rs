@@ -48,7 +48,7 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// Boxed, because it passes through several futures, and each would reserve room for it twice.
 type Request = Box<http::Request<Incoming>>;
-type Answer = Result<Response<Body>, Status>;
+type ResponseResult = Result<Response<Body>, Status>;
 
 /// The state that all requests share.
 pub(crate) struct Gateway {
@@ -76,7 +76,12 @@ struct Received<'a> {
 }
 
 impl Gateway {
-    pub(crate) async fn answer(&self, request: Request, client: &Client, progress: &Progress) -> Answer {
+    pub(crate) async fn answer(
+        &self,
+        request: Request,
+        client: &Client,
+        progress: &Progress,
+    ) -> ResponseResult {
         let source = client.source;
         if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
             self.limit_public(source)?;
@@ -103,7 +108,7 @@ impl Gateway {
         self.sources.public_answer(source).map_err(|exceeded| refusal::rate_limited(source, exceeded))
     }
 
-    async fn answer_here(&self, request: Request, source: SourceAddress) -> Answer {
+    async fn answer_here(&self, request: Request, source: SourceAddress) -> ResponseResult {
         if !is_grpc(&request) {
             let refused = refusal::invalid(
                 "content-type",
@@ -127,7 +132,7 @@ impl Gateway {
         Ok(response.map(|rest| Body { rest, ..Body::default() }.holding(permit)))
     }
 
-    async fn forward(&self, request: Request, client: &Client, progress: &Progress) -> Answer {
+    async fn forward(&self, request: Request, client: &Client, progress: &Progress) -> ResponseResult {
         let limits = &self.config.limits;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;

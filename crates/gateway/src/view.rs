@@ -30,7 +30,7 @@ const ROUND_TRIPS: u32 = 4;
 const DEPOSED_AFTER: Duration = Duration::from_secs(1);
 
 /// A node's answer to a poll.
-pub(crate) struct Answer {
+pub(crate) struct PollAnswer {
     pub(crate) members: GetMembersResponse,
     pub(crate) round_trip: Duration,
 }
@@ -154,7 +154,7 @@ impl View {
         self.conclude(region);
     }
 
-    pub(crate) fn record(&mut self, region: &Region, node: Arc<Node>, answer: Option<Answer>) {
+    pub(crate) fn record(&mut self, region: &Region, node: Arc<Node>, answer: Option<PollAnswer>) {
         let Some(report) = self.reports.get_mut(&key_of(&node)) else { return };
         if let Some(answer) = &answer {
             report.round_trips = [Some(answer.round_trip), report.round_trips[0]];
@@ -185,7 +185,7 @@ impl View {
 
         region.update(|route| {
             let before = route.state;
-            self.update_links(route);
+            self.update_reachability(route);
             self.update_members(region, route);
             log_state(region.name(), before, route.state);
 
@@ -194,12 +194,12 @@ impl View {
             if std::mem::replace(&mut self.logged_leader, leader) != leader {
                 tracing::info!(region = region.name(), leader, "leader changed");
             }
-            self.leave_deposed(leader);
+            self.end_watches_at_deposed_nodes(leader);
         });
     }
 
     /// Records which members are silent, and the round trips to the others.
-    fn update_links(&self, route: &mut Route) {
+    fn update_reachability(&self, route: &mut Route) {
         // A member's address may lead to a node of another group, which must get no request.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
         let members = self.reports.values().filter(|report| report.node.id != 0 && !report.is_new);
@@ -272,7 +272,7 @@ impl View {
     }
 
     /// Ends the watches of nodes that hang while `leader` leads: they would miss every change.
-    fn leave_deposed(&mut self, leader: u64) {
+    fn end_watches_at_deposed_nodes(&mut self, leader: u64) {
         for report in self.reports.values_mut() {
             let id = report.node.id;
             let hangs = report.answer.as_ref().map_or(!report.is_new, |answer| answer.leader_id == id);

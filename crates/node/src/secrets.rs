@@ -52,7 +52,7 @@ impl SecretService {
         &self,
         call: &Call,
         tenant: &TenantId,
-        (meta, sealed): &Stored,
+        (meta, sealed): &SealedSecret,
     ) -> Result<Zeroizing<Vec<u8>>, sealing::Error> {
         let SecretMeta { namespace, name, uid, generation, .. } = meta;
         let context = self.core.identity().seal_context(tenant, namespace, name, *uid, *generation);
@@ -81,7 +81,7 @@ impl SecretService {
 }
 
 /// A secret as stored in the state.
-type Stored = (SecretMeta, SealedPayload);
+type SealedSecret = (SecretMeta, SealedPayload);
 
 #[tonic::async_trait]
 impl Secrets for SecretService {

@@ -72,7 +72,7 @@ struct Followed {
 
 /// The content of [`Followed::file`].
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct SavedKeys {
     origin: String,
     fetched_ms: i64,
     keys: String,
@@ -209,7 +209,7 @@ impl Followed {
             let fetched = self.refresh(core).await;
             let pause = if fetched.is_some() { REFRESH_EVERY } else { RETRY_AFTER };
 
-            let is_stored = |new: &Stored| {
+            let is_stored = |new: &SavedKeys| {
                 stored.as_ref().is_some_and(|(keys, at)| *keys == new.keys && at.elapsed() < STORE_EVERY)
             };
             if let Some(new) = fetched.filter(|new| !is_stored(new)) {
@@ -232,7 +232,7 @@ impl Followed {
     }
 
     /// Fetches the keys, and returns them for storing. A failure keeps the previous keys.
-    async fn refresh(&self, core: &Core) -> Option<Stored> {
+    async fn refresh(&self, core: &Core) -> Option<SavedKeys> {
         let issuer = &self.config.name;
         self.issuer.fetch_begins();
         let (set, keys) = match fetch::keys(&self.config, self.threads).await {
@@ -252,14 +252,14 @@ impl Followed {
         if !std::mem::take(&mut *self.failure.lock()).is_empty() {
             tracing::info!(%issuer, "the token issuer's signing keys are available again");
         }
-        Some(Stored { origin: self.config.origin(), fetched_ms, keys })
+        Some(SavedKeys { origin: self.config.origin(), fetched_ms, keys })
     }
 
     /// Uses the stored keys until the first fetch succeeds. A damaged file counts as missing.
     async fn load(&self, now_ms: i64) {
         let file = self.file.clone();
         let bytes = self.threads.blocking(move || pi_runtime::files::read(&file)).await.unwrap_or_default();
-        if let Ok(stored) = serde_json::from_slice::<Stored>(&bytes)
+        if let Ok(stored) = serde_json::from_slice::<SavedKeys>(&bytes)
             && stored.origin == self.config.origin()
             && let Ok(set) = KeySet::parse(stored.keys.as_bytes())
         {
@@ -267,7 +267,7 @@ impl Followed {
         }
     }
 
-    async fn store(&self, stored: Stored) -> std::io::Result<()> {
+    async fn store(&self, stored: SavedKeys) -> std::io::Result<()> {
         let file = self.file.clone();
         let replace = move || {
             file.parent().map(std::fs::create_dir_all).transpose()?;

@@ -20,8 +20,8 @@ impl Core {
         kind: CommandKind,
     ) -> Result<Response> {
         let command = self.command(call, tenant, kind)?;
-        self.check_copies(&command)?;
-        self.check_room(&command)?;
+        self.check_enough_voters(&command)?;
+        self.check_disk_space(&command)?;
         if call.is_dry_run {
             return self.dry_run(call, &command).await;
         }
@@ -96,7 +96,7 @@ impl Core {
 
     /// Refuses a change while a restored region has only one voter, because the change would be on
     /// one disk only. An operator may still add the other nodes.
-    fn check_copies(&self, command: &Command) -> Result<()> {
+    fn check_enough_voters(&self, command: &Command) -> Result<()> {
         let adds_node = matches!(command.kind, CommandKind::ReserveNode { .. });
         if self.replica.awaits_voters() && !adds_node {
             return Err(Failure::Propose(ProposeError::NotLeader { leader: None }));
@@ -105,7 +105,7 @@ impl Core {
     }
 
     /// Refuses a command that the disks have no space for. A retry still gets its first response.
-    fn check_room(&self, command: &Command) -> Result<()> {
+    fn check_disk_space(&self, command: &Command) -> Result<()> {
         let Some(full) = self.disk.refuses(&command.kind) else { return Ok(()) };
         self.check_leads()?;
         if !full.refuses_deletes && query::is_answered(&*self.replica.read_stale(), command)? {

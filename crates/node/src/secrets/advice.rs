@@ -20,7 +20,7 @@ use pi_types::{Namespace, SecretName};
 
 use super::catalogs::age_of;
 use super::requests::AccessImage;
-use super::{SecretService, Stored};
+use super::{SealedSecret, SecretService};
 use crate::core::Call;
 
 /// The most warnings of one kind about other secrets. There may be dozens.
@@ -94,7 +94,7 @@ impl SecretService {
         &self,
         call: &Call,
         secret: &SecretMeta,
-        previous: Option<Stored>,
+        previous: Option<SealedSecret>,
     ) -> Option<Vec<String>> {
         let (call, tenant) = (&without_waiting(call), call.tenant().ok()?);
         let stored =

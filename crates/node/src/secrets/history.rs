@@ -24,7 +24,7 @@ use serde_json::json;
 use tonic::Request;
 
 use super::write::new_version;
-use super::{SecretService, Stored, named};
+use super::{SealedSecret, SecretService, named};
 use crate::core::{Call, Reply, View, check_retry, serve};
 use crate::listing::{List, Listed, Object as _};
 use crate::validate::Target;
@@ -183,7 +183,7 @@ impl SecretService {
         call: &Call,
         target: &Target,
         version: &Version,
-        current: Option<&Stored>,
+        current: Option<&SealedSecret>,
     ) -> Result<SealedPayload> {
         let stored = (version.secret.clone(), version.payload());
         let plaintext = self.open(call, call.tenant()?, &stored).await?;

@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 
 use super::advice::Written;
 use super::requests::{Create, Update};
-use super::{SecretService, Stored, requests};
+use super::{SealedSecret, SecretService, requests};
 use crate::core::{Call, check_retry};
 use crate::listing::Object as _;
 use crate::validate::Target;
@@ -35,7 +35,7 @@ use crate::{Failure, Result, sealing};
 const FIRST_GENERATION: u64 = 1;
 
 /// A secret's uid and the generation of its payload.
-type Version = (Uid, u64);
+type UidAndGeneration = (Uid, u64);
 
 /// An update's payload, compared with the stored one. The default is an update without a payload.
 #[derive(Default)]
@@ -43,7 +43,7 @@ struct Prepared {
     /// The payload, sealed for the next generation, if it differs from the stored one.
     sealed: Option<SealedPayload>,
     /// The stored version, if it has an equal payload.
-    equal_to: Option<Version>,
+    equal_to: Option<UidAndGeneration>,
     /// The stored payload, if it differs.
     previous: Option<Zeroizing<Vec<u8>>>,
     /// The registries that the stored payload lacks.
@@ -306,7 +306,7 @@ impl SecretService {
         &self,
         call: &Call,
         Target { namespace, name }: &Target,
-        (uid, generation): Version,
+        (uid, generation): UidAndGeneration,
         plaintext: &[u8],
         summary: Summary,
     ) -> Result<SealedPayload> {
@@ -326,7 +326,7 @@ impl SecretService {
     }
 
     /// Returns `None` for a stored payload that does not open, so that an update can repair it.
-    async fn open_previous(&self, call: &Call, stored: &Stored) -> Result<Option<Zeroizing<Vec<u8>>>> {
+    async fn open_previous(&self, call: &Call, stored: &SealedSecret) -> Result<Option<Zeroizing<Vec<u8>>>> {
         match self.open(call, call.tenant()?, stored).await {
             Ok(plaintext) => Ok(Some(plaintext)),
             Err(sealing::Error::DoesNotOpen(_)) => Ok(None),
@@ -395,6 +395,6 @@ fn bytes_of(payload: &Payload) -> u32 {
     u32::try_from(payload.len()).expect("a Payload has at most 4,096 bytes: its constructor checked")
 }
 
-pub(super) fn new_version() -> Version {
+pub(super) fn new_version() -> UidAndGeneration {
     (Uid::from_bytes(*Uuid::new_v4().as_bytes()), FIRST_GENERATION)
 }
