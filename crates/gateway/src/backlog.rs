@@ -161,7 +161,9 @@ impl Clients {
         streams_max: usize,
         shutdown: Shutdown,
     ) -> anyhow::Result<()> {
-        // This charge makes stalled streams exceed `BYTES_MAX` at over half of `streams_max`.
+        // Each stalled stream counts as at least this many bytes. The amount is chosen so that the
+        // total exceeds `BYTES_MAX` once more than half of `streams_max` streams have stalled.
+        // Connections are then closed before stalled streams use up a region's limit.
         let stalled_bytes_min = BYTES_MAX / (streams_max.div_ceil(2) + 1) + 1;
 
         let mut throttle = LogThrottle::default();
@@ -196,7 +198,9 @@ fn excess(held: impl Iterator<Item = (SourceAddress, usize)>, max: usize) -> Vec
     let mut held: Vec<_> = held.enumerate().filter(|(_, (_, amount))| *amount > 0).collect();
     held.sort_by_key(|(_, (_, amount))| *amount);
 
-    // A connection's rank is its backlog plus the smaller backlogs from the same address.
+    // A connection's rank is its backlog plus the smaller backlogs from the same address. So the
+    // highest rank always belongs to the largest connection of the address that holds the most,
+    // even after some connections were removed.
     let mut by_address = BTreeMap::<SourceAddress, usize>::new();
     let mut ranked = Vec::new();
     for (at, (source, amount)) in held {

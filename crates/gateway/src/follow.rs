@@ -52,6 +52,7 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
     }
 }
 
+/// Decides when the region's nodes are polled next.
 #[derive(Default)]
 struct Schedule {
     /// The interval while the region has a leader.
@@ -100,9 +101,9 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
     }
 
     let seeds = region.seeds.lock().clone();
-    // Seeds are the configured node addresses. Report those that lead to no member only if fewer
-    // than two valid ones remain: with two, a restarted gateway finds the region even while one of
-    // the nodes is down.
+    // Seeds are the node addresses in the configuration. The poll reports the outdated ones, for an
+    // alarm, only if fewer than two valid ones remain: with two, a restarted gateway finds the
+    // region even while one of the nodes is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
     let expiring = region.certificates.expiry().filter(|expiry| expiry.is_near(now_ms()));
     let request = GetMembersRequest {

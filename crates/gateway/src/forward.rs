@@ -3,9 +3,10 @@
 //! Retrying is safe because the region recognises a mutation by its request id. A stream is retried
 //! only before its first message.
 //!
-//! **Invariant:** the answer is "nothing changed" only if no attempt was [`SendError::Broken`]. A
-//! node may have executed such an attempt, so a later refusal ([`Attempt::NotAdmitted`]) becomes
-//! OUTCOME_UNKNOWN, unless [`pi_proto::reason::settles_earlier_attempts`] lists it.
+//! **Invariant:** the answer is "nothing changed" only if no attempt was [`SendError::Broken`],
+//! which means sent but not answered. A node may have executed such an attempt, so a later refusal
+//! ([`Attempt::NotAdmitted`]) becomes OUTCOME_UNKNOWN. The exceptions are the refusals that also
+//! hold for the earlier attempts ([`pi_proto::reason::settles_earlier_attempts`]).
 
 mod answer;
 mod attempt;
@@ -114,16 +115,20 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
 /// The last failed attempt of each kind.
 #[derive(Default)]
 struct Failures {
+    /// The cause of an attempt that was sent but not answered. A node may have executed it.
     broken: Option<String>,
-    /// Boxed, because it is rare and would enlarge every request's future.
+    /// The refusal of a node that did not propose the request to Raft. Boxed, because it is rare
+    /// and would enlarge every request's future.
     not_proposed: Option<Box<Response<Body>>>,
     /// Whether `not_proposed` is a redirect to a leader that then failed. Clients cannot use a
     /// redirect, so they get NO_LEADER.
     is_redirect: bool,
+    /// The cause of an attempt that reached no node. Empty if there was none.
     not_sent: String,
 }
 
 impl Failures {
+    /// The error for the client when the gateway stops retrying.
     fn answer(self, call: &Call<'_>) -> Response<Body> {
         // For a read, a node's answer explains more than a lost attempt.
         let is_answered_read = call.only_reads() && self.not_proposed.is_some();

@@ -1,7 +1,9 @@
-//! Decides which Raft group of a region the gateway follows (`docs/adr/0014`).
+//! Decides which Raft group of a region the gateway *follows*, that is, sends its requests to
+//! (`docs/adr/0014`). `view.rs` calls this with the nodes' answers to the gateway's polls.
 //!
-//! A restore or a recovery creates a new group, while nodes of the old one may still answer. The
-//! gateway must follow the later group. Its id begins with the time, so it is usually the greater.
+//! A restore from a backup, or a recovery from one surviving disk, creates a new group, while nodes
+//! of the old one may still answer. The gateway must follow the later group. A group's id begins
+//! with its creation time, so the later group usually has the greater id.
 //!
 //! The later group has the smaller id if the region was formed again, or restored on a machine
 //! whose clock is behind. It is then recognized by its address, where the followed group answered

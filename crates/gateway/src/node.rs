@@ -41,7 +41,8 @@ pub(crate) struct Node {
     /// 0 for a *seed*, an address from the configuration whose node is unknown. Ids start at 1.
     pub(crate) id: u64,
     pub(crate) address: String,
-    /// Notified while the node hangs and another one leads. It ends the idle watches of this node.
+    /// Notified by `view.rs` while the node hangs and another one leads. The watches that wait for
+    /// this node then end, so that their clients resume at the new leader.
     pub(crate) deposed: Arc<Notify>,
     authority: Authority,
     connector: Connector,

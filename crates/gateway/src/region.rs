@@ -114,7 +114,9 @@ impl Region {
             let (state, leader) = (route.state, route.leader);
             change(Arc::make_mut(route));
 
-            // A leader that only a redirect names wakes no request: two nodes may name each other.
+            // Wake the waiting requests only for a new state, or for a leader that a poll has
+            // confirmed. A leader that was only named in a node's refusal does not count: two nodes
+            // may name each other, and requests would alternate between them without a pause.
             route.state != state || (route.leader != leader && matches!(route.leader, Leader::Confirmed(_)))
         });
     }
@@ -148,7 +150,8 @@ impl Region {
         self.refresh.notify_one();
     }
 
-    /// Records why the server at `address` is not accepted as a node of this region, if it is not.
+    /// Records why the server at `address` is not accepted as a node of this region, for example
+    /// because of its certificate. `None` removes the record. Only a new record is logged.
     pub(crate) fn set_foreign_server(&self, address: &str, why: Option<String>) {
         self.update(|route| {
             let Some(why) = why else {
@@ -165,7 +168,8 @@ impl Region {
         });
     }
 
-    /// Removes former seeds from the route. Adds all current ones if no member is known.
+    /// Removes from the route the seeds that are no longer configured. If no member is known, adds
+    /// all configured seeds. In the route, a seed is a node with the id 0.
     pub(crate) fn route_to_seeds(&self) {
         self.update(|Route { nodes, .. }| {
             nodes.retain(|node| node.id != 0 || self.is_seed(node));

@@ -43,7 +43,8 @@ const ANSWERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of `State::not_relayed`. Further paths are offered to the node every time.
 const PATHS_MAX: usize = 256;
 
-// An oversized batch would end the relay and fail every request on it.
+// An oversized batch would end the relay and fail every request on it. The 32 KiB are a margin for
+// the protobuf encoding.
 const _: () =
     assert!(BODIES_BYTES_MAX + REQUESTS_MAX * HEAD_BYTES_MAX + 32 * 1024 < CLIENT_MESSAGE_BYTES_MAX);
 
@@ -64,6 +65,7 @@ struct State {
     queue: Vec<(RelayRequest, oneshot::Sender<Outcome>)>,
     /// The requests in flight, by id.
     sent: HashMap<u64, oneshot::Sender<Outcome>>,
+    /// The paths that the node has declined to relay. Their requests get their own stream.
     not_relayed: HashSet<PathAndQuery>,
 }
 
@@ -170,6 +172,7 @@ impl Relay {
         Some(frame::encode(&RelayRequests { requests }))
     }
 
+    /// Passes each response in a batch from the node to the request that waits for it.
     fn answered(&self, message: Bytes) -> anyhow::Result<()> {
         let message =
             RelayAnswers::decode(message).context("cannot decode a batch of responses from the node")?;

@@ -1,8 +1,10 @@
-//! Corrects the refusal of a change that the client's gRPC library has repeated. `forward.rs`
-//! handles the gateway's own retries.
+//! Keeps a client from concluding that nothing changed when its gRPC library has retried a change
+//! automatically, and the retry is refused. `forward.rs` handles the gateway's own retries.
 //!
-//! A library returns only the error of its last attempt. The gateway cannot know how the earlier
-//! ones ended, because another gateway may have served them.
+//! A library returns only the error of its last attempt, although an earlier one may have applied
+//! the change. The gateway cannot know how the earlier ones ended, because another gateway may have
+//! served them. So `server.rs` passes the answer to such a retry through `correct`, which reports
+//! the outcome as unknown.
 
 use http::{HeaderName, Request, Response};
 use http_body::Frame;
@@ -23,8 +25,8 @@ pub(crate) fn is_change<B>(request: &Request<B>) -> bool {
     is_retry && !methods::only_reads(path) && !methods::may_stream(path)
 }
 
-/// Replaces a refusal that covers only this attempt by OUTCOME_UNKNOWN. The status stays in its
-/// frame, because that decides whether the library may retry.
+/// Replaces a refusal that covers only this attempt by OUTCOME_UNKNOWN. The status stays where it
+/// was, in the headers or in the trailers, because a library retries only a status in the headers.
 pub(crate) fn correct(answer: Response<Body>) -> Response<Body> {
     let (mut head, mut body) = answer.into_parts();
     let trailers = body.ready.iter_mut().flatten().find_map(Frame::trailers_mut);
@@ -37,6 +39,7 @@ pub(crate) fn correct(answer: Response<Body>) -> Response<Body> {
     Response::from_parts(head, body)
 }
 
+/// Whether this is a refusal that leaves open what the earlier attempts did.
 fn covers_one_attempt(status: &Details) -> bool {
     match status.reason.as_deref() {
         // A status without a reason is a success, or already means an unknown outcome.

@@ -66,9 +66,11 @@ impl State {
 pub(crate) enum Leader {
     #[default]
     Unknown,
-    /// A node's refusal (a *redirect*) named it while no leader was available. It may be dead.
+    /// A node's refusal named it as the leader (a *redirect*) while no leader was available. It may
+    /// be dead, so it is tried first but does not count as available.
     Named(u64),
-    /// A redirect named it while a leader was available.
+    /// A redirect named it while another leader was available, as after a transfer of leadership.
+    /// It counts as available without waiting for a poll.
     Successor(u64),
     /// Its last answer to a poll reported that it leads.
     Confirmed(u64),
@@ -83,6 +85,7 @@ impl Leader {
         }
     }
 
+    /// Whether the leader is believed to work, and is not merely named by another node.
     pub(crate) fn is_available(self) -> bool {
         matches!(self, Self::Successor(_) | Self::Confirmed(_))
     }
@@ -156,6 +159,7 @@ impl Route {
 
     /// Sends requests to `node` too. It replaces a member that had the same address.
     pub(crate) fn include(&mut self, node: &Arc<Node>) {
+        // Nothing changes if the route has this address as the same node, or as a seed.
         let covers =
             |known: &Arc<Node>| known.address == node.address && (known.id == 0 || known.id == node.id);
         if !self.nodes.iter().any(covers) {

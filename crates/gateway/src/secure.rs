@@ -47,8 +47,9 @@ impl Certificates {
 
     /// The acceptor of the client listener. It requests no client certificate.
     ///
-    /// The gateway's own certificate serves the names that the one for users lacks. The chart's
-    /// Jobs dial `pi-gateway.NAMESPACE.svc`, for which no public CA issues a certificate.
+    /// A client that dials a name which the certificate for users lacks gets the gateway's own
+    /// certificate. The Helm chart's Jobs need this: they dial `pi-gateway.NAMESPACE.svc`, for
+    /// which no public CA issues a certificate.
     pub(crate) fn client_acceptor(&self) -> anyhow::Result<Acceptor> {
         Ok(match &self.users {
             Some(users) => users.acceptor_with_fallback(&self.nodes)?,

@@ -16,8 +16,9 @@ use crate::region::Region;
 use crate::view::PollAnswer;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Consecutive failed checks before a seed is outdated. They must take longer than detecting that a
-/// member is down.
+/// A seed is outdated after this many consecutive checks with the same result. Together they must
+/// take longer than detecting that a member is down, or a seed that is another name of that member
+/// would be reported.
 const FAILED_CHECKS: u32 = 3;
 
 /// Checks the seeds of `region` until shutdown.
@@ -62,6 +63,8 @@ async fn seeds_without_member(region: &Region) -> Vec<String> {
     let members = region.route().nodes.clone();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
+    // A seed that equals a member's address needs no poll. Poll the others, and keep those at which
+    // no member answers.
     let others = region.other_seeds(&members);
     let names_a_member = others.len() < region.seeds.lock().configured.len();
     let mut answers = join_all(others.into_iter().map(|seed| poll_node(region, seed))).await;
@@ -70,7 +73,8 @@ async fn seeds_without_member(region: &Region) -> Vec<String> {
     answers.retain(|(_, answer)| !answer.as_ref().is_some_and(|answer| is_member(answer.members.node_id)));
 
     // A generated configuration lists a new node before it joins. Such a seed is not outdated,
-    // unless the gateway would find no member at all after a restart.
+    // provided that another seed leads to a member, by its address or by its answer. Otherwise the
+    // gateway would find no member at all after a restart.
     if names_a_member || answers.len() < before {
         let waits_to_join = |answer: &PollAnswer| is_pristine(&answer.members);
         answers.retain(|(_, answer)| !answer.as_ref().is_some_and(waits_to_join));

@@ -48,6 +48,7 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// Boxed, because it passes through several futures, and each would reserve room for it twice.
 type Request = Box<http::Request<Incoming>>;
+/// A response for the client, or an error of the gateway itself that is not encoded yet.
 type ResponseResult = Result<Response<Body>, Status>;
 
 /// The state that all requests share.
@@ -187,6 +188,7 @@ impl Gateway {
         let spare = || region.requests.available_permits().min(self.spare(size));
 
         let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+        // A token's reads and its changes have separate limits.
         let token = (token, call.only_reads());
         let Some(token_permit) = region.token_limits.acquire(token, spare(), call.deadline).await else {
             // Without a leader the token's requests pile up, so report the missing leader instead.

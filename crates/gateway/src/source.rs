@@ -30,6 +30,7 @@ const LOCAL_STREAMS_MAX: usize = 64;
 /// and each second. The others are closed, because a handshake is the work that the limits bound.
 const EXPLAINED_MAX: u32 = 128;
 
+/// This and the next three are keys in `[limits]`. Errors and metrics name a limit by its key.
 const IN_TOTAL: &str = "connections_max";
 const CONCURRENT: &str = "connections_per_address_max";
 const PER_SECOND: &str = "connections_per_address_per_s";

@@ -35,7 +35,8 @@ pub(crate) struct PollAnswer {
     pub(crate) round_trip: Duration,
 }
 
-/// The latest answer of each node.
+/// The latest poll result of each node of one region. `follow.rs` owns it and passes it the
+/// results. After each one, it updates the region's `Route`, by which requests choose their node.
 #[derive(Default)]
 pub(crate) struct View {
     /// By id and address. A seed has the id 0, and may have the address of a member.
@@ -49,12 +50,14 @@ pub(crate) struct View {
     logged_leader: u64,
 }
 
+/// What the polls have shown about one member or seed.
 struct Report {
     node: Arc<Node>,
     /// `None` before the first answer, and after a failed or overdue poll.
     answer: Option<GetMembersResponse>,
     /// Whether no poll has ended or become overdue yet.
     is_new: bool,
+    /// Whether a poll is in flight. A node has at most one.
     is_pending: bool,
     /// When the pending poll becomes overdue.
     overdue_at: Option<Instant>,
@@ -94,7 +97,8 @@ impl Report {
     }
 }
 
-/// The working group that a region's seeds lead to.
+/// The Raft group with a leader that a region's seeds lead to after a reload: the one that the
+/// gateway already follows, or another one with this id.
 enum AtSeeds {
     Followed,
     Other(Bytes),
@@ -117,8 +121,9 @@ impl View {
 
         let mut nodes = region.route().nodes.clone();
         if is_lost || self.reload.is_some() {
-            // Without a leader, the members may have been replaced by nodes with other ids at the
-            // same addresses.
+            // Poll the seeds too. A seed with a member's address is normally skipped. But without a
+            // leader, the members may have been replaced by nodes with other ids at the same
+            // addresses. A member's connection accepts only its own id, and a seed's accepts any.
             let mut known = nodes.clone();
             known.retain(|node| node.id == 0 || region.route().leader.is_available());
             nodes.extend(region.other_seeds(&known));
@@ -128,6 +133,8 @@ impl View {
         let mut polled = Vec::new();
         for node in nodes {
             let report = self.reports.entry(key_of(&node)).or_insert_with(|| Report::new(Arc::clone(&node)));
+            // A member's `Node` comes from the route. A seed's may have been created just above, so
+            // its report keeps the earlier `Node`, which has the open connection.
             if node.id != 0 {
                 report.node = node;
             }
@@ -154,6 +161,7 @@ impl View {
         self.conclude(region);
     }
 
+    /// Stores the result of a poll, which is `None` if it failed, and updates `region`.
     pub(crate) fn record(&mut self, region: &Region, node: Arc<Node>, answer: Option<PollAnswer>) {
         let Some(report) = self.reports.get_mut(&key_of(&node)) else { return };
         if let Some(answer) = &answer {
@@ -229,6 +237,8 @@ impl View {
             return;
         }
 
+        // No node of the followed group answers. The silence counts from the moment when every
+        // node's first poll has ended or become overdue.
         if !self.reports.values().any(|report| report.is_new) {
             self.silent_since.get_or_insert_with(Instant::now);
         }
@@ -250,7 +260,8 @@ impl View {
     /// therefore follow. `None` while the answers do not show it.
     fn group_at_seeds(&self, region: &Region, reload: Reload) -> Option<AtSeeds> {
         let mut seeds = self.reports.values().filter(|report| region.is_seed(&report.node));
-        // The seeds of a further reload have no reports yet.
+        // Wait until every seed has been polled. That includes the seeds of a newer reload, which
+        // `start_polls` has not seen yet.
         if seeds.clone().any(|report| report.is_new) || region.seeds.lock().reload.is_some() {
             return None;
         }
@@ -275,6 +286,7 @@ impl View {
     fn end_watches_at_deposed_nodes(&mut self, leader: u64) {
         for report in self.reports.values_mut() {
             let id = report.node.id;
+            // A node hangs if it is silent, or still reports itself as the leader.
             let hangs = report.answer.as_ref().map_or(!report.is_new, |answer| answer.leader_id == id);
             if leader == 0 || id == 0 || id == leader || !hangs {
                 report.outdated_since = None;

@@ -61,8 +61,9 @@ fn until_ended(call: &Call<'_>, node: &Node) -> impl Future<Output = &'static st
     let is_stream = call.answer_kind() == AnswerKind::Stream;
     // Shutdown ends only streams. A unary answer may still finish.
     let shutdown = is_stream.then(|| call.shutdown.clone());
-    // End a read when its node is deposed, so that a watch resumes at the new leader. A backup
-    // cannot resume, and stays valid.
+    // End a read when its node is deposed (it hangs while another node leads), so that a watch
+    // resumes at the new leader. A backup continues: it cannot resume elsewhere, and its data stays
+    // valid.
     let deposed = (call.only_reads() && call.path != BACKUP).then(|| Arc::clone(&node.deposed));
     // Only a change keeps its deadline: its answer is short, so no slow client can delay it.
     let deadline = (!is_stream && !call.only_reads()).then_some(call.deadline);

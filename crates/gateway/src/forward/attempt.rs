@@ -26,11 +26,13 @@ const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
 /// A gRPC library does not retry an error in trailers. That does no harm here: only errors about a
 /// request's content are so large, and a retry would fail in the same way.
 const TRAILERS_ONLY_BYTES_MAX: usize = 4_000;
-/// These requests change the leader themselves, so they are not retried at the new one. It would
-/// refuse to form the region, or hand over again.
+/// These requests change the leader themselves, so they keep waiting for their node when another
+/// one becomes the leader. A retry at the new leader would refuse the bootstrap, or transfer the
+/// leadership a second time.
 const CHANGING_THE_LEADER: [&str; 2] =
     ["/pi.admin.v1.Admin/Bootstrap", "/pi.admin.v1.Members/TransferLeader"];
 
+/// How an attempt ended, unless it failed with a `SendError`.
 pub(super) enum Attempt {
     /// A success, or a refusal that is final.
     Answered(Response<Body>),
@@ -39,8 +41,9 @@ pub(super) enum Attempt {
     NotAdmitted(Code, Response<Body>),
     /// The node did not propose the request to Raft, so this attempt changed nothing.
     NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
-    /// The node did not form the region, because it cannot reach all members. Another node would
-    /// repeat the probes, which take seconds if a firewall drops them.
+    /// The node refused to bootstrap the region, because it cannot reach all members. This is not
+    /// retried: another node would try to reach the same members, which takes seconds if a firewall
+    /// drops the packets.
     MembersAbsent(Response<Body>),
     /// The deadline passed.
     Late,

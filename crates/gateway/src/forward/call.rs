@@ -16,6 +16,7 @@ use crate::refusal;
 use crate::region::Region;
 use crate::route::State;
 
+/// A client's request that has arrived whole. `service.rs` builds it, and `forward.rs` sends it.
 pub(crate) struct Call<'a> {
     pub(crate) client: &'a Client,
     pub(crate) progress: &'a Progress,
@@ -70,8 +71,12 @@ impl Call<'_> {
         self.maybe_executed(status_trailers(&status))
     }
 
-    /// The error of a request that may have been executed. A library must not repeat a change
-    /// without the client's request id: the repetition would get a new id, and be applied again.
+    /// Builds the error response for a request that may have been executed.
+    ///
+    /// A client's gRPC library may retry an error that comes in a single HEADERS frame, but never
+    /// one that follows response headers. A change without the client's own request id gets the
+    /// second form, because the gateway would give its retry a new id, and the region would apply
+    /// the change twice.
     pub(super) fn maybe_executed(&self, trailers: HeaderMap) -> Response<Body> {
         if self.has_clients_id || self.only_reads() {
             trailers_only(trailers)
