@@ -65,8 +65,9 @@ impl SecretService {
         }
     }
 
-    /// Whether the KMS has probably lost the key of this seed, from which payloads' keys are
-    /// derived: it cannot decrypt the seed, although it works and has decrypted the active one.
+    /// Whether this seed is probably lost for good. Payloads' keys are derived from a *seed*, which
+    /// is stored encrypted by the key management service (KMS). A seed counts as lost if the KMS
+    /// cannot decrypt it, although it works and has decrypted the active seed.
     fn is_lost(&self, seed_id: SeedId) -> bool {
         let keyring = self.sealing.keyring();
         let has_active_seed = || {

@@ -77,7 +77,8 @@ impl Core {
             ..RequestInfo::default()
         };
 
-        // The check of a signature is expensive, so a new token waits in a fair queue.
+        // Checking a signature is expensive. So a token that is not in the cache of verified tokens
+        // first waits in a fair queue, in the share of the caller that it claims to be.
         let token = header(metadata::AUTHORIZATION);
         let cached = token.and_then(|token| self.identities.identify_cached(token, now_ms));
         let may_verify = async {

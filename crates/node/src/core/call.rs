@@ -130,8 +130,10 @@ impl Call {
         recorded
     }
 
-    /// Audits a success while `may_send` still decides whether the response may be sent. If the
-    /// response is then not sent, for any reason, a second record marks it as withheld.
+    /// Audits a success while `may_send` still decides whether the response may be sent, so that
+    /// the record is synced while a majority confirms the leader (`Core::confirm_ahead`). If the
+    /// response is then not sent, for any reason, a second record marks it as withheld. Returns the
+    /// result of `may_send` and that of the audit.
     pub(super) async fn record_ahead<E>(
         &self,
         revision: u64,
@@ -145,6 +147,7 @@ impl Call {
         (may_send, recorded)
     }
 
+    /// Audits and logs a failure, and builds its status.
     pub(super) fn refuse(&self, failure: &Failure) -> Status {
         let mut info = self.info.clone();
         info.tenant = self.identified.tenant().map(ToString::to_string);

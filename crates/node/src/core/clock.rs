@@ -90,8 +90,8 @@ impl Clock {
         self.started_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
-    /// The time for commands that the node proposes by itself: the corrected time, or that of the
-    /// earliest clock if no majority agrees.
+    /// The time for commands that the node proposes by itself, and for the request ids that it
+    /// generates: the corrected time, or that of the earliest clock if no majority agrees.
     pub(crate) fn cautious_ms(&self) -> i64 {
         self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }

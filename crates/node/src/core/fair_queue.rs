@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 /// reach this number. A tenant's only caller counts twice, so it reaches this with 64 requests.
 const BURST_FROM: usize = 128;
 
+/// One limit with its queue. `fairness.rs` has one for each resource of the node.
 pub(super) struct FairQueue {
     /// The most requests that run or wait.
     open_max: usize,
@@ -33,6 +34,7 @@ struct State {
 }
 
 struct Running {
+    /// The most requests that run concurrently.
     permits: usize,
     requests: usize,
     /// The running requests by tenant or machine, and within that by caller. Has no empty entries.
@@ -80,17 +82,20 @@ impl FairQueue {
         Ok(permit)
     }
 
+    /// Starts the request or queues it, without waiting.
     fn join(&self, holder: Holder) -> Result<Permit, Busy> {
         let State { running, waiting } = &mut *self.state.lock();
         let own = running.own(&holder.group, &holder.member);
         let may_start = own < running.free();
 
         if running.requests + waiting.entries() >= self.open_max {
-            // The queue is full, so a waiting request must leave. One that may start displaces
-            // another, because only callers that exceed their share wait.
+            // The queue is full, so this request is admitted only in place of a waiting one. If it
+            // may start, it displaces one of the caller with the most waiting requests. That is
+            // fair, because only callers that exceed their share wait.
             //
-            // Any other request displaces only that of a holder with more waiting requests.
-            // `waiting` does not count the running ones, so a bound of 0 marks it as full.
+            // If it must wait itself, it displaces only a request of a caller or tenant with more
+            // waiting requests, which `make_room` chooses. `waiting` does not count the running
+            // requests and so would not consider itself full. A bound of 0 makes it do so.
             let displaced = if may_start {
                 waiting.largest().and_then(|largest| waiting.remove_oldest(&largest))
             } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::for_table(0)) {
@@ -98,6 +103,7 @@ impl FairQueue {
             } else {
                 None
             };
+            // Dropping the sender refuses the displaced request.
             drop(displaced.ok_or(Busy::Full)?);
         }
 
@@ -117,7 +123,8 @@ impl Running {
         self.own(group, member) < self.free()
     }
 
-    /// The running requests of a group, plus those of one of its members, which so count twice.
+    /// The number that is compared with the free permits: the running requests of a group, plus
+    /// those of one of its members. The member's own requests therefore count twice.
     fn own(&self, group: &Group, member: &Member) -> usize {
         self.groups.get(group).map_or(0, |it| it.requests + it.members.get(member).unwrap_or(&0))
     }
@@ -153,7 +160,8 @@ impl Drop for Permit {
         let State { running, waiting } = &mut *self.state.lock();
         if let Some((ticket, started)) = &mut self.waiting {
             waiting.remove(&self.holder, *ticket);
-            // The request may have been started just before its caller gave up.
+            // A request that never started has no permit to return. But it may have been started
+            // just before its caller gave up.
             if started.try_recv().is_err() {
                 return;
             }

@@ -146,7 +146,9 @@ impl Core {
         self.queues.searches.enter(holder, deadline).await.ok()
     }
 
-    /// Waits for a permit, and holds it while the runtime runs its other tasks once.
+    /// Waits for a permit, and holds it while the runtime runs its other tasks once. The work
+    /// itself follows without the permit. So the queue limits how many requests proceed in each
+    /// round of the runtime, and chooses them fairly.
     async fn yield_with_permit(
         &self,
         queue: &FairQueue,
@@ -177,7 +179,8 @@ impl Core {
     }
 }
 
-/// The caller's key in the queues. Its changes queue apart, so its reads do not wait for disks.
+/// The caller's key in the queues. A caller has a separate key for its changes, so that its reads
+/// do not queue behind changes that wait for a disk.
 fn holder_of(call: &Call) -> Holder {
     let holder = Holder::of(&call.identified.caller);
     if audit::is_change(call.action) { holder.for_changes() } else { holder }

@@ -30,6 +30,7 @@ use crate::{Failure, Result};
 /// A token signed with a credential's own key is usually shorter, and an OIDC token longer.
 const KEY_TOKEN_BYTES_USUAL: usize = 512;
 
+/// Verifies tokens, and applies each credential's rate limit and permissions.
 pub(super) struct Identities {
     region: RegionName,
     verifier: Verifier<Replicated>,
@@ -54,6 +55,7 @@ impl Credentials for Replicated {
 /// A credential's record and, if the credential has no key of its own, the verified OIDC token.
 type Proof = (Arc<CredentialRecord>, Option<Arc<oidc::VerifiedToken>>);
 
+/// An authenticated caller, with what is needed to check its credential again later.
 #[derive(Clone)]
 pub(crate) struct Identified {
     pub caller: Caller,
@@ -155,7 +157,8 @@ impl Identities {
         by_issuer.unwrap_or(Err(by_key)).map(|(record, oidc_token)| (record, Some(oidc_token)))
     }
 
-    /// The credential that the token in a header claims, not verified. It proves nothing.
+    /// The access key of the credential that the token in a header claims. The token is not
+    /// verified, so use this only for audit records and for queueing.
     pub(super) fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
         pi_auth::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
@@ -229,6 +232,7 @@ impl Identified {
         let credentials_version = if record.grant == Grant::Operator { None } else { version };
 
         let mut caller = Caller::from(&*record);
+        // An OIDC token that is tied to one namespace restricts its caller to that namespace.
         if let Some(namespace) = oidc_token.as_ref().and_then(|token| token.namespace.clone())
             && let Caller::Tenant { namespaces, .. } = &mut caller
         {

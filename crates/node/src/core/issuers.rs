@@ -73,8 +73,10 @@ struct Followed {
 /// The content of [`Followed::file`].
 #[derive(Serialize, Deserialize)]
 struct SavedKeys {
+    /// The issuer and the source of its keys. The file is ignored if they have changed since.
     origin: String,
     fetched_ms: i64,
+    /// The key set, as the JSON document that was fetched.
     keys: String,
 }
 
@@ -96,7 +98,10 @@ impl Issuers {
     }
 
     /// Refuses a new credential whose issuer is unknown, or whose claims are unsafe or impossible.
-    /// The error is `ISSUER_MISMATCH`, as an earlier attempt may have passed under other issuers.
+    ///
+    /// The reason is `ISSUER_MISMATCH`, because `INVALID_ARGUMENT` would tell a retrying client
+    /// that all its attempts were refused. An earlier one may have succeeded on a node with other
+    /// issuers in its configuration.
     pub(crate) fn check(&self, restrictions: &Restrictions) -> Result<()> {
         self.check_binding(restrictions).map_err(|invalid| {
             Failure::Invalid(vec![Violation { reason: reason::ISSUER_MISMATCH, ..invalid.into() }])

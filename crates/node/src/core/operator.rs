@@ -3,9 +3,9 @@
 //! A new region has no credentials. The leader stores the one from `[operator]`, once. The state
 //! machine remembers deleted access keys, so the configuration cannot bring one back.
 //!
-//! Until then, a node that started without a group accepts the configured operator's tokens, so
-//! that the operator can form the region. This covers only requests that need no state: reads and
-//! writes of the state always require a stored credential.
+//! Until then, a node that belonged to no Raft group when it started accepts the configured
+//! operator's tokens, so that the operator can bootstrap the region. This covers only requests that
+//! need no state: reads and writes of the state always require a stored credential.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -83,6 +83,8 @@ impl Duty for FirstOperator {
         let access_key_id = new.access_key_id;
         let record = |outcome| core.audit.record_configured_operator(&access_key_id, outcome);
 
+        // If this future is cancelled, or the proposal's outcome is unknown, the credential may
+        // still be stored. The guard then writes an audit record that says so.
         let unknown = OnDrop(Some(|| record(reason::OUTCOME_UNKNOWN)));
         let put = CommandKind::PutCredential(new);
         let proposed = core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await;

@@ -1,4 +1,7 @@
-//! Proposes commands, for a caller or for the node itself. Adds their time and credential.
+//! Proposes commands to Raft, for a caller or for the node itself.
+//!
+//! A handler supplies only the `CommandKind`. This file adds the time, the caller's credential and
+//! the request id, so that every node applies the command with the same values.
 
 use std::time::Instant;
 
@@ -63,13 +66,16 @@ impl Core {
     }
 
     /// Proposes a command of the node itself. The state does not store its answer for retries, and
-    /// a rejection is returned as `Ok`. Full disks do not refuse it: re-encryption pauses itself.
+    /// a rejection is returned as `Ok`. Disk space is not checked here: the task that re-encrypts
+    /// payloads pauses by itself while disks are full.
     pub(crate) async fn propose_as_node(
         &self,
         tenant: Option<TenantId>,
         kind: CommandKind,
         deadline: Instant,
     ) -> Result<Outcome, ProposeError> {
+        // The clock may be wrong until it is compared with the other nodes' clocks. The leader's
+        // periodic tasks (`duty.rs`) treat `NotLeader` as temporary, and retry.
         if !self.clock.is_compared() {
             return Err(ProposeError::NotLeader { leader: None });
         }
@@ -80,10 +86,12 @@ impl Core {
         Ok(self.replica.propose(command, deadline).await?.outcome)
     }
 
-    /// The time of a node's own command and of its request id. The state machine checks the id's
-    /// age by that time, so it cannot detect a wrong clock. Before log format
-    /// [`CLOCKS_MAY_GO_BACK`] the state's time never decreases, so the node then reuses that time
-    /// and cannot move it into the future.
+    /// The time of a node's own command and of its request id.
+    ///
+    /// The state machine notices a wrong clock by comparing a command's time with that of its
+    /// request id. Here both come from one clock, so it cannot. Before log format
+    /// [`CLOCKS_MAY_GO_BACK`] the state's time never decreases, so a time in the future would be
+    /// permanent. In those formats the node therefore reuses the state's own time.
     fn own_time_ms(&self) -> i64 {
         if self.replica.log_format() < CLOCKS_MAY_GO_BACK
             && let Ok(header) = Header::read(&*self.replica.read_stale())
@@ -108,6 +116,8 @@ impl Core {
     fn check_disk_space(&self, command: &Command) -> Result<()> {
         let Some(full) = self.disk.refuses(&command.kind) else { return Ok(()) };
         self.check_leads()?;
+        // Proposing a retry only returns its stored answer. It still needs a log entry, so it is
+        // refused too once the disks are so full that even deletions are.
         if !full.refuses_deletes && query::is_answered(&*self.replica.read_stale(), command)? {
             return Ok(());
         }

@@ -1,4 +1,8 @@
-//! Views of the state for requests, and the proof that this node leads.
+//! Gives a request a *view*, an immutable snapshot of the state, to read from.
+//!
+//! A replaced leader could return old data. So a linearizable view needs a majority's confirmation
+//! that this node still leads (Raft's ReadIndex). This file also remembers the last confirmation,
+//! which watches and monitoring use as the proof of leadership.
 //!
 //! **Invariant:** a request gets a view only if its credential, as stored in that view, allows the
 //! request. Permission and data are therefore from the same moment.
@@ -45,8 +49,12 @@ impl Core {
         Ok(view)
     }
 
-    /// A view that is linearizable if [`Self::confirm_ahead`] later returns true. A request can so
-    /// decrypt and audit a payload while the majority confirms the leader. `None` during writes.
+    /// Returns a view *ahead* of the confirmation that this node leads, so that a request can
+    /// decrypt and audit a payload in the meantime. The view is linearizable only if
+    /// [`Self::confirm_ahead`] later returns true.
+    ///
+    /// `None` if this node does not lead, a write is pending, or the view does not authorize the
+    /// caller. The request must then use [`Self::view`].
     pub(crate) fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
         let ahead = self.replica.read_ahead(call.deadline)?;
         self.stop_if_fatal(self.authorize_in(call, &ahead.view)).is_ok().then_some(ahead)
@@ -87,6 +95,7 @@ impl Core {
         self.identities.authorize_again(&call.identified, call.action, self.clock.now_ms())
     }
 
+    /// Checks the request against its credential as it is stored in `view`.
     fn authorize_in(&self, call: &Call, view: &View) -> Result<()> {
         // The request may have waited for its view.
         call.identified.check_times(self.clock.now_ms())?;
@@ -99,7 +108,8 @@ impl Core {
         Ok(())
     }
 
-    /// The leadership probe: asks a majority whether this node leads.
+    /// Asks a majority whether this node leads. The health service calls this periodically, so that
+    /// an idle leader also has a recent confirmation.
     pub(crate) async fn probe(&self, deadline: Instant) -> bool {
         let led = self.leads();
         let read = self.read(deadline).await;
@@ -109,6 +119,7 @@ impl Core {
     }
 
     /// Whether the last probe found no majority although this node believed throughout that it led.
+    /// The node then stops reporting itself to gateways as the leader.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.confirmed.cut_off.load(Ordering::Relaxed)
     }
@@ -119,10 +130,13 @@ impl Core {
         at_ms > 0 && self.confirmed.clock_ms().saturating_sub(at_ms) <= millis(age)
     }
 
+    /// A linearizable view, without any check of a credential.
     pub(super) async fn read(&self, deadline: Instant) -> Result<View> {
         self.note_confirmation(self.replica.read(deadline).await)
     }
 
+    /// Records a successful read as a confirmation of leadership, and converts a failed one's
+    /// error.
     fn note_confirmation<T>(&self, read: Result<T, ReadError>) -> Result<T> {
         let read = read.map_err(|error| match error {
             ReadError::NotLeader { leader: None } if self.is_pristine() => Kind::NotBootstrapped(()).into(),

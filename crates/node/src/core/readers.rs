@@ -1,5 +1,5 @@
-//! Remembers who fetched which secret from this node. `operations::readers` merges all nodes'
-//! lists.
+//! Remembers which callers fetched which secret from this node, so that a user can see who has an
+//! old password. `operations::readers` merges all nodes' lists.
 //!
 //! The table is in memory only, so a read writes nothing to the Raft log. It has one row for each
 //! secret, reader and method. A full table drops the oldest row of the largest tenant's largest
@@ -34,7 +34,9 @@ pub(crate) struct Readers {
 
 #[derive(Default)]
 struct Table {
+    /// The rows by tenant and namespace, oldest first.
     rows: Shares<(Arc<Key>, LastRead)>,
+    /// Finds a key's row in `rows`, so that a repeated read replaces it.
     tickets: HashMap<Arc<Key>, Ticket>,
     complete_since: CompleteSince,
 }
@@ -145,6 +147,7 @@ impl Table {
         self.tickets.insert(key, ticket);
     }
 
+    /// Drops a namespace's oldest row. Its lists are then complete only from after that read.
     fn drop_oldest(&mut self, holder: Holder) {
         let Some((key, read)) = self.rows.remove_oldest(&holder) else { return };
         self.tickets.remove(&key);

@@ -34,10 +34,13 @@ pub(crate) fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<
     }
 }
 
+/// Parses a request's `namespace` field. `None` if it is empty.
 fn named(text: &str) -> Result<Option<Namespace>> {
     validated(|fields| Some(fields.optional(text)))
 }
 
+/// Implements `Namespaced` for each request type after `=>`, with the closure before it as the
+/// body.
 macro_rules! namespaced {
     (|$binding:pat_param| $namespace:expr => $($request:ty),*) => {
         $(impl Namespaced for $request {

@@ -1,5 +1,11 @@
-//! Warns of a write that pulls will not use, because another login is chosen in its place, and of
-//! one that removes a login's expiry date.
+//! Builds the warnings in the response to a create, an update or a rollback.
+//!
+//! Several logins can match one image, and a pull gets only the best (`image.rs`). So a user may
+//! store a new password that pulls never get. The login that they get instead is *overlooked* if it
+//! is an unchanged one in the same payload. If it is in another secret, the new login is
+//! *outranked*. A login's *address* is its registry, optionally with a path.
+//!
+//! A further warning reports that a write removes a login's expiry date.
 //!
 //! This is only advice. It reads the node's own state, waits for no key, and never fails the write.
 //!
@@ -78,7 +84,8 @@ impl SecretService {
             warnings.push(self.outranked_warning(call, secret, address, other));
         }
 
-        // A new registry may also take images away from another secret.
+        // Where a newly added registry does get the new login, pulls may stop using another
+        // secret's login. Warn of that too.
         let is_chosen = |address: Address| {
             change.addresses().any(|it| *it == address) && outranked.iter().all(|(it, _)| *it != address)
         };
@@ -123,7 +130,8 @@ impl SecretService {
 
         let changed = BTreeSet::from_iter(change.addresses().take(LOOKUPS_MAX).cloned());
 
-        // A narrower address counts only if it has the old password, which needs a comparison.
+        // Also look for logins for a path below a changed address. They matter only if they still
+        // have the old password, and only a caller with the role `access` may learn that.
         let mut narrower = Vec::new();
         if call.may_list_secrets() && call.has_role(Role::Accessor) {
             let find = |catalog: &Catalog| catalog.narrower_than(&changed, LOOKUPS_MAX - changed.len());
@@ -132,7 +140,8 @@ impl SecretService {
 
         let mut outranked = Vec::new();
         for address in changed.iter().chain(&narrower) {
-            // A part of a registry often has its own account. Only the old password is a mistake.
+            // A path within a registry often has its own account. So another secret's login for a
+            // narrower address is reported only if it has the password that was replaced.
             if let Some(chosen) = self.chosen_instead(call, written, address).await
                 && (changed.contains(address) || change.has_replaced(&chosen.password))
             {
@@ -158,6 +167,8 @@ impl SecretService {
         (other.rank > own.rank).then_some(other)
     }
 
+    /// Queries the namespace's index of registries (`catalogs.rs`). Any failure gives an empty
+    /// result.
     async fn ask_catalog<T>(
         &self,
         call: &Call,

@@ -145,6 +145,9 @@ impl SecretService {
             match response.outcome {
                 Outcome::RolledBack { secret, source, how } => {
                     // A retry that names another version must not be told that it succeeded.
+                    // `source` is the revision that stored the payload to which the first attempt
+                    // returned. `to_revision` names another payload if it is earlier than that, or
+                    // selects a version with another origin.
                     let is_other = to_revision.is_some_and(|it| it < source)
                         || version.is_some_and(|it| to_revision.is_some() && it.origin.revision != source);
                     check_retry(!(response.replayed && is_other))?;

@@ -43,7 +43,9 @@ impl SecretService {
         request: AccessRequest,
     ) -> Result<AccessResponse> {
         let access = read_access(call, &request)?;
-        // Fast path: decrypt and audit while a majority confirms this leader. Send only after that.
+        // Fast path: decrypt and audit while a majority confirms this leader, and send only after
+        // that. An error is dropped here, because the view may be stale. The slow path below
+        // confirms first, reads again, and reports the real error.
         if let Some(ahead) = self.core.view_ahead(call)
             && let Ok(answer) = self.core.stop_if_fatal(self.reveal(call, &ahead.view, &access).await)
         {

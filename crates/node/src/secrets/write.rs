@@ -42,7 +42,7 @@ type UidAndGeneration = (Uid, u64);
 struct Prepared {
     /// The payload, sealed for the next generation, if it differs from the stored one.
     sealed: Option<SealedPayload>,
-    /// The stored version, if it has an equal payload.
+    /// The stored payload's uid and generation, if it equals the update's payload.
     equal_to: Option<UidAndGeneration>,
     /// The stored payload, if it differs.
     previous: Option<Zeroizing<Vec<u8>>>,
@@ -85,6 +85,7 @@ impl SecretService {
 
                     let registries = secret.summary.as_ref().map(Summary::registries).unwrap_or_default();
                     let created = (!response.replayed && !call.is_dry_run).then_some(&secret);
+                    // A dry run has no creation time, so its secret ranks as the newest.
                     let create_time_ms = if call.is_dry_run { i64::MAX } else { secret.create_time_ms };
                     let age = Age { create_time_ms, name: target.name };
                     warnings.extend(self.overlaps(call, &target.namespace, &age, registries, created).await);
@@ -395,6 +396,7 @@ fn bytes_of(payload: &Payload) -> u32 {
     u32::try_from(payload.len()).expect("a Payload has at most 4,096 bytes: its constructor checked")
 }
 
+/// A random uid and the first generation, for a secret that does not exist yet.
 pub(super) fn new_version() -> UidAndGeneration {
     (Uid::from_bytes(*Uuid::new_v4().as_bytes()), FIRST_GENERATION)
 }
