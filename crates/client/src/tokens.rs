@@ -47,12 +47,12 @@ pub(crate) struct Issued {
     name: Option<String>,
     /// The audience to request. By default it is derived from the cluster, the region and `name`.
     audience: Option<String>,
-    place: Place,
+    place: TokenLocation,
 }
 
 /// Where the tokens come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum TokenLocation {
     Variable(Hidden),
     File(PathBuf),
     Github {
@@ -72,12 +72,12 @@ impl Issued {
         let github = var("ACTIONS_ID_TOKEN_REQUEST_URL").zip(var("ACTIONS_ID_TOKEN_REQUEST_TOKEN"));
 
         let place = match (variable, var("PI_TOKEN_FILE"), github) {
-            (Some(token), ..) => Place::Variable(token),
-            (None, Some(file), _) => Place::File(file.into()),
+            (Some(token), ..) => TokenLocation::Variable(token),
+            (None, Some(file), _) => TokenLocation::File(file.into()),
             (None, None, Some((url, token))) => {
-                Place::Github { url: Hidden::new(url), request_token: Hidden::new(token) }
+                TokenLocation::Github { url: Hidden::new(url), request_token: Hidden::new(token) }
             }
-            (None, None, None) => Place::DefaultFile,
+            (None, None, None) => TokenLocation::DefaultFile,
         };
         Self { name, audience, place }
     }
@@ -89,12 +89,12 @@ impl Issued {
         command: LoginCommand,
         gateway: Gateway,
     ) -> Self {
-        Self { name, audience, place: Place::Command(Box::new(command), gateway) }
+        Self { name, audience, place: TokenLocation::Command(Box::new(command), gateway) }
     }
 
     /// For a login command that the user has not accepted: each request for a token fails.
     pub(crate) fn by_refused_command(name: Option<String>, command: LoginCommand) -> Self {
-        Self { name, audience: None, place: Place::RefusedCommand(command.command) }
+        Self { name, audience: None, place: TokenLocation::RefusedCommand(command.command) }
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
@@ -102,11 +102,11 @@ impl Issued {
     }
 
     pub(crate) fn service(&self) -> Option<Url> {
-        if let Place::Github { url, .. } = &self.place { Url::parse(url.expose()).ok() } else { None }
+        if let TokenLocation::Github { url, .. } = &self.place { Url::parse(url.expose()).ok() } else { None }
     }
 
     pub(crate) const fn has_command(&self) -> bool {
-        matches!(self.place, Place::Command(..) | Place::RefusedCommand(_))
+        matches!(self.place, TokenLocation::Command(..) | TokenLocation::RefusedCommand(_))
     }
 
     pub(crate) fn credential(self, cluster: ClusterName) -> Credential {
@@ -137,23 +137,25 @@ impl TokenSource for IssuerTokens {
         let regional = move || self.audience(Some(of)).unwrap_or_else(|| format!("{of}/ACCESS_KEY"));
         Box::pin(async move {
             match &self.issued.place {
-                Place::Variable(text) => parse(text.expose(), "PI_TOKEN"),
-                Place::File(file) => read(file),
-                Place::Github { url, request_token } => {
+                TokenLocation::Variable(text) => parse(text.expose(), "PI_TOKEN"),
+                TokenLocation::File(file) => read(file),
+                TokenLocation::Github { url, request_token } => {
                     self.github.token(url, request_token, regional(), deadline.into()).await
                 }
-                Place::DefaultFile if Path::new(DEFAULT_FILE).exists() => read(Path::new(DEFAULT_FILE)),
-                Place::DefaultFile => Err(NoToken::Invalid(format!(
+                TokenLocation::DefaultFile if Path::new(DEFAULT_FILE).exists() => {
+                    read(Path::new(DEFAULT_FILE))
+                }
+                TokenLocation::DefaultFile => Err(NoToken::Invalid(format!(
                     "no OIDC token was found for this credential. In GitHub Actions, give the job the \
                      permission `id-token: write`. Elsewhere, set PI_TOKEN to a token for the audience {}. \
                      To read the token from a file instead, set PI_TOKEN_FILE (default: {DEFAULT_FILE})",
                     regional()
                 ))),
                 // The audience names no region, so that a person logs in once for all regions.
-                Place::Command(command, gateway) => {
+                TokenLocation::Command(command, gateway) => {
                     self.runner.token(command, gateway, self.audience(None), deadline.into()).await
                 }
-                Place::RefusedCommand(program) => Err(NoToken::Invalid(format!(
+                TokenLocation::RefusedCommand(program) => Err(NoToken::Invalid(format!(
                     "the login command {program:?} was not run, because it is not in a configuration file of \
                      your own. If you trust the file that names it, add that file to your configuration: \
                      `unset PI_CONFIG; pi config import FILE --allow-exec`"

@@ -56,7 +56,7 @@ enum Peers {
 }
 
 /// A login of one secret in one region.
-struct Stored {
+struct StoredLogin {
     secret: Id,
     login: OpaqueLogin,
     update_time_ms: i64,
@@ -124,7 +124,7 @@ fn is_each_login_everywhere(rows: &BTreeSet<Row<'_>>, regions: usize) -> bool {
 }
 
 impl Selection<'_> {
-    async fn read(&self, region: Region<'_>) -> Result<Vec<Stored>> {
+    async fn read(&self, region: Region<'_>) -> Result<Vec<StoredLogin>> {
         let mut all = Vec::new();
         for secret in self.secrets(region).await? {
             let (metadata, payload) = match region.access(&secret).await {
@@ -135,7 +135,7 @@ impl Selection<'_> {
             let invalid = |why| Failure::local(format!("secret \"{}\": {why}", secret.name));
             for login in OpaqueLogin::all_of(&payload).map_err(invalid)? {
                 if self.covers(&login.registry()) {
-                    all.push(Stored {
+                    all.push(StoredLogin {
                         secret: secret.clone(),
                         login,
                         update_time_ms: metadata.update_time_ms,
@@ -188,7 +188,7 @@ async fn warn_of_hidden_namespaces(region: Region<'_>) {
 }
 
 /// A row for each login, and for each region that has answered and lacks another region's login.
-fn rows(answers: &[(RegionName, Vec<Stored>)], peers: Peers) -> BTreeSet<Row<'_>> {
+fn rows(answers: &[(RegionName, Vec<StoredLogin>)], peers: Peers) -> BTreeSet<Row<'_>> {
     let mut all =
         Vec::from_iter(answers.iter().flat_map(|(region, all)| all.iter().map(move |it| (region, it))));
     all.sort_by_key(|(_, stored)| Reverse(stored.update_time_ms));
@@ -196,7 +196,7 @@ fn rows(answers: &[(RegionName, Vec<Stored>)], peers: Peers) -> BTreeSet<Row<'_>
     let mut rows = BTreeSet::new();
     let mut different = BTreeMap::<_, Vec<&OpaqueLogin>>::new();
     let mut holders = BTreeMap::<_, Vec<&RegionName>>::new();
-    for (region, Stored { secret, login, update_time_ms }) in all {
+    for (region, StoredLogin { secret, login, update_time_ms }) in all {
         let registry = login.registry();
         let own_letters = (peers == Peers::Namesakes).then_some(secret);
         let known = different.entry((registry.clone(), own_letters)).or_default();

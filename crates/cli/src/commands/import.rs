@@ -31,7 +31,7 @@ pub(crate) struct SecretImportArgs {
 
 /// What a region has under the name of a secret.
 #[derive(PartialEq)]
-enum Stored {
+enum ExistingSecret {
     Nothing,
     SamePayload,
     OtherPayload,
@@ -119,7 +119,7 @@ fn warn_of_kept_marks(secrets: &[(Id, NewSecret)], cx: &Context) {
 async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result {
     let mut new = 0;
     for (id, secret) in secrets {
-        new += u64::from(compare(region, id, secret).await? == Stored::Nothing);
+        new += u64::from(compare(region, id, secret).await? == ExistingSecret::Nothing);
         region.session.has_progressed.set(true);
     }
 
@@ -137,13 +137,13 @@ async fn check_quota(region: Region<'_>, secrets: &[(Id, NewSecret)]) -> Result 
 }
 
 /// Compares by a dry run of an update, which needs only the role `write` and reads no payload.
-async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Stored> {
+async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<ExistingSecret> {
     let payload = Some(secret.payload.expose().to_vec());
     let request = UpdateRequest { payload, ..UpdateRequest::default() };
     match region.validate_update(id, request).await {
-        Ok(updated) if updated.changed => Ok(Stored::OtherPayload),
-        Ok(_) => Ok(Stored::SamePayload),
-        Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => Ok(Stored::Nothing),
+        Ok(updated) if updated.changed => Ok(ExistingSecret::OtherPayload),
+        Ok(_) => Ok(ExistingSecret::SamePayload),
+        Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => Ok(ExistingSecret::Nothing),
         Err(failure) => Err(failure),
     }
 }
@@ -151,9 +151,9 @@ async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Stor
 async fn store(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done> {
     let Id { namespace, name, .. } = id;
     let verb = match compare(region, id, secret).await? {
-        Stored::Nothing => send::create_secret(region, id, secret).await.map(|_| "created")?,
-        Stored::SamePayload => "unchanged",
-        Stored::OtherPayload => {
+        ExistingSecret::Nothing => send::create_secret(region, id, secret).await.map(|_| "created")?,
+        ExistingSecret::SamePayload => "unchanged",
+        ExistingSecret::OtherPayload => {
             return Err(Failure::local(format!(
                 "secret \"{name}\" already exists in {region} with another payload, which was kept. A sync that \
                  adopts the Kubernetes Secret overwrites it with that payload. To store the one from \

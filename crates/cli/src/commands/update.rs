@@ -99,11 +99,11 @@ struct Update<'a> {
     labels: Option<Labels>,
     annotations: Option<Annotations>,
     /// Secrets that earlier checks have read, or their errors. A region's first attempt takes one.
-    prefetched: RefCell<BTreeMap<RegionName, Result<Stored>>>,
+    prefetched: RefCell<BTreeMap<RegionName, Result<OldSecret>>>,
 }
 
 /// The secret before the change. Its payload and logins are empty if the payload was not read.
-struct Stored {
+struct OldSecret {
     secret: Secret,
     payload: Zeroizing<Vec<u8>>,
     logins: Logins,
@@ -304,7 +304,7 @@ impl Update<'_> {
     }
 
     /// Names the logins that a merge keeps, because `--verify` tests only the new ones.
-    fn untested(&self, old: &Stored) -> Option<String> {
+    fn untested(&self, old: &OldSecret) -> Option<String> {
         if !self.merges() || !self.args.verify.is_wanted() {
             return None;
         }
@@ -319,7 +319,7 @@ impl Update<'_> {
     }
 
     /// Refuses to remove a login only because Docker's credential helper failed to return it.
-    async fn check_left_out(&self, region: Region<'_>, old: &Stored) -> Result {
+    async fn check_left_out(&self, region: Region<'_>, old: &OldSecret) -> Result {
         let Some((_, new)) = &self.payload else { return Ok(()) };
         if self.merges() || self.left_out.is_empty() {
             return Ok(());
@@ -353,7 +353,7 @@ impl Update<'_> {
         )))
     }
 
-    fn request(&self, Stored { secret, mut logins, .. }: Stored) -> Result<UpdateRequest> {
+    fn request(&self, OldSecret { secret, mut logins, .. }: OldSecret) -> Result<UpdateRequest> {
         let payload = match &self.payload {
             Some((_, new)) if self.is_password_only && !new.iter().all(|login| has_user(&logins, &login)) => {
                 return Err(Failure::local(format!(
@@ -398,7 +398,7 @@ impl Update<'_> {
 
     /// Reads the current secret. A merge fails if the read does. Other updates need the secret only
     /// for warnings, and ignore errors other than those of `fill_in`.
-    async fn read_stored(&self, region: Region<'_>) -> Result<Stored> {
+    async fn read_stored(&self, region: Region<'_>) -> Result<OldSecret> {
         let get = || region.get_secret(&self.id, false);
         let prefetched = self.prefetched.borrow_mut().remove(region.name).transpose()?;
 
@@ -426,16 +426,16 @@ impl Update<'_> {
             _ => get().await.unwrap_or_default(),
         };
 
-        Ok(Stored { secret, payload: Zeroizing::default(), logins: Logins::default() })
+        Ok(OldSecret { secret, payload: Zeroizing::default(), logins: Logins::default() })
     }
 
-    async fn access(&self, region: Region<'_>) -> Result<Stored> {
+    async fn access(&self, region: Region<'_>) -> Result<OldSecret> {
         let (secret, payload) = region.access(&self.id).await?;
-        Ok(Stored { secret, logins: logins_of(&payload)?, payload })
+        Ok(OldSecret { secret, logins: logins_of(&payload)?, payload })
     }
 
     /// Returns `None` without permission. Checks the roles first, because denials are audited.
-    async fn access_if_allowed(&self, region: Region<'_>) -> Result<Option<Stored>> {
+    async fn access_if_allowed(&self, region: Region<'_>) -> Result<Option<OldSecret>> {
         let roles = region.describe(true).await?.roles;
         // Regions of earlier versions report no roles.
         if !roles.is_empty() && !roles.iter().any(|role| role == "admin" || role == "access") {
@@ -448,7 +448,7 @@ impl Update<'_> {
     }
 
     /// A warning for everything that the update removes although the user did not name it.
-    fn removal_warnings(&self, old: &Stored) -> Vec<String> {
+    fn removal_warnings(&self, old: &OldSecret) -> Vec<String> {
         const KEEP: &str = "To keep the entries that you do not specify, add --merge";
         const EDIT: &str = "To change individual labels, use `pi label` or add --merge";
         let mut warnings = Vec::new();

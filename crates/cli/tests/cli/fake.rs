@@ -24,15 +24,15 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// The result of a gRPC method.
 pub type Reply<T> = Result<Response<T>, Status>;
-type Stored = (secrets::Secret, Vec<u8>);
-type Region = BTreeMap<(String, String), Stored>;
+type SecretAndPayload = (secrets::Secret, Vec<u8>);
+type Region = BTreeMap<(String, String), SecretAndPayload>;
 /// Region → (namespace, name) → secret. A region without an entry is down.
 type State = BTreeMap<String, Region>;
 
 #[derive(Clone, Default)]
 pub struct Fake {
     state: Arc<Mutex<State>>,
-    pub credentials: Arc<Mutex<crate::fake_credentials::Stored>>,
+    pub credentials: Arc<Mutex<crate::fake_credentials::CredentialsByRegion>>,
     /// The region of each list of credentials, without the later pages.
     pub credential_lists: Arc<Mutex<Vec<String>>>,
     /// If set, creating a credential deletes it in all other regions, like a concurrent revocation.
@@ -157,7 +157,7 @@ fn key(namespace: &str, name: &str) -> (String, String) {
     (namespace.to_owned(), name.to_owned())
 }
 
-fn find<'a>(stored: &'a mut Region, namespace: &str, name: &str) -> Result<&'a mut Stored, Status> {
+fn find<'a>(stored: &'a mut Region, namespace: &str, name: &str) -> Result<&'a mut SecretAndPayload, Status> {
     stored.get_mut(&key(namespace, name)).ok_or_else(|| not_found(name))
 }
 

@@ -14,7 +14,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::fake::{Fake, Reply};
 
 /// Region → access key → credential.
-pub type Stored = BTreeMap<String, BTreeMap<String, Credential>>;
+pub type CredentialsByRegion = BTreeMap<String, BTreeMap<String, Credential>>;
 
 impl Fake {
     fn admin<R, T>(

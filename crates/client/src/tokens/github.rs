@@ -117,7 +117,7 @@ impl From<https::Error> for AttemptError {
 
 async fn request(url: Url, request_token: Token) -> Result<Token, AttemptError> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct TokenResponse {
         value: Hidden,
     }
 
@@ -127,7 +127,7 @@ async fn request(url: Url, request_token: Token) -> Result<Token, AttemptError> 
     let answer = Zeroizing::new(get.send().await?);
 
     // serde's error could quote the token. A balancer's error page may have the status 200.
-    let answer: Answer = serde_json::from_slice(&answer).map_err(|_| AttemptError::Passing {
+    let answer: TokenResponse = serde_json::from_slice(&answer).map_err(|_| AttemptError::Passing {
         cause: format!("the response of {server} has no field `value`"),
         retry_after: Duration::ZERO,
     })?;

@@ -17,9 +17,9 @@ use crate::manifest::access::{Credential, Declaration, Declared, Quota};
 use crate::session::{DryRunRequest, Region, Session};
 
 /// What the regions that answered store about the tenants of the manifests.
-pub(super) struct Survey(BTreeMap<RegionName, Stored>);
+pub(super) struct Survey(BTreeMap<RegionName, RegionAccess>);
 
-struct Stored {
+struct RegionAccess {
     /// By access key.
     credentials: BTreeMap<String, admin::Credential>,
     tenants: BTreeMap<String, Tenant>,
@@ -52,11 +52,11 @@ impl Survey {
         let owners = Vec::from_iter(with_credentials.map(|it| Some(it.declared.tenant())));
         let tenant = fetch::only_tenant(owners.iter().copied());
 
-        let read = async |region: Region<'_>| -> Result<Stored> {
+        let read = async |region: Region<'_>| -> Result<RegionAccess> {
             let tenants = tenants::list(region).await?;
             let credentials =
                 if owners.is_empty() { Vec::new() } else { fetch::stored(region, tenant).await? };
-            Ok(Stored {
+            Ok(RegionAccess {
                 credentials: credentials.into_iter().map(|it| (it.access_key_id.clone(), it)).collect(),
                 tenants: tenants.into_iter().map(|it| (it.name.clone(), it)).collect(),
             })

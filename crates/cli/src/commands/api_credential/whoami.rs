@@ -16,12 +16,12 @@ use crate::print::Report;
 use crate::session::{Region, Session, required};
 
 /// A region's answer, with the credential that it must contain.
-type Answer = (Credential, GetCallerResponse);
+type CallerInfo = (Credential, GetCallerResponse);
 
 /// Prints the caller's identity, roles, scope and expiry.
 pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
     let session = Session::open(cx).await?;
-    let ask = async |region: Region<'_>| -> Result<Answer> {
+    let ask = async |region: Region<'_>| -> Result<CallerInfo> {
         let request = GetCallerRequest { region: region.to_string() };
         let mut answer = region.read(Client::get_caller, request).await?;
         Ok((required(answer.credential.take(), "credential")?, answer))
@@ -34,7 +34,7 @@ pub(crate) async fn run(format: Option<Format>, cx: &Context) -> Result {
     tally.outcome()
 }
 
-fn value(region: &RegionName, (credential, answer): &Answer) -> Value {
+fn value(region: &RegionName, (credential, answer): &CallerInfo) -> Value {
     let mut value = json!({
         "region": region.as_str(),
         "accessKey": credential.access_key_id,
@@ -55,7 +55,7 @@ fn value(region: &RegionName, (credential, answer): &Answer) -> Value {
     value
 }
 
-fn text(region: &RegionName, (credential, answer): &Answer) -> String {
+fn text(region: &RegionName, (credential, answer): &CallerInfo) -> String {
     let namespaces =
         if answer.namespaces.is_empty() { "<all>".to_owned() } else { answer.namespaces.join(",") };
     let mut lines = vec![

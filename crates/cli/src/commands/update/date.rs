@@ -4,7 +4,7 @@
 
 use pi_types::limits::VERSIONS_PER_NAME_MAX;
 
-use super::{Stored, Update};
+use super::{OldSecret, Update};
 use crate::credential::{self, Accepted, Expiry, accept, refusal};
 use crate::failure::{Failure, Result};
 use crate::session::Region;
@@ -29,7 +29,7 @@ impl Update<'_> {
     }
 
     /// The stored payload with the new date. `None` unless the update changes only the date.
-    pub(super) fn with_new_date(&self, region: Region<'_>, old: &Stored) -> Result<Option<Accepted>> {
+    pub(super) fn with_new_date(&self, region: Region<'_>, old: &OldSecret) -> Result<Option<Accepted>> {
         let Some(expiry) = self.only_date() else { return Ok(None) };
         let place = format!("secret \"{}\" in {region}", self.id.name);
         let dated = expiry.set_in(&old.payload, self.args.credential.docker_server.as_deref(), &place)?;

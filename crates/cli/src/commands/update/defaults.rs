@@ -14,7 +14,7 @@ use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Logins, same_registry};
 use pi_types::terminal::escaped;
 
-use super::{Stored, Update};
+use super::{OldSecret, Update};
 use crate::commands::history::{self, registries};
 use crate::context::Context;
 use crate::credential::PayloadArgs;
@@ -83,7 +83,7 @@ impl Update<'_> {
 
     /// Reads the secret, and its versions if it must supply the registry. There are none if the
     /// region keeps no history or does not show it. Returns `None` without the role `access`.
-    async fn read_with_history(&self, region: Region<'_>) -> Result<Option<(Stored, Vec<Version>)>> {
+    async fn read_with_history(&self, region: Region<'_>) -> Result<Option<(OldSecret, Vec<Version>)>> {
         let Some(old) = self.access_if_allowed(region).await? else { return Ok(None) };
         if self.args.credential.docker_server.is_some() {
             return Ok(Some((old, Vec::new())));

@@ -7,14 +7,14 @@ use pi_client::secrets::{Secret, StringMap, UpdateRequest};
 use pi_types::Payload;
 use pi_types::docker_config::Keyring;
 
-use super::{Done, Stored, Update};
+use super::{Done, OldSecret, Update};
 use crate::failure::Result;
 use crate::output;
 use crate::session::Region;
 
 impl Update<'_> {
     /// The result for a region whose secret needs no update, or `None` if it does.
-    pub(super) async fn keep_good_token(&self, region: Region<'_>, old: &Stored) -> Result<Option<Done>> {
+    pub(super) async fn keep_good_token(&self, region: Region<'_>, old: &OldSecret) -> Result<Option<Done>> {
         if !self.only_renews() {
             return Ok(None);
         }

@@ -101,13 +101,13 @@ const IN_MANIFEST: &str =
     ". Remove it from its manifest, or the next apply can create it, enabled, in a region that lacks it";
 
 /// A record and its region.
-type Stored<'a> = (&'a RegionName, &'a Credential);
+type RecordInRegion<'a> = (&'a RegionName, &'a Credential);
 
 /// The records of all regions, indexed so that a plan takes linear time.
 #[derive(Default)]
 struct Records<'a> {
-    by_access_key: HashMap<&'a str, Vec<Stored<'a>>>,
-    by_public_key: HashMap<&'a [u8], Vec<Stored<'a>>>,
+    by_access_key: HashMap<&'a str, Vec<RecordInRegion<'a>>>,
+    by_public_key: HashMap<&'a [u8], Vec<RecordInRegion<'a>>>,
     /// The destination's access keys that the source lacks, by [`holder`].
     replacements: HashMap<String, &'a str>,
 }
@@ -132,7 +132,7 @@ impl<'a> Records<'a> {
         index
     }
 
-    fn with_access_key(&self, record: &Credential) -> impl Iterator<Item = &Stored<'a>> {
+    fn with_access_key(&self, record: &Credential) -> impl Iterator<Item = &RecordInRegion<'a>> {
         self.by_access_key.get(record.access_key_id.as_str()).into_iter().flatten()
     }
 

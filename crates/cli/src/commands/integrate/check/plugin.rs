@@ -36,7 +36,7 @@ pub(super) enum Environment {
 }
 
 /// The output of a successful run.
-pub(super) struct Answer {
+pub(super) struct PluginOutput {
     pub out: Zeroizing<Vec<u8>>,
     /// The plugin's warnings, without its name.
     pub warnings: Vec<String>,
@@ -112,7 +112,7 @@ impl Plugin {
     }
 
     /// Runs the plugin with `input` on stdin. Returns its output or its error message.
-    pub(super) async fn run(&self, input: &str) -> Result<Answer, String> {
+    pub(super) async fn run(&self, input: &str) -> Result<PluginOutput, String> {
         self.run_explaining("json", input).await
     }
 
@@ -122,7 +122,7 @@ impl Plugin {
         answer.explanation.setup.ok_or_else(|| format!("{} did not describe its setup", self.path.display()))
     }
 
-    async fn run_explaining(&self, subject: &str, input: &str) -> Result<Answer, String> {
+    async fn run_explaining(&self, subject: &str, input: &str) -> Result<PluginOutput, String> {
         let path = self.path.display();
         let failed = |cause| format!("{path} cannot be run: {}", pi_client::plain(&cause));
         let mut command = self.command().map_err(failed)?;
@@ -131,7 +131,7 @@ impl Plugin {
 
         let (warnings, explanation) = parse_stderr(&String::from_utf8_lossy(&err));
         if status.success() {
-            Ok(Answer { out, warnings, explanation })
+            Ok(PluginOutput { out, warnings, explanation })
         } else if warnings.is_empty() {
             Err(format!("{path} failed without a message ({status})"))
         } else {
