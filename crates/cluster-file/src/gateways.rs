@@ -49,7 +49,7 @@ pub struct State {
     pub is_changed: bool,
     /// Whether its failures prove nothing, unless it has served: clients use another address,
     /// its repair waits for a restart, or its machine is dead.
-    pub is_excused: bool,
+    pub may_stay_down: bool,
     /// The public certificate whose unknown issuer is no fault, because the operator's trust seems
     /// outdated.
     pub unverified: Option<Vec<u8>>,
@@ -119,7 +119,7 @@ impl State {
     /// An unchanged gateway with its value for [`Self::unverified`], and its first answer.
     fn new(unverified: Option<Vec<u8>>, answer: Answer) -> Self {
         let answer = answer.accepting(unverified.as_deref());
-        Self { served: answer.serves(), answer, is_changed: false, is_excused: false, unverified }
+        Self { served: answer.serves(), answer, is_changed: false, may_stay_down: false, unverified }
     }
 
     /// Takes a later answer. An excused failure counts like a gateway that cannot be asked.
@@ -129,7 +129,7 @@ impl State {
             self.served.extend(answer.serves());
         }
 
-        self.answer = if self.is_excused && self.served.is_empty() && answer.serves().is_empty() {
+        self.answer = if self.may_stay_down && self.served.is_empty() && answer.serves().is_empty() {
             Answer::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
         } else {
             answer

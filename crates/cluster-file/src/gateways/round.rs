@@ -90,14 +90,14 @@ impl Round {
     }
 
     /// Excuses all gateways, because clients reach them at another address.
-    pub fn excuse_all(&mut self) {
-        self.states.iter_mut().for_each(|state| state.is_excused = true);
+    pub fn allow_all_to_stay_down(&mut self) {
+        self.states.iter_mut().for_each(|state| state.may_stay_down = true);
     }
 
     /// Lets the run continue if the last changed gateway did not serve before either.
-    pub fn excuse_last(&mut self) {
+    pub fn allow_last_to_stay_down(&mut self) {
         if let Some(index) = self.last {
-            self.states[index].is_excused = true;
+            self.states[index].may_stay_down = true;
         }
     }
 

@@ -187,12 +187,12 @@ fn an_excuse_covers_only_a_gateway_that_served_nothing_before() {
     for answer in broken() {
         let mut round = first_changed(&[down(), healthy()], answer.clone());
         assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::ServesNothing));
-        round.excuse_last();
+        round.allow_last_to_stay_down();
         round.record(0, answer.clone());
         assert_eq!(round.step(&mut after(0)), Step::Change(1));
 
         let mut round = first_changed(&[healthy(), healthy()], healthy());
-        round.excuse_last();
+        round.allow_last_to_stay_down();
         round.record(0, answer);
         assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::Lost("eu".to_owned())));
     }
@@ -203,7 +203,7 @@ fn a_gateway_that_still_fails_is_an_error_unless_no_region_is_formed_or_clients_
     let mut round = first_changed(&[down()], down());
     assert!(round.is_unanswered());
     assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::StillFails));
-    round.excuse_all();
+    round.allow_all_to_stay_down();
     round.record(0, down());
     assert_eq!(round.step(&mut after(0)), Step::Done);
 

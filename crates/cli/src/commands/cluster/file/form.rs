@@ -88,7 +88,7 @@ async fn form_each<'f>(
 
         match outcome {
             Outcome::Formed => {
-                record::matches(file, region, cx);
+                record::mark_matching(file, region, cx);
                 settle(region, &session).await;
                 cx.line(format!("region/{} formed", region.name));
             }
@@ -96,7 +96,7 @@ async fn form_each<'f>(
                 if let Ok(status) = session.region(&region.name).inspect().await {
                     file.check_same_cluster(&status, cx)?;
                 }
-                record::exists(file, region, cx);
+                record::mark_formed(file, region, cx);
                 cx.line(format!("region/{} is already formed", region.name));
             }
         }

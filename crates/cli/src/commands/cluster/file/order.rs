@@ -105,7 +105,11 @@ fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: 
 /// A drain only needs a majority without its node. With five nodes, the region would allow one
 /// while the previous node still catches up, so this waits for `tolerance`. A rollout of pods has
 /// no such fixed number, because it also adds and removes nodes. It relies on the drain's check.
-pub(super) fn on_machines(processes: &Processes, region: &InspectRegionResponse, tolerance: u32) -> Next {
+pub(super) fn next_on_machines(
+    processes: &Processes,
+    region: &InspectRegionResponse,
+    tolerance: u32,
+) -> Next {
     if let Some(id) = silent(processes, region) {
         return Next::Restart(id);
     }
@@ -324,20 +328,20 @@ mod tests {
     #[test]
     fn machines_restart_the_next_node_only_when_the_region_survives_as_many_failures_as_before() {
         let lagging = InspectRegionResponse { failure_tolerance: 0, ..region(&[]) };
-        assert!(matches!(on_machines(&processes("ouo"), &lagging, 1), Next::Wait(_)));
-        assert_eq!(on_machines(&processes("ouo"), &region(&[]), 1), Next::DrainAndRestart(3));
-        assert_eq!(on_machines(&processes("ouu"), &region(&[]), 1), Next::DrainAndRestart(1));
-        assert_eq!(on_machines(&processes("uuu"), &region(&[]), 1), Next::Done);
+        assert!(matches!(next_on_machines(&processes("ouo"), &lagging, 1), Next::Wait(_)));
+        assert_eq!(next_on_machines(&processes("ouo"), &region(&[]), 1), Next::DrainAndRestart(3));
+        assert_eq!(next_on_machines(&processes("ouu"), &region(&[]), 1), Next::DrainAndRestart(1));
+        assert_eq!(next_on_machines(&processes("uuu"), &region(&[]), 1), Next::Done);
     }
 
     #[test]
     fn machines_first_restart_a_node_that_hangs_or_that_an_interrupted_run_has_drained() {
         let drained = region(&[(3, "DRAINED")]);
-        assert_eq!(on_machines(&processes("ooo"), &drained, 1), Next::DrainAndRestart(3));
+        assert_eq!(next_on_machines(&processes("ooo"), &drained, 1), Next::DrainAndRestart(3));
 
         let mut hanging = region(&[(3, "NODE_SILENT")]);
         hanging.nodes[2].status = None;
-        assert_eq!(on_machines(&processes("ooo"), &hanging, 0), Next::Restart(3));
+        assert_eq!(next_on_machines(&processes("ooo"), &hanging, 0), Next::Restart(3));
     }
 
     /// A region in which a gateway polls only these nodes.
@@ -377,7 +381,7 @@ mod tests {
 
     #[test]
     fn machines_first_restart_a_node_that_is_already_out_of_reach() {
-        let first = |region: &InspectRegionResponse| on_machines(&processes("ooo"), region, 1);
+        let first = |region: &InspectRegionResponse| next_on_machines(&processes("ooo"), region, 1);
         assert_eq!(first(&reached(&[1, 2, 3])), Next::DrainAndRestart(2));
 
         // An earlier run has cut off node 3. The others serve over their open connections.
@@ -391,7 +395,7 @@ mod tests {
 
     #[test]
     fn machines_keep_the_last_node_in_reach_running_unless_it_is_the_only_node() {
-        let step = |states, ids: &[u64]| on_machines(&processes(states), &reached(ids), 0);
+        let step = |states, ids: &[u64]| next_on_machines(&processes(states), &reached(ids), 0);
         for states in ["ouu", "ou"] {
             assert!(matches!(step(states, &[1]), Next::Wait(why) if why.contains("only node 1")));
         }

@@ -9,14 +9,14 @@ use super::ClusterFile;
 use crate::context::Context;
 
 /// Records that the region exists, unless it has a record.
-pub(super) fn exists(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+pub(super) fn mark_formed(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     if !region.formed_record(file.path).exists() {
         write(file, region, &Record::default(), cx);
     }
 }
 
 /// Records the current and the planned voters, because a change can be interrupted at any step.
-pub(super) fn changes(file: &ClusterFile<'_>, region: &Region, seen: &Observed, cx: &Context) {
+pub(super) fn mark_changing(file: &ClusterFile<'_>, region: &Region, seen: &Observed, cx: &Context) {
     let voters = seen.members.iter().filter(|(_, member)| member.is_voter).map(|(id, member)| Voter {
         id: *id,
         client_address: member.client_address.clone(),
@@ -26,7 +26,7 @@ pub(super) fn changes(file: &ClusterFile<'_>, region: &Region, seen: &Observed, 
 }
 
 /// Records that the region has the nodes of the file.
-pub(super) fn matches(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
+pub(super) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
 }
 

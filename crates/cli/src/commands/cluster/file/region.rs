@@ -81,11 +81,11 @@ impl<'a> FileRegion<'a> {
         if changes.is_empty() {
             self.print_match(seen, cx)?;
         } else {
-            record::changes(self.file, self.region, seen, cx);
+            record::mark_changing(self.file, self.region, seen, cx);
             self.converge(cx).await?;
         }
 
-        record::matches(self.file, self.region, cx);
+        record::mark_matching(self.file, self.region, cx);
         if has_extra_seeds && !self.file.installs {
             cx.note(&format!(
                 "note: the gateways may still have the removed nodes' addresses. To remove them: \

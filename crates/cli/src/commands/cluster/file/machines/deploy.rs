@@ -23,7 +23,7 @@ use pi_cluster_file::{Host, Node, Region};
 use pi_types::RegionName;
 
 use super::gateways::Gateways;
-use super::installer::{self, Install, Installer};
+use super::installer::{self, InstallOptions, Installer};
 use super::pi_region::{self, DESCRIBE_NODE};
 use super::{accepted, dial};
 use crate::args;
@@ -75,9 +75,13 @@ impl DeployArgs {
         flags.into_iter().flatten().map(str::to_owned).chain(formats).map(OsString::from).collect()
     }
 
-    fn install<'a>(&self, set_aside: BTreeMap<&'a Host, Vec<u64>>) -> Install<'a> {
+    fn install<'a>(&self, set_aside: BTreeMap<&'a Host, Vec<u64>>) -> InstallOptions<'a> {
         let flags = [self.take_over.then_some("--take-over"), self.step_back.then_some("--step-back")];
-        Install { flags: flags.into_iter().flatten().collect(), set_aside, ..Install::default() }
+        InstallOptions {
+            flags: flags.into_iter().flatten().collect(),
+            set_aside,
+            ..InstallOptions::default()
+        }
     }
 }
 
@@ -115,7 +119,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
 
 async fn change(
     installer: &Installer<'_>,
-    install: &Install<'_>,
+    install: &InstallOptions<'_>,
     formed: &ClusterFile<'_>,
     cx: &Context,
 ) -> Result {
@@ -124,7 +128,7 @@ async fn change(
 
     // The gateways no longer need the addresses of the nodes that have left.
     if installer.generate_again(cx).await? {
-        installer.install_in_turns(&Install::default(), cx).await?;
+        installer.install_in_turns(&InstallOptions::default(), cx).await?;
     }
     accepted::check(formed, cx).await
 }

@@ -53,21 +53,21 @@ impl<'a> Gateways<'a> {
             gateways.ask_again().await;
         }
         if gateways.round.is_unanswered() && serves_operator(file, cx).await {
-            gateways.round.excuse_all();
+            gateways.round.allow_all_to_stay_down();
             gateways.ask_again().await;
         }
         gateways
     }
 
     /// Whether a gateway has served this region.
-    pub(super) fn serve(&self, region: &str) -> bool {
+    pub(super) fn any_has_served(&self, region: &str) -> bool {
         self.round.states().iter().any(|it| it.served.contains(region))
     }
 
     /// The gateways that have served this region. Asks again if there are none, because the region
     /// or its gateways may have started since the survey.
     pub(super) async fn have_served(&mut self, region: &str) -> Vec<&'a Host> {
-        if !self.serve(region) {
+        if !self.any_has_served(region) {
             self.ask_again().await;
         }
         let has_served =
@@ -156,7 +156,7 @@ impl<'a> Gateways<'a> {
         let Some(index) = silent else { return Ok(()) };
 
         let login = self.file.machine(&self.file.cluster.gateways[index].host).log_in().await;
-        login.inspect_err(|_| self.round.excuse_last())
+        login.inspect_err(|_| self.round.allow_last_to_stay_down())
     }
 
     /// Advises how to continue without the gateways that cannot be asked.
@@ -210,7 +210,7 @@ impl<'a> Gateways<'a> {
 
     async fn check_before_turn(&self, index: usize, cx: &Context) -> Result {
         let state = &self.round.states()[index];
-        if state.is_idle() || state.is_excused {
+        if state.is_idle() || state.may_stay_down {
             return Ok(());
         }
         self.probe.check_certificate(&self.file.cluster.gateways[index], state, cx).await.map_err(|failure| {
@@ -260,8 +260,8 @@ impl<'a> Gateways<'a> {
     /// A sentence with the addresses at which a gateway must reach this region, or any region.
     fn nodes_of(&self, name: Option<&str>) -> String {
         let mut regions = self.file.cluster.regions.values();
-        let region =
-            regions.find(|it| name.map_or(self.serve(it.name.as_str()), |name| it.name.as_str() == name));
+        let region = regions
+            .find(|it| name.map_or(self.any_has_served(it.name.as_str()), |name| it.name.as_str() == name));
         region.map(|it| format!(". It must reach the nodes at {}", it.seeds().join(", "))).unwrap_or_default()
     }
 

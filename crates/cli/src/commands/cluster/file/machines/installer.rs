@@ -26,8 +26,8 @@ const PREVIEW_DIR: &str = "hosts/.dry-run";
 pub(super) struct Installer<'a> {
     pub file: &'a ClusterFile<'a>,
     ca_key: Option<&'a Path>,
-    keys_before: Versions,
-    formed_before: Versions,
+    keys_before: ModifiedTimes,
+    formed_before: ModifiedTimes,
     needs_restart: Cell<bool>,
     /// Whether a gateway serves a region that has left the file.
     drops_region: Cell<bool>,
@@ -35,7 +35,7 @@ pub(super) struct Installer<'a> {
 
 /// The options of `pi-region install`.
 #[derive(Default)]
-pub(super) struct Install<'a> {
+pub(super) struct InstallOptions<'a> {
     /// For every machine.
     pub flags: Vec<&'static str>,
     /// The removed nodes whose data a machine may set aside.
@@ -45,14 +45,15 @@ pub(super) struct Install<'a> {
 }
 
 /// When each file below a directory was last written.
-type Versions = BTreeMap<PathBuf, Option<SystemTime>>;
+type ModifiedTimes = BTreeMap<PathBuf, Option<SystemTime>>;
 
 impl<'a> Installer<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
         // An interrupted preview has left its copy of the keys.
         _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
 
-        let (keys_before, formed_before) = (versions(&file.beside(KEYS)), versions(&file.beside(FORMED)));
+        let (keys_before, formed_before) =
+            (modified_times(&file.beside(KEYS)), modified_times(&file.beside(FORMED)));
         Self {
             file,
             ca_key,
@@ -65,9 +66,9 @@ impl<'a> Installer<'a> {
 
     /// Runs a subcommand of `pi-region` that generates, and prints its output.
     pub(super) async fn generate(&self, command: &[&str], options: &[OsString], cx: &Context) -> Result {
-        let before = versions(&self.file.beside(KEYS));
+        let before = modified_times(&self.file.beside(KEYS));
         let printed = self.run_generate(command, options).await;
-        if versions(&self.file.beside(KEYS)) != before {
+        if modified_times(&self.file.beside(KEYS)) != before {
             cx.changes.record_setup();
         }
 
@@ -92,13 +93,13 @@ impl<'a> Installer<'a> {
 
     /// Generates without options. Returns whether a machine's file has changed.
     pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
-        let before = versions(&self.file.beside(HOSTS));
+        let before = modified_times(&self.file.beside(HOSTS));
         self.generate(&["generate"], &[], cx).await?;
-        Ok(versions(&self.file.beside(HOSTS)) != before)
+        Ok(modified_times(&self.file.beside(HOSTS)) != before)
     }
 
     /// Installs the machines without a gateway together, and then each other machine in its turn.
-    pub(super) async fn install_in_turns(&self, install: &Install<'_>, cx: &Context) -> Result {
+    pub(super) async fn install_in_turns(&self, install: &InstallOptions<'_>, cx: &Context) -> Result {
         let file = self.file;
         let work = async |machine| self.install_and_check(machine, install, cx).await;
         let only_nodes = file.machines().into_iter().filter(|it| !file.units(it.host).contains(&GATEWAY));
@@ -120,8 +121,8 @@ impl<'a> Installer<'a> {
             let outcome = work(file.machine(host)).await;
 
             // If a restart repairs this gateway, the others must get the corrected file first.
-            if outcome.as_ref().is_ok_and(|installed| installed.gateway_waits) {
-                gateways.round.excuse_last();
+            if outcome.as_ref().is_ok_and(|installed| installed.gateway_needs_restart) {
+                gateways.round.allow_last_to_stay_down();
             }
 
             // Do not wait for a gateway that could not be installed.
@@ -145,7 +146,7 @@ impl<'a> Installer<'a> {
     pub(super) async fn install_and_check(
         &self,
         machine: Machine<'_>,
-        install: &Install<'_>,
+        install: &InstallOptions<'_>,
         cx: &Context,
     ) -> Result<Installed> {
         let installed = self.install(machine, install, cx).await?;
@@ -168,7 +169,7 @@ impl<'a> Installer<'a> {
     pub(super) async fn install(
         &self,
         machine: Machine<'_>,
-        install: &Install<'_>,
+        install: &InstallOptions<'_>,
         cx: &Context,
     ) -> Result<Installed> {
         cx.changes.record_setup();
@@ -188,7 +189,7 @@ impl<'a> Installer<'a> {
     pub(super) async fn preview(
         &self,
         options: &[OsString],
-        install: &Install<'_>,
+        install: &InstallOptions<'_>,
         cx: &Context,
     ) -> Result<BTreeMap<&'a Host, Printed>> {
         let dir = self.file.beside(PREVIEW_DIR);
@@ -226,20 +227,20 @@ impl<'a> Installer<'a> {
         } else if self.needs_restart.get() {
             tasks.push(format!("Restart the servers: {restart}"));
         }
-        if versions(&keys) != self.keys_before {
+        if modified_times(&keys) != self.keys_before {
             tasks.push(format!(
                 "Save a new copy of {}, apart from the nodes and their backups",
                 keys.display()
             ));
         }
-        if versions(&formed) != self.formed_before {
+        if modified_times(&formed) != self.formed_before {
             tasks.push(format!("Commit {} and {}", self.file.path.display(), formed.display()));
         }
         tasks
     }
 }
 
-impl Install<'_> {
+impl InstallOptions<'_> {
     /// Sends a machine its file from the directory `hosts`.
     async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<Printed> {
         let ids = self.set_aside.get(machine.host).into_iter().flatten();
@@ -274,11 +275,11 @@ pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
     }
 }
 
-fn versions(dir: &Path) -> Versions {
-    let mut found = Versions::new();
+fn modified_times(dir: &Path) -> ModifiedTimes {
+    let mut found = ModifiedTimes::new();
     for entry in dir.read_dir().into_iter().flatten().flatten() {
         match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => found.extend(versions(&entry.path())),
+            Ok(metadata) if metadata.is_dir() => found.extend(modified_times(&entry.path())),
             metadata => _ = found.insert(entry.path(), metadata.and_then(|it| it.modified()).ok()),
         }
     }

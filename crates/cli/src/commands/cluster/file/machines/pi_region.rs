@@ -26,7 +26,7 @@ pub(super) struct Installed {
     /// Whether a server of the machine needs a restart for a new setting.
     pub needs_restart: bool,
     /// Whether its gateway does.
-    pub gateway_waits: bool,
+    pub gateway_needs_restart: bool,
     /// Whether its gateway serves a region that has left the file.
     pub drops_region: bool,
 }
@@ -35,7 +35,7 @@ impl Installed {
     pub(super) fn parse(printed: &Printed) -> Self {
         Self {
             needs_restart: printed.all().contains(NEEDS_RESTART),
-            gateway_waits: printed.out.contains(&format!("{GATEWAY_NAME} {NEEDS_RESTART}")),
+            gateway_needs_restart: printed.out.contains(&format!("{GATEWAY_NAME} {NEEDS_RESTART}")),
             drops_region: printed.all().contains(UNTIL_RESTART),
         }
     }
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(parse("a: gateway: unchanged\na: node 1 of eu needs a restart for x.\n", ""), restarts);
         assert_eq!(
             parse("a: gateway needs a restart for listen.\n", ""),
-            Installed { gateway_waits: true, ..restarts }
+            Installed { gateway_needs_restart: true, ..restarts }
         );
         assert!(parse("", "warning: it serves eu until its next restart\n").drops_region);
     }

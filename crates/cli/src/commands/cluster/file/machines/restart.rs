@@ -207,7 +207,7 @@ async fn restart_region(
         };
 
         let tolerance = *tolerance_before.get_or_insert(status.failure_tolerance);
-        let id = match order::on_machines(&processes, &status, tolerance) {
+        let id = match order::next_on_machines(&processes, &status, tolerance) {
             Next::Done => return finish(region, &status, cx),
             Next::Restart(id) => id,
             Next::DrainAndRestart(id) => match drain(target, id, cx).await {

@@ -30,7 +30,7 @@ use pi_types::terminal::shell_path;
 use self::old_nodes::OldNodes;
 use self::source::{Replaced, Source};
 use super::gateways::Gateways;
-use super::installer::{self, Install, Installer};
+use super::installer::{self, InstallOptions, Installer};
 use super::pi_region;
 use super::ssh::{self, Machine, NODE};
 use crate::args;
@@ -197,11 +197,11 @@ impl<'a> Restore<'a> {
         self.installer.generate(&["generate"], &self.generate_options(), cx).await
     }
 
-    fn install_options(&self) -> Install<'a> {
+    fn install_options(&self) -> InstallOptions<'a> {
         let removed = Vec::from_iter(self.region.removed.iter().copied());
         let set_aside = self.region.nodes.values().map(|node| (&node.host, removed.clone())).collect();
         let flags = Vec::from_iter(self.args.take_over.then_some("--take-over"));
-        Install { flags, set_aside, expected_warnings: &EXPECTED_WARNINGS }
+        InstallOptions { flags, set_aside, expected_warnings: &EXPECTED_WARNINGS }
     }
 
     /// Runs all checks and the rehearsal, and prints the consequences.
@@ -219,7 +219,7 @@ impl<'a> Restore<'a> {
         let in_file = BTreeMap::from_iter(in_file);
 
         let replaced = Replaced {
-            is_serving: old.has_leader() || gateways.serve(name.as_str()),
+            is_serving: old.has_leader() || gateways.any_has_served(name.as_str()),
             hosts: in_file.keys().copied().cloned().chain(elsewhere.hosts).collect(),
             has_foreign: elsewhere.has_foreign,
         };
@@ -295,7 +295,7 @@ impl<'a> Restore<'a> {
             })?;
         }
         self.installer.generate_again(cx).await?;
-        let options = Install { flags: self.install_options().flags, ..Install::default() };
+        let options = InstallOptions { flags: self.install_options().flags, ..InstallOptions::default() };
         let install = async |machine| self.installer.install_and_check(machine, &options, cx).await;
         ssh::on_each(file.machines(), cx, install).await?;
 

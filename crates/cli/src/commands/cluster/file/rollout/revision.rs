@@ -57,7 +57,7 @@ impl<'a> Revision<'a> {
     pub(super) async fn delete_other_nodes(&self, needed: &BTreeSet<u64>, cx: &Context) -> Result {
         for kind in [SERVICES, STATEFUL_SETS] {
             for (id, object) in self.namespace.of_nodes(kind).await? {
-                if !needed.contains(&id) && is_left_before(&object, &self.job) {
+                if !needed.contains(&id) && chart_created_before(&object, &self.job) {
                     self.namespace.delete_object(kind, &object).await?;
                     cx.line(format!("{}/{} of an earlier revision deleted", kind.plural, name_of(&object)));
                 }
@@ -129,7 +129,7 @@ fn earlier_jobs<'j>(own: &Value, jobs: &'j [Value]) -> Option<Vec<&'j Value>> {
 }
 
 /// Whether the chart created an object before this Job.
-fn is_left_before(object: &Value, job: &Value) -> bool {
+fn chart_created_before(object: &Value, job: &Value) -> bool {
     object["metadata"]["labels"]["app.kubernetes.io/name"] == "pi-secrets" && created(object) < created(job)
 }
 
@@ -168,10 +168,10 @@ mod tests {
         assert_eq!(earlier_jobs(&jobs[4], &jobs), Some(vec![&jobs[1], &jobs[2]]));
 
         let mut node = object("pi-node-4", 3);
-        assert!(is_left_before(&node, &jobs[4]));
-        assert!(!is_left_before(&node, &jobs[2]));
+        assert!(chart_created_before(&node, &jobs[4]));
+        assert!(!chart_created_before(&node, &jobs[2]));
         node["metadata"]["labels"] = json!({});
-        assert!(!is_left_before(&node, &jobs[4]));
+        assert!(!chart_created_before(&node, &jobs[4]));
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(super) struct Probe<'a> {
 }
 
 /// What a gateway has shown.
-pub(super) struct Seen {
+pub(super) struct ProbeResult {
     pub answer: Answer,
     /// Empty unless it has answered.
     pub version: String,
@@ -54,7 +54,7 @@ pub(super) struct Seen {
 }
 
 /// Why a handshake has failed.
-enum Refusal {
+enum HandshakeError {
     /// The certificate is valid, but only for other names.
     OtherName(Answer),
     Final(Answer),
@@ -122,8 +122,8 @@ impl<'a> Probe<'a> {
         names.into_iter()
     }
 
-    pub(super) async fn ask(&self, gateway: &Gateway) -> Seen {
-        let unanswered = |answer| Seen { answer, version: String::new(), has_old_certificate: false };
+    pub(super) async fn ask(&self, gateway: &Gateway) -> ProbeResult {
+        let unanswered = |answer| ProbeResult { answer, version: String::new(), has_old_certificate: false };
         match self.try_to_ask(gateway).await {
             Err(Answer::Untrusted(cause)) => match self.ask_despite_issuer(gateway, &cause).await {
                 Some(seen) => seen,
@@ -133,7 +133,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    async fn try_to_ask(&self, gateway: &Gateway) -> Result<Seen, Answer> {
+    async fn try_to_ask(&self, gateway: &Gateway) -> Result<ProbeResult, Answer> {
         let no_ca = || Answer::Unknown("the configuration of `pi` has no valid CA".to_owned());
         let trust = self.trust.as_ref().ok_or_else(no_ca)?;
 
@@ -143,20 +143,20 @@ impl<'a> Probe<'a> {
         if let Some(name) = self.public_name(gateway).filter(|_| trust.has_other_ca()) {
             match self.handshake(trust, gateway, &name).await {
                 Ok(stream) => has_old_certificate = self.is_outdated(gateway, &stream),
-                Err(Refusal::OtherName(_)) => {}
-                Err(Refusal::Final(answer)) => return Err(answer),
+                Err(HandshakeError::OtherName(_)) => {}
+                Err(HandshakeError::Final(answer)) => return Err(answer),
             }
         }
 
         let (_, stream) = self.connect_as_client(trust, gateway).await?;
         has_old_certificate |= self.is_outdated(gateway, &stream);
         let (regions, version) = self.regions(stream).await?;
-        Ok(Seen { answer: Answer::Regions(regions), version, has_old_certificate })
+        Ok(ProbeResult { answer: Answer::Regions(regions), version, has_old_certificate })
     }
 
     /// Asks under the gateway's own name, for which it presents the cluster's certificate. `None`
     /// if that fails, or if the public certificate has another fault than an unknown issuer.
-    async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<Seen> {
+    async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<ProbeResult> {
         let trust = self.trust.as_ref()?;
         let stream = self.handshake(trust, gateway, gateway.host.as_str()).await.ok()?;
         let has_old_own = self.is_outdated(gateway, &stream);
@@ -173,7 +173,7 @@ impl<'a> Probe<'a> {
         let has_old_certificate = has_old_own || !in_file.is_empty() && in_file != chain;
         let answer =
             Answer::UnknownIssuer { cause: cause.to_owned(), chain: trust::bytes_of(&chain), regions };
-        Some(Seen { answer, version, has_old_certificate })
+        Some(ProbeResult { answer, version, has_old_certificate })
     }
 
     /// The gateway's regions as in [`Answer::Regions`], and its version.
@@ -222,10 +222,10 @@ impl<'a> Probe<'a> {
         for name in self.names(gateway) {
             let answer = match self.handshake(trust, gateway, name.as_str()).await {
                 Ok(stream) => return Ok((name.clone(), stream)),
-                Err(Refusal::OtherName(answer)) => answer,
+                Err(HandshakeError::OtherName(answer)) => answer,
                 // An operator without the public CA can use only the cluster's certificate.
-                Err(Refusal::Final(answer @ Answer::Untrusted(_))) if !trust.has_other_ca() => answer,
-                Err(Refusal::Final(answer)) => return Err(answer),
+                Err(HandshakeError::Final(answer @ Answer::Untrusted(_))) if !trust.has_other_ca() => answer,
+                Err(HandshakeError::Final(answer)) => return Err(answer),
             };
             refusal.get_or_insert(answer);
         }
@@ -237,12 +237,12 @@ impl<'a> Probe<'a> {
         trust: &Trust,
         gateway: &Gateway,
         name: &str,
-    ) -> Result<TlsStream<Connection>, Refusal> {
+    ) -> Result<TlsStream<Connection>, HandshakeError> {
         let address = gateway.address();
         let connection =
             dial::connect(&address, self.file.machine(&gateway.host)).await.map_err(|error| {
                 let cause = format!("cannot connect to {address} from here or from its machine: {error}");
-                Refusal::Final(if let dial::Error::Refused = error {
+                HandshakeError::Final(if let dial::Error::Refused = error {
                     Answer::Down(cause)
                 } else {
                     Answer::Unknown(cause)
@@ -250,12 +250,16 @@ impl<'a> Probe<'a> {
             })?;
 
         let done = timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await;
-        done.map_err(|_| Refusal::Final(no_response()))?.map_err(|error| {
+        done.map_err(|_| HandshakeError::Final(no_response()))?.map_err(|error| {
             let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
-                return Refusal::Final(Answer::Down(format!("the TLS handshake failed: {error}")));
+                return HandshakeError::Final(Answer::Down(format!("the TLS handshake failed: {error}")));
             };
             let answer = Answer::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
-            if trust::is_for_other_names(cause) { Refusal::OtherName(answer) } else { Refusal::Final(answer) }
+            if trust::is_for_other_names(cause) {
+                HandshakeError::OtherName(answer)
+            } else {
+                HandshakeError::Final(answer)
+            }
         })
     }
 

@@ -134,12 +134,8 @@ impl<'a> OldNodes<'a> {
         let running = all
             .iter()
             .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
-        self.check_not_practising(
-            running.map(|(_, address, host, _)| (address, host)).collect(),
-            gateways,
-            cx,
-        )
-        .await?;
+        self.check_not_a_drill(running.map(|(_, address, host, _)| (address, host)).collect(), gateways, cx)
+            .await?;
 
         let mut elsewhere = Elsewhere::default();
         for (id, address, host, found) in all {
@@ -203,7 +199,7 @@ impl<'a> OldNodes<'a> {
 
     /// Refuses to stop a ready node, unless the file's gateways list it as a member. `running` has
     /// the Raft address and the machine of each running node outside the file.
-    async fn check_not_practising(
+    async fn check_not_a_drill(
         &self,
         mut running: Vec<(&String, &Host)>,
         gateways: &Gateways<'_>,
@@ -229,7 +225,7 @@ impl<'a> OldNodes<'a> {
         let hosts = Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", ");
         let (path, name) = (file.path.display(), &region.name);
         if let Err(cause) = status
-            && gateways.serve(name.as_str())
+            && gateways.any_has_served(name.as_str())
         {
             return Err(Failure::local(format!(
                 "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, but its \

@@ -13,7 +13,7 @@ use pi_types::duration::span;
 
 use super::super::pi_region;
 use super::super::ssh::{self, Machine, NODE};
-use super::source::{Replaced, Source, patient};
+use super::source::{Replaced, Source, with_restore_timeout};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
@@ -126,7 +126,7 @@ impl<'a> Source<'a> {
     ) -> Result<Option<Rehearsal>> {
         let words = [NODE, "install", "--dry-run", "--rehearse", "-"];
         let request = requests.get(machine.host).map_or("", String::as_str);
-        let printed = patient(machine).run_if_known(&words, request, Some(self.path)).await?;
+        let printed = with_restore_timeout(machine).run_if_known(&words, request, Some(self.path)).await?;
         printed.as_ref().map(pi_region::description).transpose()
     }
 }

@@ -55,7 +55,9 @@ impl<'a> Source<'a> {
     /// Runs `pi-region restore` with the machine's installed configuration.
     pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
         let command = ["restore", "--config", NODE_CONFIG, "--alone"];
-        patient(machine).run(&[AS_NODE, &command, options, &["-"]].concat(), Some(self.path)).await
+        with_restore_timeout(machine)
+            .run(&[AS_NODE, &command, options, &["-"]].concat(), Some(self.path))
+            .await
     }
 
     /// Tries the way in which [`Self::restore_on`] calls `pi-region`. A rule of sudo may lack
@@ -72,6 +74,6 @@ impl<'a> Source<'a> {
 }
 
 /// The machine, with the time that a restore needs.
-pub(super) fn patient(machine: Machine<'_>) -> Machine<'_> {
+pub(super) fn with_restore_timeout(machine: Machine<'_>) -> Machine<'_> {
     Machine { wait: machine.wait.saturating_mul(RESTORE_FACTOR), ..machine }
 }

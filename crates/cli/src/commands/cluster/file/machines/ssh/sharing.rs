@@ -60,7 +60,11 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
         return None;
     }
 
-    let name = BuildHasherDefault::<DefaultHasher>::new().hash_one((site(cluster_file), host.as_str(), &own));
+    let name = BuildHasherDefault::<DefaultHasher>::new().hash_one((
+        cluster_identity(cluster_file),
+        host.as_str(),
+        &own,
+    ));
     let socket = format!("ControlPath={}", config.with_file_name(format!("{name:016x}")).display());
     let mut options = vec!["ControlMaster=auto".to_owned(), socket, PERSIST.to_owned()];
     options.extend(has(&own, "serveraliveinterval 0").then(|| KEEP_ALIVE.to_owned()));
@@ -69,7 +73,7 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
 
 /// What identifies a cluster: its file and its directory, because two directories may link to one
 /// file. A pipe has no canonical path, so only this process shares its connections.
-fn site(cluster_file: &Path) -> [Result<PathBuf, u32>; 2] {
+fn cluster_identity(cluster_file: &Path) -> [Result<PathBuf, u32>; 2] {
     [cluster_file, files::parent_dir(cluster_file)]
         .map(|path| path.canonicalize().map_err(|_| std::process::id()))
 }
@@ -125,7 +129,11 @@ mod tests {
             ("production/other.toml", false),
             ("staging/cluster.toml", false),
         ] {
-            assert_eq!(site(&path(name)) == site(&path("production/cluster.toml")), is_same, "{name}");
+            assert_eq!(
+                cluster_identity(&path(name)) == cluster_identity(&path("production/cluster.toml")),
+                is_same,
+                "{name}"
+            );
         }
     }
 }
