@@ -1,5 +1,5 @@
 //! Checks the order for every state of up to three gateways with two regions, and then the waits
-//! and the excuses.
+//! and the gateways that may stay down.
 
 use std::time::Duration;
 
@@ -183,7 +183,7 @@ fn behind_a_balancer_a_gateway_must_serve_for_12_s_before_the_next_one_stops() {
 }
 
 #[test]
-fn an_excuse_covers_only_a_gateway_that_served_nothing_before() {
+fn only_a_gateway_that_served_nothing_before_may_stay_down() {
     for answer in broken() {
         let mut round = first_changed(&[down(), healthy()], answer.clone());
         assert_eq!(round.step(&mut after(60)), Step::Stop(0, Fault::ServesNothing));
