@@ -122,7 +122,8 @@ impl State {
         Self { served: answer.serves(), answer, is_changed: false, may_stay_down: false, unverified }
     }
 
-    /// Takes a later answer. An excused failure counts like a gateway that cannot be asked.
+    /// Takes a later answer. If the gateway may stay down and has never served, its failure is
+    /// stored as `Unknown`, which is no fault.
     pub fn record(&mut self, answer: Answer) {
         let answer = answer.accepting(self.unverified.as_deref());
         if !self.is_changed {

@@ -89,7 +89,7 @@ impl Round {
         self.is_outage() && self.states.iter().all(|it| it.answer.cause().is_some())
     }
 
-    /// Excuses all gateways, because clients reach them at another address.
+    /// Lets the run continue although no gateway answers, because clients use another address.
     pub fn allow_all_to_stay_down(&mut self) {
         self.states.iter_mut().for_each(|state| state.may_stay_down = true);
     }

@@ -1,5 +1,15 @@
-//! The commands that bring a cluster into the state of its cluster file. The crate
+//! The commands that bring a cluster into the state of its *cluster file*: a TOML file without
+//! secrets, in which the operator lists the gateways, the regions and their nodes. The crate
 //! `pi-cluster-file` parses that file. [`ClusterFile`] opens a session for each of its regions.
+//!
+//! A cluster runs either on *machines*, as systemd units, or in Kubernetes, as one Helm release for
+//! each region. In both cases the operator has a directory with the cluster file and these entries:
+//!
+//! - `keys`: the cluster's CA, certificates and keys. `pi-region generate` writes them.
+//! - `config`: a generated configuration of `pi`, with an operator's credential.
+//! - `hosts`: for machines, one generated file each, which `pi-region install` applies there.
+//! - `formed`: a record of each region that was *formed*, which means that its Raft group was
+//!   created.
 //!
 //! | module | job |
 //! |---|---|
@@ -42,8 +52,10 @@ pub(super) struct ClusterFile<'a> {
     cluster: Cluster,
     /// The names of all regions in the file.
     all_regions: Vec<String>,
+    /// Whether the command acts in several regions. Its output lines then name their region.
     has_several_regions: bool,
-    /// Whether the command also installs the machines' files.
+    /// Whether this is a command for machines (`deploy`, `restart` or `restore`). It only selects
+    /// the advice in messages.
     installs: bool,
     /// How long the command waits without progress.
     wait: Duration,
@@ -71,7 +83,7 @@ impl<'a> ClusterFile<'a> {
         Ok(Self { path, cluster, all_regions: names, has_several_regions, installs: false, wait })
     }
 
-    /// The path of a generated file or directory.
+    /// The path of `name` in the cluster file's directory.
     fn beside(&self, name: &str) -> PathBuf {
         self.path.with_file_name("").join(name)
     }
@@ -81,7 +93,8 @@ impl<'a> ClusterFile<'a> {
         KeyPaths::beside(self.path)
     }
 
-    /// Whether the files show that the region was formed.
+    /// Whether the region was formed, judging only by local files: it has a record in `formed`, or
+    /// the cluster file lists nodes that were removed from it.
     fn is_formed(&self, region: &Region) -> bool {
         region.formed_record(self.path).exists() || !region.removed.is_empty()
     }
@@ -91,7 +104,7 @@ impl<'a> ClusterFile<'a> {
         self.has_several_regions.then(|| region.name.as_str())
     }
 
-    /// The file's path as a word of a suggested command.
+    /// The file's path, quoted for the shell, for a command that a message suggests.
     fn word(&self) -> String {
         shell_word(&self.path.display().to_string()).to_string()
     }

@@ -1,4 +1,7 @@
-//! `pi cluster apply -f`: adds, replaces and removes nodes until the regions match a cluster file.
+//! `pi cluster apply -f`: adds, replaces and removes nodes until the regions match a cluster file,
+//! the operator's list of regions and nodes. It changes only the Raft membership, so a new node
+//! must already be running. `pi cluster deploy` and `restore` call this after they have installed
+//! the machines.
 //!
 //! The command observes a region, lets [`plan`] choose one request, sends it, and repeats. It needs
 //! no state, so a second run continues an interrupted one.

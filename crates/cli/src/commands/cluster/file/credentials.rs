@@ -1,4 +1,6 @@
-//! The credentials that `pi cluster form -f` creates, as `pi credential create` would.
+//! The credentials that `pi cluster form -f` sets up after it has formed the regions: one for the
+//! Helm chart's Jobs, and optionally a first tenant's administrator. Both use the code of
+//! `pi credential create`.
 
 use std::path::{Path, PathBuf};
 
@@ -17,14 +19,16 @@ use crate::failure::{Failure, Result};
 /// The name and the role of a tenant's first credential.
 const ADMIN: &str = "admin";
 
-/// Registers the credential of a region's Jobs. Its namespace has it, so no other region may.
+/// Registers the generated credential with which the Helm chart's Jobs manage `region`. It is
+/// stored in that region's Kubernetes namespace, so it must not be valid in any other region.
 pub(super) async fn register_jobs(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result {
     let resume = Some(file.keys().job_credential(&region.name));
     let existing = ApiCredentialCreateArgs { resume, ..Default::default() };
     create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await
 }
 
-/// Creates the administrator of `tenant` in the chosen regions.
+/// Creates the administrator of `tenant` in the chosen regions, and writes its credential to
+/// `TENANT.yaml` in the working directory. If that file exists, it is only checked.
 pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &Context) -> Result {
     let cx = &cx.in_regions(file.cluster.regions.keys().map(ToString::to_string).collect());
     let path = PathBuf::from(format!("{tenant}.yaml"));
@@ -43,7 +47,8 @@ pub(super) async fn create_admin(file: &ClusterFile<'_>, tenant: TenantId, cx: &
     create::run(&admin, cx).await
 }
 
-/// Fails if a region lacks the credential in `path`. It may be revoked, so it is not registered.
+/// Fails if a region lacks the credential in `path`. This does not register a missing credential,
+/// because an operator may have revoked it on purpose.
 async fn check_registered(file: &ClusterFile<'_>, tenant: &TenantId, path: &Path, cx: &Context) -> Result {
     let access_key = config::load_key_file(path, cx)?.access_key.to_string();
     for region in file.cluster.regions.values() {

@@ -1,4 +1,6 @@
-//! `pi cluster form -f`: *forms* each new region of a cluster file: bootstraps its Raft group.
+//! `pi cluster form -f`: *forms* each new region of a cluster file, which means that it bootstraps
+//! the region's Raft group from running, empty nodes. An operator runs it once after the first
+//! `pi cluster deploy` or Helm installation of a region.
 //!
 //! A region that has lost all its disks looks like a new one. Forming it again would make clients
 //! see an empty region, so this command keeps its own record: one file for each region in
@@ -156,6 +158,7 @@ async fn form(file: &ClusterFile<'_>, region: &Region, session: &Session) -> Res
 
     let servers = format!("the nodes of {}", region.name);
     let mut retry = RetryDeadline::new(file.wait);
+    // Set if an attempt's outcome is unknown. "Already bootstrapped" may then be our own success.
     let mut may_have_formed = false;
     loop {
         let sent = session.region(&region.name).step(Client::bootstrap, request.clone());

@@ -1,5 +1,9 @@
 //! The commands that manage a cluster's machines over `ssh`. The Helm chart uses none of this.
 //!
+//! `pi` runs on the operator's computer, and reads the cluster file there. Each machine in that
+//! file runs a node (the systemd unit `pi-region`), a gateway (`pi-gateway`), or both. A *server*
+//! is either of them. `docs/reference/machines.md` describes the same steps by hand.
+//!
 //! | module | job |
 //! |---|---|
 //! | `deploy`, `restart`, `restore` | the commands of those names |

@@ -1,6 +1,9 @@
-//! Chooses the next node to restart, as a pure function of the nodes' processes and the region's
-//! status. A process is a pod for `pi cluster rollout`, and a systemd unit for `pi cluster
-//! restart`.
+//! Chooses the next node of a rolling restart, as a pure function of the nodes' processes and the
+//! region's status. A process is a pod for `pi cluster rollout`, and a systemd unit for
+//! `pi cluster restart`. It is *outdated* until it has been restarted, and *updated* afterwards.
+//!
+//! A node is normally *drained* before its restart: it hands over leadership, and does not lead
+//! again until it has restarted. The region refuses a drain if it could stop without that node.
 //!
 //! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
 //! one node at most.
@@ -50,8 +53,9 @@ pub(super) fn stopped(processes: &Processes) -> Option<u64> {
     stopped.next().map(|(id, _)| *id)
 }
 
-/// An outdated process that the region does not need, and that cannot be drained because its node
-/// is no member or does not answer the leader.
+/// An outdated process to restart without a drain. The region does not need it, and it cannot be
+/// drained, because its node is not a member or is *silent* (does not answer the leader). `None`
+/// while an updated node is unhealthy, unless that node only waits to join.
 pub(super) fn silent(processes: &Processes, region: &InspectRegionResponse) -> Option<u64> {
     let is_healthy = |id| problem(id, processes, region).is_none();
     let waits_to_join = |id| processes[&id].runs_node && report(id, region).is_none();
@@ -92,6 +96,7 @@ fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: 
     match ids(true).min_by_key(|id| (rank(*id), problem(*id).is_none(), *id == region.leader_id)) {
         Some(id) if has_redundancy => Next::DrainAndRestart(id),
         Some(id) => Next::Restart(id),
+        // All are restarted. Wait until the region tolerates as many failures as its size allows.
         None if (region.failure_tolerance as usize) < (processes.len() - 1) / 2 => {
             Next::Wait(format!("a node has not caught up: see `pi cluster status -r {}`", region.region))
         }
@@ -114,8 +119,10 @@ pub(super) fn next_on_machines(
         return Next::Restart(id);
     }
 
-    // Nodes that are out of reach come first, so that a repeated run cuts off no second one. Only a
-    // drained node precedes them, because it may prevent their drain.
+    // A wrong listen address or firewall rule cuts a node off from the gateways only when it
+    // restarts. So take the nodes that no gateway reaches first: a repeated run then stops at the
+    // same node, and does not cut off a second one. Only a drained node precedes them, because it
+    // may prevent their drain.
     let is_drained = |id| status(id, region).is_some_and(|it| it.drained);
     let rank = |id| (!is_drained(id), has_gateway(id, region));
     let is_last_in_reach = |id| {
@@ -154,7 +161,8 @@ pub(super) fn lacks_reach(id: u64, processes: &Processes, region: &InspectRegion
     })
 }
 
-/// `None` if the node does not answer, or is too old to report this.
+/// How many gateways reach a node. `None` if the node does not answer, or its release is too old to
+/// report this.
 fn gateways_reaching(id: u64, region: &InspectRegionResponse) -> Option<u32> {
     Some(status(id, region)?.gateway_reach.as_ref()?.reaching)
 }

@@ -1,5 +1,9 @@
 //! Updates a region's [`Record`]: the file `formed/REGION` beside the cluster file, which says that
 //! the region exists and lists its voters.
+//!
+//! The record is the operator's memory of a region that cannot be asked. With it, `pi cluster form`
+//! distinguishes a region that has lost its disks from a new one, `pi-region generate` gives the
+//! gateways the addresses of nodes that still have the data, and a restore finds the old nodes.
 
 use pi_cluster_file::Region;
 use pi_cluster_file::formed::{Record, Voter};
@@ -31,6 +35,8 @@ pub(super) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Contex
 }
 
 /// Whether `pi-region generate` gives the gateways addresses of nodes that the file no longer has.
+/// A *seed* is an address at which a gateway looks for a region. The old ones are kept while most
+/// of the recorded voters are missing from the file.
 pub(super) fn has_extra_seeds(file: &ClusterFile<'_>, region: &Region) -> bool {
     region.kubernetes.is_none() && !read(file, region).extra_seeds(region).is_empty()
 }

@@ -1,5 +1,7 @@
 //! One region of a cluster file, with an operator's session: reads its status and its members, and
-//! sends the changes that [`plan`] chooses. Each command decides when to do so.
+//! sends the membership changes that [`plan`] chooses to make the region match the file.
+//! `pi cluster apply`, `deploy`, `restart`, `restore` and `rollout` share this code, and each
+//! decides when to call it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -71,6 +73,7 @@ impl<'a> FileRegion<'a> {
         Self::ask_briefly(file, region, cx, async |target: &FileRegion<'_>| target.status().await).await
     }
 
+    /// The handle with which requests are sent to this region.
     pub(super) fn target(&self) -> session::Region<'_> {
         self.session.region(&self.region.name)
     }
@@ -211,7 +214,12 @@ impl<'a> FileRegion<'a> {
         ))
     }
 
-    /// The members, as the leader reports them. `None` if a follower answered, which may lag.
+    /// The members and the state of the node ids, as the leader reports them. `None` if a follower
+    /// answered, which may lag.
+    ///
+    /// A region reserves node ids in ascending order, and never lets a node that has left join
+    /// again. Dry runs of `ReserveNode` and `AddNode` show the next free id, and which of the
+    /// file's ids are used up.
     pub(super) async fn ask_leader(&self) -> Result<Option<Observed>> {
         let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
         let next_id = self.target().validate(Client::reserve_node, request).await?.node_id;
@@ -237,7 +245,7 @@ impl<'a> FileRegion<'a> {
         Ok(Some(Observed { members, leader: status.leader_id, next_id, used: BTreeSet::new() }))
     }
 
-    /// The region's status. Fails if it is the namesake in another cluster.
+    /// The region's status. Fails if a region of the same name in another cluster has answered.
     pub(super) async fn status(&self) -> Result<InspectRegionResponse> {
         let status = self.target().inspect().await?;
         self.file.check_same_cluster(&status, &self.session.cx)?;

@@ -1,6 +1,12 @@
-//! `pi cluster rollout`, which the Helm chart's Jobs run. `pods` talks to Kubernetes, [`order`]
-//! chooses the next pod to restart, `revision` cleans up after earlier Helm revisions, and
-//! [`super::apply`] changes the members.
+//! `pi cluster rollout`: upgrades a region that runs in Kubernetes. Each node there has its own
+//! StatefulSet, and this command restarts a node by deleting its pod, in an order that keeps a
+//! quorum. The Helm chart runs the command in two Jobs:
+//!
+//! - `pi-check` runs `check` as a hook, before an upgrade or a rollback changes anything.
+//! - `pi-rollout` runs `run` once Helm has applied the new objects.
+//!
+//! `pods` talks to Kubernetes, [`order`] chooses the next pod to restart, `revision` cleans up
+//! after earlier Helm revisions, and the members change as in [`super::apply`].
 //!
 //! The command keeps no state, so it can be interrupted at any point.
 //!
@@ -46,7 +52,9 @@ enum Step {
     Refused(String),
 }
 
-/// When this run began to wait for the nodes' load balancers, which find a restarted pod late.
+/// When this run began to wait for the nodes' load balancers. A load balancer finds a restarted pod
+/// only after a delay. If leadership moved to that pod earlier, the gateways that connect through
+/// the load balancer would lose the region.
 #[derive(Default)]
 struct BalancerWait(Option<Instant>);
 
@@ -163,8 +171,8 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
     Ok(Step::Changed)
 }
 
-/// Runs before Helm changes the pods. Refuses an outdated file, and takes the running nodes out of
-/// the region whose pods would be deleted.
+/// `--check`: runs before Helm changes the pods, and refuses an outdated cluster file. If Helm is
+/// about to delete the pods of running members, this first removes those members from the region.
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
@@ -208,8 +216,10 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     Ok(())
 }
 
-/// The region without the leaving nodes and without those that have not joined yet. `None` if all
-/// leaving nodes are down: their pods can then be deleted now, and the members replaced later.
+/// The members that the region keeps until Helm has created the new pods: the file's nodes that
+/// have already joined. `None` if all leaving nodes are down: their pods can then be deleted now,
+/// and the members replaced later. Fails if no voter would stay, or if more than one would be
+/// missing meanwhile.
 fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
     if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
         return Ok(None);
@@ -239,7 +249,8 @@ fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kuber
     })
 }
 
-/// Words a failure. An empty region knows no credential, so both errors get the same advice.
+/// The message for a failure. A region without data also rejects every credential as unknown, so
+/// that error gets the same advice as "not bootstrapped".
 fn explain(failure: &Failure, region: &Region) -> String {
     if !failure.is_unknown_credential() && !failure.is(reason::NOT_BOOTSTRAPPED) {
         return cause_of(failure);

@@ -1,7 +1,9 @@
-//! Checks that every gateway routes to all regions, for `pi cluster form`. A gateway is outdated if
-//! its Helm release was not upgraded, or if its machine has missed a `deploy`. Clients take the
-//! regions of whichever gateway they reach for all regions. A gateway that reaches no node of a
-//! region cannot report that to the region, so no alarm shows it.
+//! Checks that every gateway routes to all regions of the cluster file, for `pi cluster form`.
+//!
+//! A gateway lacks a new region if its Helm release was not upgraded, or if its machine has missed
+//! a `deploy`. A client gets the list of regions from the gateway that it reaches, so
+//! `--all-regions` would silently skip that region. No alarm shows this, because alarms come from
+//! the region, and a gateway that reaches none of its nodes cannot report to it.
 
 use futures::future::join_all;
 use pi_client::regions::ListRegionsResponse;
@@ -26,8 +28,9 @@ pub(super) enum Need {
     Reaches,
 }
 
-/// Waits until every gateway that answers meets `need`. A region must not depend on another, so a
-/// gateway that does not answer does not fail the command.
+/// Waits until every gateway that answers meets `need`. This applies only to a cluster of several
+/// Helm releases. A region must not depend on another, so a gateway that does not answer does not
+/// fail the command.
 pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context) -> Result {
     if !file.cluster.has_several_releases() {
         return Ok(());

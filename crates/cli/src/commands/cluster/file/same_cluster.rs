@@ -1,5 +1,7 @@
-//! Checks by the CAs in `keys` that a running region belongs to the file's cluster. Without that
-//! directory, nothing is checked.
+//! Keeps a command from applying one cluster's file to another cluster, for example when
+//! `PI_CONFIG` still points to production. Clusters and regions can have equal names, so this
+//! compares the CAs that the region's nodes trust with those in `keys`, the directory beside the
+//! cluster file. Without that directory, nothing is checked.
 
 use pi_auth::pki::Description;
 use pi_client::admin::InspectRegionResponse;

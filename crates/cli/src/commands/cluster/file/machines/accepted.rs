@@ -1,5 +1,7 @@
-//! Checks that the running servers have accepted their installed files. A reload is only a signal:
-//! a server that refuses a file keeps its earlier settings, and reports that in the status.
+//! The last step of `pi cluster deploy`: checks that the running nodes and gateways have loaded the
+//! configurations and certificates that it has installed. A successful installation does not prove
+//! that, because a reload is only a signal. A server that refuses a file keeps its earlier
+//! settings, and reports the cause in the region's status.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,10 @@
-//! Reads the certificates beside a cluster file, which identify its cluster and its gateways. A
-//! missing file counts as empty: `restart` works without the directory `keys`.
+//! Reads the certificates beside a cluster file, with which `pi cluster deploy`, `restart` and
+//! `restore` check the servers. A missing file counts as empty, so that `restart` works without the
+//! directory `keys`.
+//!
+//! Each gateway has its *own* certificate, from the cluster's CA. It may also have a *user*
+//! certificate (`tls.user_certificate`), for example from a public CA, which it presents to
+//! clients.
 
 use std::path::Path;
 

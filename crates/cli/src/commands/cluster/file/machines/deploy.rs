@@ -1,6 +1,11 @@
-//! `pi cluster deploy`: makes the machines and the regions' members match a cluster file. It
-//! generates, installs on every machine, and then changes the members as [`apply`] does. Last, it
-//! checks that the servers have [`accepted`] their files.
+//! `pi cluster deploy`: makes the machines and the regions' members match a cluster file, the
+//! operator's list of gateways, regions and nodes. It takes these steps:
+//!
+//! 1. Compare the file with the running regions.
+//! 2. Run `pi-region generate` locally, which writes the keys and one file for each machine.
+//! 3. Run `pi-region install` with that file on every machine, over `ssh`.
+//! 4. Add and remove members, as [`apply`] does.
+//! 5. Check that the servers have [`accepted`] their files.
 //!
 //! The command keeps no state, so a second run finishes an interrupted one.
 //!
@@ -75,6 +80,7 @@ impl DeployArgs {
         flags.into_iter().flatten().map(str::to_owned).chain(formats).map(OsString::from).collect()
     }
 
+    /// The options of `pi-region install`. `set_aside` is the result of `displaced_nodes`.
     fn install<'a>(&self, set_aside: BTreeMap<&'a Host, Vec<u64>>) -> InstallOptions<'a> {
         let flags = [self.take_over.then_some("--take-over"), self.step_back.then_some("--step-back")];
         InstallOptions {
@@ -117,6 +123,8 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
     outcome
 }
 
+/// Steps 3 to 5 of the module's comment. `formed` has only the regions that already exist: a new
+/// region's machines are installed, but it has no members to change yet.
 async fn change(
     installer: &Installer<'_>,
     install: &InstallOptions<'_>,
@@ -133,6 +141,7 @@ async fn change(
     accepted::check(formed, cx).await
 }
 
+/// `--dry-run`: runs the checks, and prints what would change on the machines and in the regions.
 async fn preview(installer: &Installer<'_>, args: &DeployArgs, cx: &Context) -> Result {
     let file = installer.file;
     let running =
@@ -170,8 +179,9 @@ async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> 
     checked.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// Finds the removed nodes on the machines of new nodes. Refuses to stop them if their region needs
-/// them for its majority.
+/// Finds the removed nodes that are still installed on machines which the file gives to new nodes.
+/// The installation stops each of them, and moves its data aside. Returns their ids by machine, and
+/// fails if their region needs them for its majority.
 async fn displaced_nodes<'a>(
     file: &'a ClusterFile<'_>,
     running: &Running,
@@ -203,7 +213,8 @@ async fn displaced_nodes<'a>(
     Ok(displaced)
 }
 
-/// The node that is installed on the machine of a new one.
+/// The node that is installed now on the machine that the file gives to `new`. `None` if there is
+/// none, or if the machine cannot be asked.
 async fn present_node<'a>(
     file: &ClusterFile<'_>,
     new: &'a Node,
@@ -223,7 +234,8 @@ async fn present_node<'a>(
             cx.warn(&format!("cannot check for an earlier node on {host}, because its pi-region is too old"));
             Ok(None)
         }
-        // The gateways would get this address, and could follow an unknown node there.
+        // The machine cannot be asked, but a server listens at the new node's address. The gateways
+        // would be configured with that address, and could send requests to that unknown server.
         Err(failure) if dial::connect(&address, gateway).await.is_ok() => Err(Failure::local(format!(
             "{host}: {failure}\nA server answers at {address}, and may have another region's data. No machine was \
              changed. Remove the cause, and repeat the command"
@@ -233,7 +245,9 @@ async fn present_node<'a>(
     }
 }
 
-/// Refuses a node of a second region with the same name. Gateways follow the later Raft group.
+/// Refuses a machine whose node belongs to a second Raft group with this region's name, such as one
+/// left from a restore drill. The gateways would get its address, and of two such groups they
+/// follow the later one.
 fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node: &InstalledNode) -> Result {
     if !node.has_joined || node.region != region.name.as_str() || seen.members.contains_key(&node.id) {
         return Ok(());

@@ -1,5 +1,9 @@
-//! Opens a TCP connection to a server: directly, or from one of the cluster's machines. An operator
-//! may reach the machines only through a jump host, and the gateways only through a load balancer.
+//! Opens a TCP connection to a server, for the checks of `pi cluster deploy`, `restart` and
+//! `restore`: directly, or through `ssh` from one of the cluster's machines.
+//!
+//! The second way is needed because an operator may reach the machines only through a jump host,
+//! and the gateways only through a load balancer. It also shows whether a gateway's machine reaches
+//! a node.
 
 use std::time::Duration;
 
@@ -19,7 +23,9 @@ const REMOTE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the login may take.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connects its input and output to the host and port in its first line. `ssh -W` would need port
+/// A bash script that reads a host and a port from its first line of input, and then connects its
+/// input and output to that address. It prints `pi-connecting` and `pi-connected`, so that the
+/// caller can distinguish a failed login from a failed connection. `ssh -W` would need port
 /// forwarding, which hardened machines forbid.
 const RELAY: &str = "LC_ALL=C; read -r host port; echo; echo pi-connecting; exec 3<>/dev/tcp/$host/$port || exit; \
      echo pi-connected; cat <&3 & cat >&3; kill %1";
@@ -36,7 +42,7 @@ pub(super) enum Error {
     /// The machine has no route, cannot resolve the name, or gets no response.
     #[error("{0}")]
     Unreachable(String),
-    /// The machine could not try it.
+    /// The login with `ssh` has failed, so nothing is known about the server.
     #[error("ssh failed: {0}")]
     NoLogin(String),
 }

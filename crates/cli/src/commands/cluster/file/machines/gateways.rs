@@ -1,5 +1,10 @@
-//! Gives the gateways their turns in `pi cluster deploy` and `restart`. [`probe`] asks each one,
-//! and [`Round`] decides each step. This file sleeps between the steps, and reports.
+//! Lets `pi cluster deploy` and `restart` change the gateways one at a time, so that a wrong file
+//! or release cannot break all of them. The caller gets the next gateway from [`Gateways::next`],
+//! and installs or restarts it. That is the gateway's *turn*. The following call waits until that
+//! gateway serves again, and fails if it does not.
+//!
+//! A gateway *serves* a region if it reaches that region's leader. [`probe`] asks each gateway, and
+//! [`Round`] decides each step without I/O. This file sleeps between the steps, and reports.
 
 mod probe;
 pub(super) mod trust;
@@ -32,7 +37,7 @@ pub(super) struct Gateways<'a> {
 }
 
 impl<'a> Gateways<'a> {
-    /// Asks all gateways.
+    /// Asks all gateways before any is changed, to learn what each must still serve afterwards.
     pub(super) async fn survey(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
         let probe = Probe::new(file, cx);
         let seen = join_all(file.cluster.gateways.iter().map(|gateway| probe.ask(gateway))).await;
@@ -52,6 +57,8 @@ impl<'a> Gateways<'a> {
             tokio::time::sleep(POLL_EVERY).await;
             gateways.ask_again().await;
         }
+        // No gateway answers at its own address, but the cluster serves at another one, such as a
+        // load balancer's. The direct checks then prove nothing, and must not stop the command.
         if gateways.round.is_unanswered() && serves_operator(file, cx).await {
             gateways.round.allow_all_to_stay_down();
             gateways.ask_again().await;
@@ -59,7 +66,7 @@ impl<'a> Gateways<'a> {
         gateways
     }
 
-    /// Whether a gateway has served this region.
+    /// Whether any gateway has served this region before its change.
     pub(super) fn any_has_served(&self, region: &str) -> bool {
         self.round.states().iter().any(|it| it.served.contains(region))
     }
@@ -92,7 +99,9 @@ impl<'a> Gateways<'a> {
             status => return status,
         };
 
-        // The operator may reach them only through ssh, or only under a public certificate's name.
+        // The operator may reach the gateways only through ssh, or only under a public
+        // certificate's name. The probe can do both, so send the request with it, using a token of
+        // the session.
         let sign = async |target: &FileRegion<'_>| target.target().token().await;
         let Ok(Ok(token)) = FileRegion::ask_briefly(self.file, region, cx, sign).await else {
             return Err(cause);
@@ -257,7 +266,8 @@ impl<'a> Gateways<'a> {
         Failure::local(text)
     }
 
-    /// A sentence with the addresses at which a gateway must reach this region, or any region.
+    /// A sentence for an error, with the addresses at which a gateway must reach the region `name`.
+    /// Without a name, it takes the first region that any gateway has served.
     fn nodes_of(&self, name: Option<&str>) -> String {
         let mut regions = self.file.cluster.regions.values();
         let region = regions

@@ -1,5 +1,15 @@
-//! The steps that `pi cluster deploy` and `restore` share: run `pi-region generate` on this machine
-//! and `pi-region install` on the cluster's machines, and list what is left for the operator.
+//! Puts configurations and keys on a cluster's machines, for `pi cluster deploy` and `restore`. The
+//! program `pi-region` does the work in two steps, and this file calls it:
+//!
+//! 1. `pi-region generate` runs on the operator's computer. It reads the cluster file, and writes
+//!    two directories beside it: `keys`, with the cluster's keys and certificates, and `hosts`,
+//!    with one file for each machine.
+//! 2. `pi-region install` runs on each machine over `ssh`, and reads that machine's file from
+//!    standard input. It installs the content, and starts or reloads the servers. It reports a
+//!    setting that needs a restart, and leaves that restart to the operator.
+//!
+//! [`Installer`] also notes what has changed, so that the command can end with the operator's
+//! remaining tasks: restart the servers, save `keys`, or commit the records in `formed`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,28 +29,34 @@ use crate::commands::cluster::file::ClusterFile;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// Where a dry run generates, beside the cluster file. Git ignores `hosts`, which has keys too.
+/// Where a dry run writes its generated files, relative to the cluster file. They include a copy of
+/// `keys`, so they go below `hosts`, which Git ignores.
 const PREVIEW_DIR: &str = "hosts/.dry-run";
 
 /// Generates and installs the files of one cluster file.
 pub(super) struct Installer<'a> {
     pub file: &'a ClusterFile<'a>,
+    /// The value of `--ca-key`.
     ca_key: Option<&'a Path>,
+    /// The directory `keys` at the start of the command. If it changes, it needs a new copy.
     keys_before: ModifiedTimes,
+    /// The directory `formed` at the start of the command. If it changes, it needs a commit.
     formed_before: ModifiedTimes,
+    /// Whether any machine has reported a setting that takes effect only after a restart.
     needs_restart: Cell<bool>,
-    /// Whether a gateway serves a region that has left the file.
+    /// Whether a gateway still serves a region that the file no longer lists. A restart ends that.
     drops_region: Cell<bool>,
 }
 
 /// The options of `pi-region install`.
 #[derive(Default)]
 pub(super) struct InstallOptions<'a> {
-    /// For every machine.
+    /// The flags that every machine gets, such as `--take-over`.
     pub flags: Vec<&'static str>,
-    /// The removed nodes whose data a machine may set aside.
+    /// For each machine, the ids of removed nodes. If one of them is installed there,
+    /// `pi-region install` stops it, and moves its data into the subdirectory `.set-aside`.
     pub set_aside: BTreeMap<&'a Host, Vec<u64>>,
-    /// Words of the warnings that are hidden, because the command itself has caused them.
+    /// Suppress warnings that contain one of these strings, because the command itself causes them.
     pub expected_warnings: &'static [&'static str],
 }
 
@@ -49,7 +65,7 @@ type ModifiedTimes = BTreeMap<PathBuf, Option<SystemTime>>;
 
 impl<'a> Installer<'a> {
     pub(super) fn new(file: &'a ClusterFile<'a>, ca_key: Option<&'a Path>) -> Self {
-        // An interrupted preview has left its copy of the keys.
+        // An interrupted dry run may have left its copy of the keys.
         _ = fs::remove_dir_all(file.beside(PREVIEW_DIR));
 
         let (keys_before, formed_before) =
@@ -64,7 +80,7 @@ impl<'a> Installer<'a> {
         }
     }
 
-    /// Runs a subcommand of `pi-region` that generates, and prints its output.
+    /// Runs `pi-region generate` or `pi-region rotate` (`command`) locally, and prints its output.
     pub(super) async fn generate(&self, command: &[&str], options: &[OsString], cx: &Context) -> Result {
         let before = modified_times(&self.file.beside(KEYS));
         let printed = self.run_generate(command, options).await;
@@ -72,7 +88,8 @@ impl<'a> Installer<'a> {
             cx.changes.record_setup();
         }
 
-        // The next step that `pi-region` suggests is the command that is running.
+        // Hide the line "Next: …", which would suggest the command that is already running, and the
+        // line "Nothing changed". Every other line reports a change.
         let printed = printed?;
         let is_shown = |line: &&str| ![NEXT, NOTHING_CHANGED].iter().any(|start| line.starts_with(start));
         printed.err.lines().for_each(|line| cx.show(line));
@@ -91,14 +108,18 @@ impl<'a> Installer<'a> {
         pi_region::run(&words).await
     }
 
-    /// Generates without options. Returns whether a machine's file has changed.
+    /// Runs `pi-region generate` without options, after the members have changed. That drops the
+    /// removed nodes' addresses from the gateways' files. Returns whether a machine's file has
+    /// changed.
     pub(super) async fn generate_again(&self, cx: &Context) -> Result<bool> {
         let before = modified_times(&self.file.beside(HOSTS));
         self.generate(&["generate"], &[], cx).await?;
         Ok(modified_times(&self.file.beside(HOSTS)) != before)
     }
 
-    /// Installs the machines without a gateway together, and then each other machine in its turn.
+    /// Installs all machines. Those without a gateway are installed concurrently. Those with one
+    /// follow one at a time, and each gateway must serve again before the next is changed, so that
+    /// a wrong file cannot break all of them.
     pub(super) async fn install_in_turns(&self, install: &InstallOptions<'_>, cx: &Context) -> Result {
         let file = self.file;
         let work = async |machine| self.install_and_check(machine, install, cx).await;
@@ -113,6 +134,7 @@ impl<'a> Installer<'a> {
                 Ok(None) => return outcomes.finish().map(drop),
                 Err(failure) => return Err(self.with_skipped_nodes(failure, &outcomes)),
             };
+            // A dead machine fails the command at the end, but does not hold up the others.
             if let Err(failure) = gateways.check_alive().await {
                 outcomes.record(host, Err(failure), cx);
                 gateways.advise_on_dead_machine(host, cx);
@@ -120,7 +142,9 @@ impl<'a> Installer<'a> {
             }
             let outcome = work(file.machine(host)).await;
 
-            // If a restart repairs this gateway, the others must get the corrected file first.
+            // The new file may repair this gateway only at its next restart. If it was already
+            // down, do not wait for it: the other gateways must get their files before that
+            // restart.
             if outcome.as_ref().is_ok_and(|installed| installed.gateway_needs_restart) {
                 gateways.round.allow_last_to_stay_down();
             }
@@ -131,7 +155,8 @@ impl<'a> Installer<'a> {
         }
     }
 
-    /// Adds the nodes that share a machine with an unchanged gateway, and so lack their new files.
+    /// Extends the error of a run that has stopped at a gateway. A node that shares its machine
+    /// with one of the remaining gateways has not got its new files either.
     fn with_skipped_nodes(&self, failure: Failure, outcomes: &Outcomes<'_, Installed>) -> Failure {
         let skipped = self.file.servers().filter(|(host, unit)| *unit == NODE && !outcomes.has(host));
         match Vec::from_iter(skipped.map(|(host, _)| host.as_str())).join(", ") {
@@ -241,13 +266,16 @@ impl<'a> Installer<'a> {
 }
 
 impl InstallOptions<'_> {
-    /// Sends a machine its file from the directory `hosts`.
+    /// Runs `pi-region install` on a machine, with its file from the directory `hosts` as standard
+    /// input. `more` has further arguments.
     async fn run(&self, machine: Machine<'_>, hosts: &Path, more: &[&str]) -> Result<Printed> {
         let ids = self.set_aside.get(machine.host).into_iter().flatten();
         let ids = ids.map(u64::to_string).collect::<Vec<_>>().join(",");
         let set_aside: &[&str] = if ids.is_empty() { &[] } else { &["--set-aside", &ids] };
 
-        // With `--replace-seal-keys`, outdated keys are an error. Without it, they only warn.
+        // `--replace-seal-keys` lets the file replace the node's seal keys during a rotation, and
+        // refuses a file that would undo a step. Without it, outdated keys would only cause a
+        // warning.
         let command = [NODE, "install", "--replace-seal-keys"];
         let words = [&command, self.flags.as_slice(), set_aside, more, &["-"]].concat();
         machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await
@@ -275,6 +303,8 @@ pub(super) fn print_tasks(tasks: &[String], cx: &Context) {
     }
 }
 
+/// Reads the times of all files below `dir`. Comparing two results shows whether anything was
+/// written in between. A missing directory counts as empty.
 fn modified_times(dir: &Path) -> ModifiedTimes {
     let mut found = ModifiedTimes::new();
     for entry in dir.read_dir().into_iter().flatten().flatten() {

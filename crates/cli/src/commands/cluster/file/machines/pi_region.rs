@@ -1,4 +1,7 @@
-//! Calls `pi-region`, on this machine and on the cluster's, and parses what it prints.
+//! Calls the program `pi-region`, on this machine and on the cluster's, and parses what it prints.
+//! Besides being the node's server, it has the subcommands that handle keys and data on disk:
+//! `generate`, `install`, `describe` and `restore`. `pi cluster deploy` and `restore` are built on
+//! them.
 //!
 //! The machines may have other releases than `pi`, so the parsers look only for JSON and for
 //! [`pi_cluster_file::phrases`].
@@ -25,7 +28,7 @@ pub(super) const DESCRIBE_NODE: [&str; 5] = [NODE, "describe", "node", "--config
 pub(super) struct Installed {
     /// Whether a server of the machine needs a restart for a new setting.
     pub needs_restart: bool,
-    /// Whether its gateway does.
+    /// Whether the machine's gateway needs such a restart.
     pub gateway_needs_restart: bool,
     /// Whether its gateway serves a region that has left the file.
     pub drops_region: bool,
@@ -41,7 +44,8 @@ impl Installed {
     }
 }
 
-/// Whether a successful `pi-region restore` has tried the backup's key.
+/// Whether a successful `pi-region restore` has checked that the node's key opens the backup. It
+/// skips that check if the key file or the KMS is unavailable.
 pub(super) fn has_checked_key(printed: &Printed) -> bool {
     !printed.err.contains(KEY_NOT_CHECKED)
 }

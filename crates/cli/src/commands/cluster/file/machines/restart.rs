@@ -1,5 +1,6 @@
-//! `pi cluster restart`: restarts each region's nodes one at a time, region by region, and then
-//! the gateways. [`order`] chooses the next node, as it does for the Helm chart.
+//! `pi cluster restart`: a rolling restart of the machines' servers over `ssh`, which a new release
+//! and some settings need. It restarts each region's nodes one at a time, region by region, and
+//! then the gateways. [`order`] chooses the next node, as it does for the Helm chart.
 //!
 //! The command keeps no state, so a second run restarts every server again.
 //!
@@ -69,9 +70,11 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     }
 
     // A gateway that is down comes first: the regions may be reachable only through it.
+    // `unconfirmed` has the restarted gateways that have not been checked and reported yet.
     let mut unconfirmed = Vec::new();
     while let Some(host) = gateways.next_idle(|host| stopped.contains(&(host, GATEWAY))) {
-        // A running gateway may still serve clients that trust other CAs than the operator.
+        // A running gateway can fail the operator's check, and still serve clients that trust other
+        // CAs. So give the load balancer time before this one stops, too.
         if !unconfirmed.is_empty() && !stopped.contains(&(host, GATEWAY)) {
             tokio::time::sleep(gateways.round.pause()).await;
         }
@@ -94,8 +97,9 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     Ok(())
 }
 
-/// Refuses another cluster's configuration, and an only gateway that would not start again. A
-/// region that cannot be asked is no obstacle, because the restart may repair it.
+/// Fails if `pi` is configured for another cluster, or if the cluster's only gateway has refused
+/// its files, and so would not start again. A region that cannot be asked is no obstacle, because
+/// the restart may repair it.
 async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Context) -> Result {
     let asked = file.cluster.regions.values().map(|region| FileRegion::brief_status(file, region, cx));
     for answer in join_all(asked).await {
@@ -119,7 +123,9 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
     Ok(())
 }
 
-/// Refuses to restart a region's last gateway if it serves only over earlier connections.
+/// Refuses to restart the only gateway that serves a region, if its machine cannot open a new
+/// connection to any of the region's nodes. After a change of a firewall, the gateway may work only
+/// because its old connections are still open.
 async fn check_reconnects(file: &ClusterFile<'_>, host: &Host, gateways: &Gateways<'_>) -> Result {
     for region in file.cluster.regions.values().filter(|it| gateways.serving(it.name.as_str()) == [host]) {
         let seeds = region.seeds();
@@ -135,7 +141,8 @@ async fn check_reconnects(file: &ClusterFile<'_>, host: &Host, gateways: &Gatewa
     Ok(())
 }
 
-/// Checks every machine before the first restart.
+/// Finds the servers that do not run. Fails if a machine is unreachable or a server is disabled, so
+/// that this is known before the first restart.
 async fn stopped_servers<'a>(file: &'a ClusterFile<'_>, cx: &Context) -> Result<Stopped<'a>> {
     let look = async |machine: Machine<'a>| {
         let mut stopped = Vec::new();

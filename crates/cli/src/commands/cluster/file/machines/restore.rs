@@ -1,12 +1,17 @@
-//! `pi cluster restore`: replaces a region by a backup, on nodes with new ids. It restores on one
-//! node, and the others join that node.
+//! `pi cluster restore`: replaces a region on machines by a backup, over `ssh`. The operator first
+//! gives the region's nodes new ids in the cluster file, and lists the old ids in `removed`. The
+//! command stops the old nodes, and restores the backup on one new node, which starts a new Raft
+//! group. The other new nodes then join it.
+//!
+//! A *rehearsal* restores the backup into a scratch directory, to test the disk and the keys while
+//! the old nodes still run. A *drill* (`--drill`) is only such a rehearsal, and replaces nothing.
 //!
 //! [`restore::stage`] decides from the machines how far the restore has come, so the command keeps
 //! no state. `old_nodes` finds the old region's nodes on other machines, `rehearsal` tries the
 //! restore first, `undo` saves the old region, and `replace` changes the machines.
 //!
 //! **Invariants:**
-//! - Every check and the question come before the first change.
+//! - All checks and the confirmation prompt come before the first change.
 //! - The old nodes' data is set aside, never deleted.
 
 mod old_nodes;
@@ -116,8 +121,9 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
 
     match stage {
         Stage::NeedsEdit(edit) => Err(restore.needs_edit(&edit)),
-        // A practised restore has left its node, or the old nodes were started again. Finishing
-        // would replace a serving region without a question.
+        // A machine has the restored data, but an old node leads the region. Either a restore drill
+        // has left that data, or the old nodes were started again. Finishing would replace a
+        // serving region without a confirmation.
         Stage::Restored if old.still_leads() => {
             Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))))
         }
@@ -187,7 +193,9 @@ impl<'a> Restore<'a> {
         ));
     }
 
-    /// Lets `generate` add retired seal keys, and confirms that the old nodes' data is given up.
+    /// The options of `pi-region generate`. `--backup` gives the nodes a retired seal key if the
+    /// backup needs it. `--format` lets the new nodes start empty, which confirms that the old
+    /// nodes' data is given up.
     fn generate_options(&self) -> Vec<OsString> {
         let formats = self.region.nodes.keys().map(|id| format!("--format={}/{id}", self.region.name).into());
         [installer::option("--backup", &self.args.backup)].into_iter().chain(formats).collect()
@@ -280,7 +288,8 @@ impl<'a> Restore<'a> {
         self.wait_for_leader(cx).await?;
         apply::run(file, cx).await?;
 
-        // During a rotation, its own last step retires the key.
+        // Retire the old seal key that was brought back for the backup. If a rotation is under way,
+        // its last step does that.
         if self.source.backup.needs_retired_key && !self.source.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
@@ -340,7 +349,8 @@ impl<'a> Restore<'a> {
             };
             retry.pause(&cause).await?;
 
-            // Until a gateway finds the restored node, the empty ones refuse most operators, too.
+            // Show the cause only after a while. Until a gateway finds the restored node, the empty
+            // nodes answer, and their errors would mislead: they know almost no credential.
             let is_late = begun.elapsed() >= FOUND_WITHIN;
             let detail = if is_late { format!(": {cause}") } else { String::new() };
             retry.note(format!("waiting for the restored node{detail}"), cx);

@@ -1,5 +1,6 @@
-//! Runs commands as root on a cluster's machines, through the system's `ssh`. The user, the port
-//! and a jump host come from its configuration.
+//! Runs commands as root on a cluster's machines, through the system's `ssh`. This is how
+//! `pi cluster deploy`, `restart` and `restore` reach a machine. The user, the port and a jump host
+//! come from the configuration of `ssh`.
 //!
 //! **Invariants:**
 //! - Keys travel only on standard input.
@@ -29,14 +30,17 @@ const CONNECTIONS_MAX: usize = 8;
 /// How long a machine may take to accept a connection.
 const CONNECT_TIMEOUT: &str = "ConnectTimeout=20";
 
-/// Runs its arguments as root, in a directory that every user can enter.
+/// A shell script that runs its arguments as root, in a directory that every user can enter. It
+/// uses the first way that works: directly if the login is root, in a shell under `sudo`, or with
+/// `sudo` alone. It exits with 126 if `sudo` refuses, and with 127 if the program is missing.
 const AS_ROOT: &str = concat!(
     // This part runs after sudo, which replaces PATH. The node's user cannot enter root's TMPDIR.
     r#"run='PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; unset TMPDIR; "#,
     r#"command -v "$1" >/dev/null || exit 127; exec "$@"'; "#,
     // `echo` ends the last line of a login script.
     r#"cd /; echo; [ "$(id -u)" = 0 ] && exec sh -c "$run" sh "$@"; "#,
-    // With `log_input`, sudo reads its input even if the command does not.
+    // Test whether sudo allows a shell. The test reads /dev/null, because with `log_input` sudo
+    // would consume the real input even if the command does not.
     r#"sudo -n -- sh -c "$run" sh true </dev/null >/dev/null 2>&1 && exec sudo -n -- sh -c "$run" sh "$@"; "#,
     // A rule of sudo may forbid shells. Then sudo must find the program, and its TMPDIR stays.
     r#"sudo -n true </dev/null || exit 126; "#,
@@ -47,12 +51,13 @@ const NO_SUDO: i32 = 126;
 const NO_PROGRAM: i32 = 127;
 const NO_CONNECTION: i32 = 255;
 const UNKNOWN_ARGUMENT: i32 = 2;
-/// Starts the message of `pi-region` about an unknown argument. A login may exit with 2, too.
+/// Starts the message of `pi-region` about an unexpected argument or an unrecognized subcommand.
+/// The exit code alone is not enough, because a login script may exit with 2, too.
 const USAGE: &str = "error: un";
 /// How `ssh` names the other side of a connection through a jump host.
 const PROXY_FAILED: &str = "UNKNOWN port 65535";
 
-/// The systemd units of the servers.
+/// The systemd units of the servers. `NODE` is also the name of the node's program and user.
 pub(super) const NODE: &str = "pi-region";
 pub(super) const GATEWAY: &str = "pi-gateway";
 

@@ -1,5 +1,6 @@
-//! Reads and deletes the pods and the other objects of a release. The names and labels are
-//! those of `deploy/helm/pi-secrets`.
+//! The Kubernetes client of `pi cluster rollout`, which runs in a Job of the Helm chart. It lists
+//! and deletes the pods and the other objects of one Helm release. Each node has a StatefulSet with
+//! one pod. The names and labels are those of `deploy/helm/pi-secrets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,12 +69,14 @@ impl Namespace {
         Ok(region.nodes.keys().map(|id| (*id, pod(id).unwrap_or_default())).collect())
     }
 
-    /// Deletes a node's pod, but not one that has replaced it.
+    /// Deletes a node's pod, so that its StatefulSet creates it from the latest template. A newer
+    /// pod of the same name has another uid, and is not deleted.
     pub(super) async fn delete(&self, id: u64, pod: &Pod) -> Result {
         self.delete_object(PODS, &json!({"metadata": {"name": pod_name(id), "uid": pod.uid}})).await
     }
 
-    /// Deletes an object with its pods, but not one that has replaced it.
+    /// Deletes an object with its pods. A newer object of the same name has another uid, and is not
+    /// deleted.
     pub(super) async fn delete_object(&self, kind: Kind, object: &Value) -> Result {
         let name = name_of(object);
         let path = format!("{}/{name}", self.path(kind));

@@ -1,5 +1,10 @@
-//! Deletes what earlier revisions of the Helm release have left. Helm compares an upgrade with the
-//! last successful revision, so it forgets the Jobs and nodes that a failed one has created.
+//! The part of `pi cluster rollout` that deals with earlier *revisions* of the Helm release. Each
+//! installation, upgrade or rollback is one revision, and has Jobs that run this command.
+//!
+//! It deletes what earlier revisions have left. Helm compares an upgrade with the last successful
+//! revision, so it forgets the Jobs and nodes that a failed one has created. It also refuses a
+//! revision that changes the volumes, or undoes a step in the rotation of a seal key. The chart
+//! passes its values in the environment variables `CHART_*`.
 //!
 //! **Invariant:** it deletes no member, no volume, and nothing that is newer than its own Job.
 
@@ -99,6 +104,7 @@ pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Resu
     for set in namespace.list(STATEFUL_SETS).await?.values() {
         let annotation = |name: &str| set["metadata"]["annotations"][name].as_str();
         let Some(present) = annotation("secrets.pi/seal-stages").and_then(parse) else { continue };
+        // The Secret is named by the hash of its seal keys, so the same name means the same keys.
         let undone = match &wanted {
             _ if annotation("secrets.pi/seal-secret") == Some(secret) => None,
             Some(wanted) => present.undone_by(wanted, "seal key"),

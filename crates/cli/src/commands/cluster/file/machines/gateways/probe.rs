@@ -1,5 +1,10 @@
 //! Asks one gateway which regions it serves, as a new client would: on a new connection, with the
-//! operator's CAs, and under the names that clients dial.
+//! operator's CAs, and under the names that clients dial. `pi cluster deploy` and `restart` do this
+//! before and after they change a gateway, and `restore` does it in its checks.
+//!
+//! A gateway has its *own* certificate, from the cluster's CA. It may also have a *public* one
+//! (`tls.user_certificate`), typically from a public CA. It presents the public one, unless the
+//! client dials a DNS name that only its own has. So one check can need several handshakes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,7 +49,7 @@ pub(super) struct Probe<'a> {
     shared_names: Vec<Host>,
 }
 
-/// What a gateway has shown.
+/// The result of asking one gateway.
 pub(super) struct ProbeResult {
     pub answer: Answer,
     /// Empty unless it has answered.
@@ -57,6 +62,7 @@ pub(super) struct ProbeResult {
 enum HandshakeError {
     /// The certificate is valid, but only for other names.
     OtherName(Answer),
+    /// Any other failure.
     Final(Answer),
 }
 
@@ -122,6 +128,7 @@ impl<'a> Probe<'a> {
         names.into_iter()
     }
 
+    /// Asks for the gateway's regions and version. A failure is one of the possible answers.
     pub(super) async fn ask(&self, gateway: &Gateway) -> ProbeResult {
         let unanswered = |answer| ProbeResult { answer, version: String::new(), has_old_certificate: false };
         match self.try_to_ask(gateway).await {
@@ -206,7 +213,7 @@ impl<'a> Probe<'a> {
         response.ok().map(tonic::Response::into_inner)
     }
 
-    /// A name for which `tls.user_certificate` is valid.
+    /// A name for which `tls.user_certificate` is valid. It skips URIs, and fills in a wildcard.
     fn public_name(&self, gateway: &Gateway) -> Option<String> {
         let names = Description::first(&self.file.user_certificate(gateway))?.names;
         names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
@@ -263,7 +270,9 @@ impl<'a> Probe<'a> {
         })
     }
 
-    /// Compares whole chains, because a new file may differ only in an intermediate certificate.
+    /// Whether the gateway presents none of the certificates that the cluster's directory has for
+    /// it. False if one of them cannot be read here. It compares whole chains, because a new file
+    /// may differ only in an intermediate certificate.
     fn is_outdated(&self, gateway: &Gateway, stream: &TlsStream<Connection>) -> bool {
         let mut expected = vec![self.file.own_certificate(gateway)];
         expected

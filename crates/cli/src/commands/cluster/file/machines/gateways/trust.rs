@@ -1,4 +1,7 @@
-//! Checks a server's certificate as a client with certain CAs would.
+//! Checks a server's certificate as a client with certain CAs would. `pi cluster deploy`, `restart`
+//! and `restore` use this to find out whether clients accept a gateway's certificate, both on a
+//! connection and in a file that is not installed yet. `restore` also connects to old nodes with
+//! it.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -56,13 +59,14 @@ impl Trust {
         recorder.chain.get().cloned().unwrap_or_default()
     }
 
-    /// Whether a CA is trusted that `pi-region` has not created.
+    /// Whether a CA is trusted that `pi-region` has not created, such as a public one. The
+    /// cluster's own CAs have a name that starts with `pi://`.
     pub(super) fn has_other_ca(&self) -> bool {
         Description::all(&self.pem).any(|ca| !ca.names.iter().any(|name| name.starts_with("pi://")))
     }
 
-    /// Whether a chain leads to no trusted CA, and has not expired. A signature is bad if a trusted
-    /// CA has the issuer's name, but another key.
+    /// Whether a chain leads to no trusted CA, and has not expired. `BadSignature` counts too:
+    /// rustls returns it if a trusted CA has the issuer's name, but another key.
     pub(super) fn has_unknown_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.verify(chain)
             .is_err_and(|it| it == UNKNOWN_ISSUER || it == CertificateError::BadSignature.into())

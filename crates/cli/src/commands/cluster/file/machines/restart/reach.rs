@@ -1,5 +1,7 @@
-//! Checks that the gateways can open new connections to a region's nodes. A wrong `client_listen`
-//! or a new firewall rule shows only after a node's restart, and does not disturb Raft.
+//! Checks, after `pi cluster restart` has restarted a node, that the gateways can open new
+//! connections to it. A wrong `client_listen` or a new firewall rule shows only after a node's
+//! restart, and does not disturb Raft. Without this check, the command would cut off one node after
+//! the other from the clients.
 //!
 //! **Invariant:** a node counts as out of reach only if every gateway that has served its region
 //! has tried to connect.
@@ -55,7 +57,8 @@ impl<'a> Routes<'a> {
 
     /// Fails if no gateway reaches a node that was just restarted.
     pub(super) async fn check_restarted(&self, id: u64, cx: &Context) -> Result {
-        // The node's own report comes first, because a firewall may limit the number of logins.
+        // First wait for the node to report that a gateway polls it. Connecting from the gateways'
+        // machines needs `ssh` logins, which a firewall may limit.
         let begun = Instant::now();
         while begun.elapsed() < REPORTED_WITHIN {
             if self.has_gateway(id, cx).await {

@@ -1,8 +1,11 @@
-//! Finds the nodes of the region that a restore replaces. An old node that keeps running could
-//! serve as a second region of the same name.
+//! Finds the nodes of the region that `pi cluster restore` replaces, also on machines that the
+//! cluster file no longer lists. An old node that keeps running could serve as a second region of
+//! the same name, so the restore must stop it.
 //!
-//! **Invariant:** a working region is stopped only by a file that has one of its gateways. Any
-//! other file may be a copy in which an operator practises.
+//! **Invariant:** a working region on other machines is stopped only if the cluster file lists a
+//! gateway that serves it. An operator may run a drill with a copy of the cluster's directory and
+//! spare machines. The backup still has production's addresses, and that drill must not stop
+//! production.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +33,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node is not ready during an election, so it is asked again after this time.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
-/// The nodes that the backup, the directory `formed` and the running region name.
+/// The old region's nodes, from three sources: the members in the backup, the region's record in
+/// the directory `formed`, and the status of the running region.
 pub(super) struct OldNodes<'a> {
     file: &'a ClusterFile<'a>,
     region: &'a Region,
@@ -40,7 +44,7 @@ pub(super) struct OldNodes<'a> {
     status: InspectRegionResponse,
 }
 
-/// What runs at the old nodes' addresses outside the file.
+/// What runs on the machines that had an old node, and get no new one.
 #[derive(Default)]
 pub(super) struct Elsewhere {
     /// The machines with an old node.
@@ -49,9 +53,10 @@ pub(super) struct Elsewhere {
     pub has_foreign: bool,
 }
 
-/// What is at one of those addresses.
+/// What is at the address of an old node.
 enum Found {
     Nothing,
+    /// A server of another cluster or region. It keeps running.
     Foreign,
     /// The old node, which `ssh` can stop.
     Own {
@@ -104,7 +109,7 @@ impl<'a> OldNodes<'a> {
         self.running().any(|status| status.node_id == id)
     }
 
-    /// Whether the region would stop with this node.
+    /// Whether the region would lose its quorum if this node stopped.
     pub(super) fn needs(&self, id: u64) -> bool {
         self.is_running(id) && self.status.failure_tolerance == 0
     }
@@ -160,6 +165,8 @@ impl<'a> OldNodes<'a> {
         Ok(elsewhere)
     }
 
+    /// Finds out what runs at an old node's Raft address. It asks the machine over `ssh` first. If
+    /// that does not show the old node, it connects to the address.
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
         let answer = pi_region::installed_node(self.file.machine(host)).await;
         let is_reported = self.is_running(id);
@@ -210,8 +217,9 @@ impl<'a> OldNodes<'a> {
             return Ok(());
         }
 
-        // A spare gateway may serve a namesake from an earlier practice, and the operator's own
-        // server may be production's. So only the members behind the file's gateways count.
+        // A spare gateway may serve a region of the same name from an earlier drill, and the
+        // operator's `pi` may be configured for production. So a name proves nothing: compare the
+        // addresses of the members that the file's own gateways serve.
         let status = gateways.status(region, cx).await;
         let served = Vec::from_iter(status.iter().flat_map(members).map(|(_, address)| address));
         running.retain(|(address, _)| !served.contains(address));
@@ -257,6 +265,7 @@ impl<'a> OldNodes<'a> {
         self.reports_ready(host).await != Some(false)
     }
 
+    /// Asks `/readyz` on the node's default monitoring port. `None` if there is no answer.
     async fn reports_ready(&self, host: &Host) -> Option<bool> {
         let trust = Trust::new(self.file.cas(), "http/1.1")?;
         let connection =

@@ -1,8 +1,10 @@
-//! Rehearses a restore on the new nodes' machines, and decides what the results mean. A drill is
-//! one rehearsal alone. `pi-region install --rehearse` does the work on each machine.
+//! The *rehearsal* of `pi cluster restore`: before any node is stopped, each new node's machine
+//! restores the backup into a scratch directory, and *opens* (decrypts) every payload.
+//! `pi-region install --rehearse` does that work, and this file decides what the results mean. A
+//! *drill* (`--drill`) is a rehearsal on the first machine, without a restore afterwards.
 //!
-//! **Invariant:** a failed rehearsal keeps a serving region from being stopped. Only a wrong key
-//! keeps a region that is down from being restored.
+//! **Invariant:** if the old region still serves, a failed rehearsal refuses the restore. If it is
+//! down, there is less to lose: a failed rehearsal only warns, unless the key is wrong.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -60,6 +62,8 @@ impl<'a> Source<'a> {
         done.map(drop).map_err(|failure| Failure::local(format!("{failure}. No node was stopped")))
     }
 
+    /// Turns one machine's result into a line, a warning or a refusal. `result` is `None` if the
+    /// machine's `pi-region` is too old to rehearse.
     async fn judge(&self, host: &Host, result: Option<Rehearsal>, old: &Replaced, cx: &Context) -> Result {
         match result {
             Some(Rehearsal::Restored(opened)) if opened.unreadable == 0 => {

@@ -1,7 +1,9 @@
-//! The steps of a confirmed restore that replace the old nodes by new ones with the backup's data.
+//! The steps of `pi cluster restore` that change the machines, after the operator has confirmed it.
+//! They replace the region's old nodes by new ones with the backup's data, and run in this order:
+//! `prepare`, `replace_data`, `install_all`.
 //!
-//! **Invariant:** while the old region serves, the node that gets the backup starts once before an
-//! old node on another machine stops.
+//! **Invariant:** if the old region still serves, the node that gets the backup must first show
+//! that it can start, still empty. Only then are the old nodes on other machines stopped.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,9 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
-    /// While the old region serves, installs the machines that it does not need, and starts their
-    /// empty nodes. That finds what a rehearsal cannot, such as a broken unit or a closed port.
+    /// If the old region still serves, installs the machines that have none of its nodes, and
+    /// starts their empty nodes. That finds what a rehearsal cannot, such as a broken unit or a
+    /// closed port.
     pub(super) async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
         if !old.is_serving {
             return Ok(());
@@ -51,7 +54,8 @@ impl Restore<'_> {
         let first = machines[0];
         cx.changes.record_setup();
 
-        // If this fails, the other old nodes keep running.
+        // Install the machine that gets the backup, unless `prepare` has done that. If this fails,
+        // the other old nodes keep running.
         let replace_first = async |machine| {
             stop_node(machine).await?;
             if old.is_serving {
@@ -80,6 +84,7 @@ impl Restore<'_> {
     }
 
     /// Whether the run that has restored the data may have ended before [`Self::install_all`] did.
+    /// That is so if only the restored node has joined, and the region's record lists no new voter.
     pub(super) fn may_lack_files(&self, installed: &Nodes<'_>) -> bool {
         let is_new = |id: &u64| self.region.nodes.contains_key(id);
         let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));

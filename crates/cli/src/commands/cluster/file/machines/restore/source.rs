@@ -1,4 +1,6 @@
-//! The backup that a restore or a drill reads, and the call that restores it on a machine.
+//! The backup file that `pi cluster restore` reads, also with `--drill`, and the call that restores
+//! it on a machine. The file stays on the operator's computer, and is sent over `ssh` as the
+//! standard input of `pi-region restore`.
 
 use std::path::Path;
 
@@ -25,6 +27,7 @@ pub(super) struct Source<'a> {
 
 /// What the checks have found out about the region that a restore replaces.
 pub(super) struct Replaced {
+    /// Whether it has a leader, or a gateway has served it. The restore is then more careful.
     pub is_serving: bool,
     /// The machines that have one of its nodes.
     pub hosts: Vec<Host>,
@@ -60,8 +63,8 @@ impl<'a> Source<'a> {
             .await
     }
 
-    /// Tries the way in which [`Self::restore_on`] calls `pi-region`. A rule of sudo may lack
-    /// `runuser`, which no other step needs.
+    /// Checks that the login may run `pi-region` as the node's user, as [`Self::restore_on`] does.
+    /// The rules of sudo may not allow `runuser`, and no earlier step would show that.
     pub(super) async fn try_runuser(&self, machine: Machine<'_>) -> Result {
         let tried = machine.run(&[AS_NODE, &["--version"]].concat(), None).await;
         tried.map(drop).map_err(|failure| {

@@ -1,7 +1,9 @@
-//! Saves a backup of the region that a restore replaces, so that a wrong restore can be undone.
+//! Saves a backup of the running region before `pi cluster restore` replaces it, so that a wrong
+//! restore can be undone.
 //!
-//! That backup and `keys` together open every secret. So it lies outside the cluster's directory,
-//! and only its owner can read it.
+//! That backup and the directory `keys` together decrypt every secret. So the backup is not stored
+//! beside the cluster file, but by default in `~/.local/state/pi/before-restore`, where only its
+//! owner can read it.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;

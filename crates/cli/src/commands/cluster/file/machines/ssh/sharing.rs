@@ -1,5 +1,6 @@
-//! Lets all calls of `ssh` to a machine share one connection, because a firewall may limit new
-//! ones: `ufw limit ssh` refuses the sixth in 30 s.
+//! Lets all calls of `ssh` to a machine share one connection, with OpenSSH's `ControlMaster`.
+//! `pi cluster deploy`, `restart` and `restore` call each machine many times, and a firewall may
+//! limit new connections: `ufw limit ssh` refuses the sixth in 30 s.
 //!
 //! **Invariant:** a connection is shared only by calls of one user with one cluster file, and with
 //! equal settings of `ssh`. Two clusters may have the same addresses, and `ssh -G` does not show
@@ -51,6 +52,7 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
         std::env::var("XDG_RUNTIME_DIR").into_iter().chain(["/tmp", "/dev/shm"].map(str::to_owned));
     let config = parents.find_map(|parent| private_config(Path::new(&parent)))?;
 
+    // Leave sharing to the user's configuration if it has its own socket, or turns sharing off.
     let own = settings(host, &[]).await;
     let with_default = settings(host, &["-F", config.to_str()?]).await;
     let has = |settings: &str, start: &str| settings.lines().any(|line| line.starts_with(start));
@@ -60,6 +62,7 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
         return None;
     }
 
+    // Calls share a connection if they use the same socket, so its name enforces the invariant.
     let name = BuildHasherDefault::<DefaultHasher>::new().hash_one((
         cluster_identity(cluster_file),
         host.as_str(),
