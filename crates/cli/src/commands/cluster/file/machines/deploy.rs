@@ -254,7 +254,7 @@ fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node:
     }
     Err(Failure::local(format!(
         "{host}: its node {id} has joined a Raft group, but is no member of the running region {}. It may be left \
-         from a practised restore, and the gateways could serve its data. No machine was changed. Use another \
+         from a restore drill, and the gateways could serve its data. No machine was changed. Use another \
          machine, or run `ssh {host} sudo systemctl disable --now pi-region`, and move /etc/pi-region and the \
          content of its data directory away. If node {id} was once a member, add its id to `removed` instead",
         region.name,
