@@ -16,7 +16,7 @@ pub use self::round::{Round, Step, Wait};
 
 /// What a client learns from a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum GatewayState {
     /// Each region that the gateway knows, and whether it reaches that region's leader.
     Regions(BTreeMap<String, bool>),
     /// The gateway does not listen, or does not respond. Has the cause.
@@ -41,7 +41,7 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// Its latest answer.
-    pub answer: Answer,
+    pub answer: GatewayState,
     /// The regions that it has served at any time before its change. An election interrupts a
     /// region briefly, and must not make the gateway look dispensable.
     pub served: BTreeSet<String>,
@@ -79,7 +79,7 @@ pub enum Next {
     Done,
 }
 
-impl Answer {
+impl GatewayState {
     /// The regions whose leaders the gateway reaches.
     pub fn serves(&self) -> BTreeSet<String> {
         let Self::Regions(regions) = self else { return BTreeSet::new() };
@@ -117,21 +117,21 @@ impl Answer {
 
 impl State {
     /// An unchanged gateway with its value for [`Self::unverified`], and its first answer.
-    fn new(unverified: Option<Vec<u8>>, answer: Answer) -> Self {
+    fn new(unverified: Option<Vec<u8>>, answer: GatewayState) -> Self {
         let answer = answer.accepting(unverified.as_deref());
         Self { served: answer.serves(), answer, is_changed: false, may_stay_down: false, unverified }
     }
 
     /// Takes a later answer. If the gateway may stay down and has never served, its failure is
     /// stored as `Unknown`, which is no fault.
-    pub fn record(&mut self, answer: Answer) {
+    pub fn record(&mut self, answer: GatewayState) {
         let answer = answer.accepting(self.unverified.as_deref());
         if !self.is_changed {
             self.served.extend(answer.serves());
         }
 
         self.answer = if self.may_stay_down && self.served.is_empty() && answer.serves().is_empty() {
-            Answer::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
+            GatewayState::Unknown(answer.cause().unwrap_or("it waits for a restart").to_owned())
         } else {
             answer
         };
@@ -139,7 +139,7 @@ impl State {
 
     /// Whether the gateway waits for its change, and is known to serve no client.
     pub fn is_idle(&self) -> bool {
-        !self.is_changed && self.served.is_empty() && !matches!(self.answer, Answer::Unknown(_))
+        !self.is_changed && self.served.is_empty() && !matches!(self.answer, GatewayState::Unknown(_))
     }
 
     /// `expected` has the regions that any gateway serves.
@@ -150,8 +150,8 @@ impl State {
         }
 
         match &self.answer {
-            Answer::Unknown(_) => None,
-            Answer::Regions(known) if !serves.is_empty() => {
+            GatewayState::Unknown(_) => None,
+            GatewayState::Regions(known) if !serves.is_empty() => {
                 expected.iter().find(|name| !known.contains_key(*name)).cloned().map(Fault::Lacks)
             }
             _ => (!expected.is_empty()).then_some(Fault::ServesNothing),
@@ -178,6 +178,8 @@ pub fn next(gateways: &[State]) -> Next {
         return Next::Change(index);
     }
 
-    let failing = gateways.iter().position(|it| matches!(it.answer, Answer::Down(_) | Answer::Untrusted(_)));
+    let failing = gateways
+        .iter()
+        .position(|it| matches!(it.answer, GatewayState::Down(_) | GatewayState::Untrusted(_)));
     failing.map_or(Next::Done, |index| Next::Wait(index, Fault::StillFails))
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Fault, Next, State, next};
+use super::{Fault, GatewayState, Next, State, next};
 
 /// How long a gateway may take to load a certificate. It reads its files every 3 s.
 const RELOAD_MAX: Duration = Duration::from_secs(8);
@@ -50,10 +50,11 @@ pub enum Step {
 
 impl Round {
     /// Starts with each gateway's first answer, and the number of the file's formed regions.
-    pub fn new(answers: Vec<Answer>, formed_regions: usize) -> Self {
+    pub fn new(answers: Vec<GatewayState>, formed_regions: usize) -> Self {
         // If the issuer is unknown at every gateway, the operator's trust is the likely fault.
         let is_trust_outdated = answers.iter().all(|answer| answer.unverified().is_some());
-        let state = |answer: Answer| State::new(answer.unverified().filter(|_| is_trust_outdated), answer);
+        let state =
+            |answer: GatewayState| State::new(answer.unverified().filter(|_| is_trust_outdated), answer);
 
         let states = answers.into_iter().map(state).collect();
         Self { states, has_formed_region: formed_regions > 0, last: None, pause: Duration::ZERO }
@@ -104,13 +105,14 @@ impl Round {
     /// The gateways to ask again. Asking a dead machine takes long, so that is repeated only after
     /// its turn.
     pub fn to_ask(&self) -> Vec<usize> {
-        let is_dead = |state: &State| matches!(state.answer, Answer::Unknown(_)) && state.served.is_empty();
+        let is_dead =
+            |state: &State| matches!(state.answer, GatewayState::Unknown(_)) && state.served.is_empty();
         let all = 0..self.states.len();
         all.filter(|index| self.last == Some(*index) || !is_dead(&self.states[*index])).collect()
     }
 
     /// Takes a gateway's later answer.
-    pub fn record(&mut self, index: usize, answer: Answer) {
+    pub fn record(&mut self, index: usize, answer: GatewayState) {
         self.states[index].record(answer);
     }
 
@@ -127,7 +129,7 @@ impl Round {
             Next::Wait(_, Fault::StillFails) if !self.has_formed_region => Step::Done,
             Next::Wait(index, fault) => {
                 // Only a reload ends a certificate's fault.
-                let is_untrusted = matches!(self.states[index].answer, Answer::Untrusted(_));
+                let is_untrusted = matches!(self.states[index].answer, GatewayState::Untrusted(_));
                 let limit = if is_untrusted { wait.limit.min(RELOAD_MAX) } else { wait.limit };
 
                 wait.last_fault = wait.elapsed;

@@ -5,30 +5,30 @@ use std::time::Duration;
 
 use super::*;
 
-fn regions(known: &[(&str, bool)]) -> Answer {
-    Answer::Regions(known.iter().map(|(name, is_reached)| ((*name).to_owned(), *is_reached)).collect())
+fn regions(known: &[(&str, bool)]) -> GatewayState {
+    GatewayState::Regions(known.iter().map(|(name, is_reached)| ((*name).to_owned(), *is_reached)).collect())
 }
 
-fn healthy() -> Answer {
+fn healthy() -> GatewayState {
     regions(&[("eu", true), ("us", true)])
 }
 
-fn unchanged(answer: Answer) -> State {
+fn unchanged(answer: GatewayState) -> State {
     State::new(None, answer)
 }
 
 /// The answers of a gateway that is known to serve nothing.
-fn broken() -> Vec<Answer> {
+fn broken() -> Vec<GatewayState> {
     vec![
-        Answer::Down(String::new()),
-        Answer::Untrusted(String::new()),
+        GatewayState::Down(String::new()),
+        GatewayState::Untrusted(String::new()),
         regions(&[("eu", false), ("us", false)]),
     ]
 }
 
-fn answers() -> Vec<Answer> {
+fn answers() -> Vec<GatewayState> {
     let partial = [&[("eu", true), ("us", false)][..], &[("eu", false), ("us", true)], &[("us", true)]];
-    [broken(), partial.map(regions).to_vec(), vec![healthy(), Answer::Unknown(String::new())]].concat()
+    [broken(), partial.map(regions).to_vec(), vec![healthy(), GatewayState::Unknown(String::new())]].concat()
 }
 
 /// Every list of one to three of these items.
@@ -56,7 +56,7 @@ fn states() -> Vec<State> {
 }
 
 /// Runs a command whose change gives each gateway the answer `result`. Returns the last step.
-fn run(answers: &mut [Answer], result: &Answer) -> Next {
+fn run(answers: &mut [GatewayState], result: &GatewayState) -> Next {
     let mut gateways = Vec::from_iter(answers.iter().cloned().map(unchanged));
     loop {
         let step = next(&gateways);
@@ -70,7 +70,7 @@ fn run(answers: &mut [Answer], result: &Answer) -> Next {
 #[test]
 fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_broken() {
     let (states, broken) = (states(), broken());
-    let fails = |it: &State| matches!(it.answer, Answer::Down(_) | Answer::Untrusted(_));
+    let fails = |it: &State| matches!(it.answer, GatewayState::Down(_) | GatewayState::Untrusted(_));
     let has_lost = |it: &State| it.is_changed && !it.served.is_subset(&it.answer.serves());
     let has_never_served = |it: &State| it.served.is_empty() && broken.contains(&it.answer);
 
@@ -91,7 +91,7 @@ fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_bro
 
 #[test]
 fn repeating_a_harmful_change_breaks_at_most_one_gateway_and_never_succeeds() {
-    let serving = |all: &[Answer]| all.iter().filter(|it| !it.serves().is_empty()).count();
+    let serving = |all: &[GatewayState]| all.iter().filter(|it| !it.serves().is_empty()).count();
     for before in lists(&answers()).into_iter().filter(|all| all.len() > 1 && serving(all) > 0) {
         for result in broken() {
             let mut all = before.clone();
@@ -122,12 +122,12 @@ fn a_region_that_was_unreachable_before_is_no_fault_but_a_missing_one_is() {
     assert_eq!(run(&mut all, &missing), Next::Wait(0, Fault::Lacks("eu".to_owned())));
 }
 
-fn down() -> Answer {
-    Answer::Down("refused".to_owned())
+fn down() -> GatewayState {
+    GatewayState::Down("refused".to_owned())
 }
 
 /// A round with a formed region, in which the first gateway was changed and then gave this answer.
-fn first_changed(before: &[Answer], answer: Answer) -> Round {
+fn first_changed(before: &[GatewayState], answer: GatewayState) -> Round {
     let mut round = Round::new(before.to_vec(), 1);
     round.take_turn(0);
     round.record(0, answer);
@@ -142,7 +142,7 @@ fn after(seconds: u64) -> Wait {
 #[test]
 fn a_fault_stops_the_run_at_the_limit_and_a_refused_certificate_after_a_reload() {
     let lost = Step::Stop(0, Fault::Lost("eu".to_owned()));
-    for (answer, limit) in [(down(), 60), (Answer::Untrusted(String::new()), 8)] {
+    for (answer, limit) in [(down(), 60), (GatewayState::Untrusted(String::new()), 8)] {
         let round = first_changed(&[healthy(), healthy()], answer);
         assert_eq!(round.step(&mut after(limit - 1)), Step::Poll);
         assert_eq!(round.step(&mut after(limit)), lost);
@@ -215,7 +215,7 @@ fn a_gateway_that_still_fails_is_an_error_unless_no_region_is_formed_or_clients_
 
 #[test]
 fn a_dead_machine_is_asked_again_only_after_its_own_turn() {
-    let mut round = Round::new(vec![Answer::Unknown(String::new()), healthy()], 1);
+    let mut round = Round::new(vec![GatewayState::Unknown(String::new()), healthy()], 1);
     assert_eq!(round.to_ask(), [1]);
     round.take_turn(0);
     assert_eq!(round.to_ask(), [0, 1]);
@@ -224,9 +224,9 @@ fn a_dead_machine_is_asked_again_only_after_its_own_turn() {
 }
 
 /// A gateway that is healthy under its own name, and has this public certificate.
-fn unknown_issuer(chain: &str) -> Answer {
-    let Answer::Regions(regions) = healthy() else { unreachable!() };
-    Answer::UnknownIssuer { cause: String::new(), chain: chain.into(), regions }
+fn unknown_issuer(chain: &str) -> GatewayState {
+    let GatewayState::Regions(regions) = healthy() else { unreachable!() };
+    GatewayState::UnknownIssuer { cause: String::new(), chain: chain.into(), regions }
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn an_unknown_issuer_is_a_fault_if_another_gateway_has_none() {
     let round = first_changed(&[unknown_issuer("first"), healthy()], unknown_issuer("first"));
     assert_eq!(round.step(&mut after(8)), Step::Stop(0, Fault::ServesNothing));
 
-    let expired = Answer::Untrusted("expired".to_owned());
+    let expired = GatewayState::Untrusted("expired".to_owned());
     let mut round = first_changed(&[unknown_issuer("first"), expired], unknown_issuer("first"));
     round.take_turn(1);
     assert_eq!(round.step(&mut after(8)), Step::Stop(0, Fault::StillFails));

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use pi_client::admin::InspectRegionResponse;
 use pi_client::settings::Side;
-use pi_cluster_file::gateways::{Answer, Fault, Round, State, Step, Wait};
+use pi_cluster_file::gateways::{Fault, GatewayState, Round, State, Step, Wait};
 use pi_cluster_file::{Gateway, Host, Region};
 
 use self::probe::Probe;
@@ -170,7 +170,7 @@ impl<'a> Gateways<'a> {
 
     /// Advises how to continue without the gateways that cannot be asked.
     pub(super) fn advise_on_dead_machines(&self, cx: &Context) {
-        for (gateway, _) in self.all().filter(|(_, state)| matches!(state.answer, Answer::Unknown(_))) {
+        for (gateway, _) in self.all().filter(|(_, state)| matches!(state.answer, GatewayState::Unknown(_))) {
             self.advise_on_dead_machine(&gateway.host, cx);
         }
     }

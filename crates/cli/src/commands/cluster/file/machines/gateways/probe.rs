@@ -17,7 +17,7 @@ use pi_auth::pki::Description;
 use pi_auth::{Token, bearer};
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
 use pi_client::settings::{Authority, Side};
-use pi_cluster_file::gateways::{Answer, State};
+use pi_cluster_file::gateways::{GatewayState, State};
 use pi_cluster_file::{Gateway, Host};
 use pi_net::PeerIdentity;
 use pi_proto::admin::v1::members_client::MembersClient;
@@ -51,7 +51,7 @@ pub(super) struct Probe<'a> {
 
 /// The result of asking one gateway.
 pub(super) struct ProbeResult {
-    pub answer: Answer,
+    pub answer: GatewayState,
     /// Empty unless it has answered.
     pub version: String,
     /// Whether it has presented another certificate than the cluster's directory has for it.
@@ -61,9 +61,9 @@ pub(super) struct ProbeResult {
 /// Why a handshake has failed.
 enum HandshakeError {
     /// The certificate is valid, but only for other names.
-    OtherName(Answer),
+    OtherName(GatewayState),
     /// Any other failure.
-    Final(Answer),
+    Final(GatewayState),
 }
 
 impl<'a> Probe<'a> {
@@ -132,16 +132,16 @@ impl<'a> Probe<'a> {
     pub(super) async fn ask(&self, gateway: &Gateway) -> ProbeResult {
         let unanswered = |answer| ProbeResult { answer, version: String::new(), has_old_certificate: false };
         match self.try_to_ask(gateway).await {
-            Err(Answer::Untrusted(cause)) => match self.ask_despite_issuer(gateway, &cause).await {
+            Err(GatewayState::Untrusted(cause)) => match self.ask_despite_issuer(gateway, &cause).await {
                 Some(seen) => seen,
-                None => unanswered(Answer::Untrusted(cause)),
+                None => unanswered(GatewayState::Untrusted(cause)),
             },
             seen => seen.unwrap_or_else(unanswered),
         }
     }
 
-    async fn try_to_ask(&self, gateway: &Gateway) -> Result<ProbeResult, Answer> {
-        let no_ca = || Answer::Unknown("the configuration of `pi` has no valid CA".to_owned());
+    async fn try_to_ask(&self, gateway: &Gateway) -> Result<ProbeResult, GatewayState> {
+        let no_ca = || GatewayState::Unknown("the configuration of `pi` has no valid CA".to_owned());
         let trust = self.trust.as_ref().ok_or_else(no_ca)?;
 
         // The public certificate needs its own handshake: for other DNS names, the gateway presents
@@ -158,7 +158,7 @@ impl<'a> Probe<'a> {
         let (_, stream) = self.connect_as_client(trust, gateway).await?;
         has_old_certificate |= self.is_outdated(gateway, &stream);
         let (regions, version) = self.regions(stream).await?;
-        Ok(ProbeResult { answer: Answer::Regions(regions), version, has_old_certificate })
+        Ok(ProbeResult { answer: GatewayState::Regions(regions), version, has_old_certificate })
     }
 
     /// Asks under the gateway's own name, for which it presents the cluster's certificate. `None`
@@ -179,17 +179,17 @@ impl<'a> Probe<'a> {
         let in_file = trust::certificates(&self.file.user_certificate(gateway));
         let has_old_certificate = has_old_own || !in_file.is_empty() && in_file != chain;
         let answer =
-            Answer::UnknownIssuer { cause: cause.to_owned(), chain: trust::bytes_of(&chain), regions };
+            GatewayState::UnknownIssuer { cause: cause.to_owned(), chain: trust::bytes_of(&chain), regions };
         Some(ProbeResult { answer, version, has_old_certificate })
     }
 
-    /// The gateway's regions as in [`Answer::Regions`], and its version.
+    /// The gateway's regions as in [`GatewayState::Regions`], and its version.
     async fn regions(
         &self,
         stream: TlsStream<Connection>,
-    ) -> Result<(BTreeMap<String, bool>, String), Answer> {
+    ) -> Result<(BTreeMap<String, bool>, String), GatewayState> {
         let listed = timeout(ANSWER_TIMEOUT, list_regions(stream)).await.map_err(|_| no_response())?;
-        let listed = listed.map_err(Answer::Down)?;
+        let listed = listed.map_err(GatewayState::Down)?;
 
         // A region that has left the file does not count.
         let regions = listed.regions.into_iter().filter(|it| self.file.all_regions.contains(&it.name));
@@ -224,14 +224,16 @@ impl<'a> Probe<'a> {
         &self,
         trust: &Trust,
         gateway: &Gateway,
-    ) -> Result<(Host, TlsStream<Connection>), Answer> {
+    ) -> Result<(Host, TlsStream<Connection>), GatewayState> {
         let mut refusal = None;
         for name in self.names(gateway) {
             let answer = match self.handshake(trust, gateway, name.as_str()).await {
                 Ok(stream) => return Ok((name.clone(), stream)),
                 Err(HandshakeError::OtherName(answer)) => answer,
                 // An operator without the public CA can use only the cluster's certificate.
-                Err(HandshakeError::Final(answer @ Answer::Untrusted(_))) if !trust.has_other_ca() => answer,
+                Err(HandshakeError::Final(answer @ GatewayState::Untrusted(_))) if !trust.has_other_ca() => {
+                    answer
+                }
                 Err(HandshakeError::Final(answer)) => return Err(answer),
             };
             refusal.get_or_insert(answer);
@@ -250,18 +252,20 @@ impl<'a> Probe<'a> {
             dial::connect(&address, self.file.machine(&gateway.host)).await.map_err(|error| {
                 let cause = format!("cannot connect to {address} from here or from its machine: {error}");
                 HandshakeError::Final(if let dial::Error::Refused = error {
-                    Answer::Down(cause)
+                    GatewayState::Down(cause)
                 } else {
-                    Answer::Unknown(cause)
+                    GatewayState::Unknown(cause)
                 })
             })?;
 
         let done = timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await;
         done.map_err(|_| HandshakeError::Final(no_response()))?.map_err(|error| {
             let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
-                return HandshakeError::Final(Answer::Down(format!("the TLS handshake failed: {error}")));
+                return HandshakeError::Final(GatewayState::Down(format!(
+                    "the TLS handshake failed: {error}"
+                )));
             };
-            let answer = Answer::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
+            let answer = GatewayState::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
             if trust::is_for_other_names(cause) {
                 HandshakeError::OtherName(answer)
             } else {
@@ -283,8 +287,8 @@ impl<'a> Probe<'a> {
     }
 }
 
-fn no_response() -> Answer {
-    Answer::Down(format!(
+fn no_response() -> GatewayState {
+    GatewayState::Down(format!(
         "it accepts connections, but does not respond within {} s",
         ANSWER_TIMEOUT.as_secs()
     ))
