@@ -114,7 +114,9 @@ impl Identity {
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let key = PrivatePkcs8KeyDer::from(self.key.serialize_der());
-        let config = ServerConfig::builder().with_no_client_auth();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.unwrap().with_no_client_auth();
         let config = config.with_single_cert(vec![self.certificate.der().clone()], key.into()).unwrap();
         TlsAcceptor::from(Arc::new(config))
     }

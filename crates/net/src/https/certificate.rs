@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -30,7 +31,9 @@ pub(super) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
         .map_err(anyhow::Error::from)
         .and_then(verifier)
         .map_err(|error| anyhow::anyhow!("{error}{}", pi_runtime::files::paste_hint(pem)))?;
-    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+
+    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 /// A verifier that trusts only these certificates, of CAs or of servers.
@@ -39,9 +42,14 @@ pub fn verifier(certificates: Vec<CertificateDer<'static>>) -> anyhow::Result<Ar
     for certificate in &certificates {
         roots.add(certificate.clone())?;
     }
-    let authorities =
-        WebPkiServerVerifier::builder(Arc::new(roots)).build().context("the file contains no certificate")?;
+
+    let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
+    let authorities = builder.build().context("the file contains no certificate")?;
     Ok(Arc::new(Listed { certificates, authorities }))
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 impl ServerCertVerifier for Listed {
