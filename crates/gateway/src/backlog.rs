@@ -64,6 +64,7 @@ impl Client {
         self: Arc<Self>,
         body: Body,
     ) -> impl http_body::Body<Data = Unsent, Error = Status> {
+        // Only the first frame is charged the overhead: `take` leaves 0 for the others.
         let mut overhead = RESPONSE_OVERHEAD_BYTES;
         body.map_frame(move |frame| {
             frame.map_data(|data| {

@@ -1,5 +1,6 @@
-//! One region: its limits, its *seeds* (the node addresses in the configuration), and its [`Route`]
-//! (the known members and leader), which `view.rs` keeps current.
+//! One region: its limits, its *seeds*, and its [`Route`] (the known members and leader), which
+//! `view.rs` keeps current. In the gateway, a seed is a node's address from the configuration. It
+//! has nothing to do with the encryption seeds of the nodes.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -121,8 +122,8 @@ impl Region {
         });
     }
 
-    /// Waits until requests [should leave](Route::should_leave) `node`. The nodes are polled often
-    /// meanwhile.
+    /// Returns once a request should stop waiting for `node`, because another node leads or the
+    /// region is unreachable ([`Route::should_leave`]). The nodes are polled often meanwhile.
     pub(crate) async fn until_should_leave(&self, node: u64) {
         let mut routes = self.route.subscribe();
         self.refresh.notify_one();
@@ -193,6 +194,8 @@ impl Region {
     /// Replaces `nodes` with `members`, keeping the connections of nodes that stay.
     pub(crate) fn set_members(&self, nodes: &mut Vec<Arc<Node>>, members: &[Member]) {
         let region = self.name();
+        // The address to dial. If the region is configured with a `domain`, `translate` replaces
+        // the domain in the member's host name with that one.
         let address = |member: &Member| self.seeds.lock().translate(&member.client_address);
         let known = |member: &Member| {
             nodes.iter().find(|node| node.id == member.id && node.address == address(member)).cloned()

@@ -122,6 +122,7 @@ impl Sources {
             local_streams_log: Mutex::default(),
             incomplete: FairShares::unless_zero(limits.connections_per_address_max),
             explaining: Permits::new(EXPLAINED_MAX as usize),
+            // The rate, the burst, and the number of buckets: one, which all addresses share.
             explanations: RateLimit::new(EXPLAINED_MAX, EXPLAINED_MAX, 1),
             refusals,
         }

@@ -70,7 +70,9 @@ impl TokenState {
 pub(crate) struct TokenPermit<'a> {
     limits: &'a TokenLimits,
     key: u64,
-    /// When the request left the queue. `None` if its end must release no permit.
+    /// When the request left the queue. It is also the flag for `drop`, which releases a permit
+    /// only if this is `Some`. It is `None` while the request is queued, if limits are disabled,
+    /// and after `adapt_limit` has withdrawn the permit.
     sent_at: Option<Instant>,
 }
 
@@ -126,6 +128,8 @@ impl TokenLimits {
         }
 
         token.requests += 1;
+        // `forget_permits(1)` takes a free permit without waiting, and returns how many it took. So
+        // 0 means that none is free. A token without a queue is still within its limit.
         Some(match &token.queue {
             Some(queue) if queue.forget_permits(1) == 0 => Grant::Queued(Arc::clone(queue)),
             _ => Grant::Immediate,
@@ -167,7 +171,7 @@ impl TokenPermit<'_> {
 
         // A limit grows only while it is the bottleneck, so an idle token saves up no burst.
         if wanted < token.limit {
-            // Shrink the limit by not returning this request's permit.
+            // Shrink the limit: without `sent_at`, `drop` does not release this request's permit.
             self.sent_at = None;
             token.limit -= 1;
         } else if wanted > token.limit && token.has_queue() {

@@ -46,7 +46,8 @@ pub(crate) struct View {
     reload: Option<Reload>,
     /// When the last node of the followed group stopped answering.
     silent_since: Option<Instant>,
-    /// The leader that was logged last, or 0. Redirects change the route's leader between polls.
+    /// The leader that was logged last, or 0 for none. The route's leader cannot serve for this,
+    /// because it also changes between polls, when a node's refusal names another leader.
     logged_leader: u64,
 }
 
@@ -115,6 +116,7 @@ impl View {
 
         let reload = region.seeds.lock().reload.take();
         if reload.is_some() {
+            // If an earlier reload is still pending, `OtherSeeds` wins over `SameSeeds`.
             self.reload = self.reload.max(reload);
             region.route_to_seeds();
         }
@@ -209,6 +211,7 @@ impl View {
     /// Records which members are silent, and the round trips to the others.
     fn update_reachability(&self, route: &mut Route) {
         // A member's address may lead to a node of another group, which must get no request.
+        // A *pristine* node belongs to no group yet, and is allowed.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
         let members = self.reports.values().filter(|report| report.node.id != 0 && !report.is_new);
         let silent = members.clone().filter(|report| !report.answer.as_ref().is_some_and(counts));
@@ -278,6 +281,8 @@ impl View {
             return None;
         }
 
+        // Of the groups with a leader (0 means none), take the greatest id. An id begins with its
+        // group's creation time, so that is usually the newest group.
         let working = answers.filter(|answer| answer.leader_id != 0);
         working.map(|answer| answer.group.clone()).max().map(AtSeeds::Other)
     }
@@ -288,6 +293,7 @@ impl View {
             let id = report.node.id;
             // A node hangs if it is silent, or still reports itself as the leader.
             let hangs = report.answer.as_ref().map_or(!report.is_new, |answer| answer.leader_id == id);
+            // `leader` is 0 while none is known, and `id` is 0 for a seed.
             if leader == 0 || id == 0 || id == leader || !hangs {
                 report.outdated_since = None;
             } else if report.outdated_since.get_or_insert_with(Instant::now).elapsed() >= DEPOSED_AFTER {

@@ -296,6 +296,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         while let Some(first) = entries.next().await {
             // The batch takes the entries that are available without waiting.
+            // The range starts at 1, because `first` counts too.
             let ready = (1..APPLY_ENTRIES_MAX).map_while(|_| entries.next().now_or_never().flatten());
             let batch: io::Result<_> = std::iter::once(first).chain(ready).collect();
             let result = batch.and_then(|batch| self.apply_batch(batch));

@@ -114,6 +114,7 @@ impl Clock {
 
     /// Updates the correction. `ahead_ms` is each other clock's offset from the system clock.
     fn compare(&self, ahead_ms: BTreeMap<NodeId, i64>, members: usize) {
+        // The added 0 is this node's own clock.
         let all: Vec<i64> = ahead_ms.values().copied().chain([0]).collect();
         let median_ms = median(&all);
         let agree = all.iter().filter(|ms| ms.abs_diff(median_ms) <= TOLERATED_MS.unsigned_abs()).count();
@@ -187,6 +188,7 @@ pub(crate) async fn run(core: Arc<Core>, network: Network) -> anyhow::Result<()>
         let polls = others.map(|(id, member)| async move {
             let before = uptime_ms();
             let time_ms = network.time_ms(*id, member).await.ok()??;
+            // Assume that the peer read its clock halfway through the round trip.
             Some((*id, time_ms - i64::midpoint(before, uptime_ms())))
         });
         peers_ms.retain(|id, _| members.contains_key(id));

@@ -66,6 +66,7 @@ pub(crate) struct Permit {
 }
 
 impl FairQueue {
+    /// At most `permits` requests run, and at most `open_max` run or wait.
     pub(super) fn new(permits: usize, open_max: usize) -> Self {
         let running = Running { permits, requests: 0, groups: HashMap::new() };
         Self { open_max, state: Arc::new(Mutex::new(State { running, waiting: Shares::default() })) }

@@ -6,7 +6,9 @@
 //!   request whose caller has many others running (a *burst*), and for a long computation.
 //! - One queue lets tenants take turns at searching the audit trail.
 //!
-//! `docs/internals/admission.md` shows them among all limits.
+//! No queue has a separate limit per tenant. `FairQueue` starts a request only while its tenant
+//! runs fewer requests than there are free permits, so one tenant gets at most half of a queue's
+//! permits. `docs/internals/admission.md` shows the queues among all limits.
 //!
 //! **Invariant:** a request that waits for the disk or for other nodes holds no permit for CPU
 //! time.
@@ -22,10 +24,10 @@ use super::fair_queue::{Busy, FairQueue, Permit};
 use super::{Call, Core};
 use crate::{Result, audit};
 
-/// The most threads that compute for requests. A tenant gets one of them.
+/// The most threads that compute for requests. By the rule above, a tenant gets one of the two.
 const COMPUTING_MAX: usize = 2;
-/// The most large changes that run. A tenant gets half of them, so that its changes cannot fill the
-/// 64 MiB that pending Raft proposals may use.
+/// The most large changes that run. By the rule above, a tenant gets at most half of them, so its
+/// changes cannot fill the 64 MiB that pending Raft proposals may use.
 const LARGE_CHANGES_MAX: usize = 128;
 /// The most signatures that are checked before the runtime polls its sockets and timers again.
 const SIGNATURES_MAX: usize = 16;
@@ -46,11 +48,15 @@ pub(super) struct FairQueues {
 }
 
 impl FairQueues {
+    /// The arguments of each `FairQueue::new` are the number of requests that may run, and the
+    /// number that may run or wait.
     pub(super) fn new(requests_max: usize, threads: Threads) -> Self {
         Self {
             requests: FairQueue::new(requests_max, requests_max),
-            // These requests still count against the listener's limit (`server::limit`). A
-            // sixteenth of it stays free, so that other callers' requests can reach this queue.
+            // A request that waits for its signature check holds one of the listener's permits
+            // (`server::limit`). If this queue could hold `requests_max` requests, one flood would
+            // take all those permits, and the listener would refuse other callers before they got
+            // here. So the queue is a sixteenth smaller, and the excess is refused here, fairly.
             signatures: FairQueue::new(SIGNATURES_MAX, requests_max - requests_max / 16),
             bursts: FairQueue::new(BURST_STEPS_MAX, requests_max),
             large_changes: FairQueue::new(LARGE_CHANGES_MAX, requests_max),
@@ -209,7 +215,8 @@ mod tests {
 
         assert!(matches!(enter("zeta", "dev").now_or_never(), Some(Ok(_))));
 
-        // zeta has displaced the flood's first request. Only the second runs before prod's.
+        // The queue was full with 16 requests, so zeta's took the place of `flood[0]`, which was
+        // refused. acme's namespaces now take turns: `flood[1]` runs, and then prod's request.
         let mut prod = enter("acme", "prod");
         assert!((&mut prod).now_or_never().is_none());
         drop(running);
@@ -226,6 +233,8 @@ mod tests {
         let mut flood: Vec<_> = (0..PERMITS).map(|_| enter("acme", "dev")).collect();
         let answers: Vec<_> = flood.iter_mut().map(|it| it.now_or_never()).collect();
         let refused = answers.iter().filter(|it| matches!(it, Some(Err(Busy::Full)))).count();
+        // The queue refuses a sixteenth of 4,096. In a node, each refused request would give its
+        // permit back to the listener, for another caller.
         assert_eq!(refused, 256, "each refusal returns a permit");
 
         for (tenant, namespace) in [("zeta", "dev"), ("acme", "prod")] {

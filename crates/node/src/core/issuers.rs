@@ -208,6 +208,7 @@ impl Followed {
 
     /// Fetches the keys immediately, and then whenever they are due or wanted. Never returns.
     async fn follow(&self, core: &Core) {
+        // The key set that was last passed to `store`, and when.
         let mut stored: Option<(String, Instant)> = None;
         loop {
             let began = Instant::now();
@@ -268,6 +269,7 @@ impl Followed {
             && stored.origin == self.config.origin()
             && let Ok(set) = KeySet::parse(stored.keys.as_bytes())
         {
+            // `min` keeps a fetch time from a clock that ran ahead from extending the keys' life.
             self.issuer.set_keys(set, stored.fetched_ms.min(now_ms).saturating_add(KEYS_KEPT_MS));
         }
     }

@@ -92,7 +92,8 @@ impl SecretService {
             };
             return Ok(AccessImageResponse {
                 reason: search.reason_for(&offer.rank, describe),
-                // `None` if the registry's name in the payload could contain another password.
+                // The payload's key for a registry can be a URL such as `user:password@host`. If no
+                // part of it is safe to show, `offer.registry` is `None`: use the image's host.
                 registry: offer.registry.unwrap_or_else(|| image.host().to_owned()),
                 username: offer.username.to_string(),
                 // The message must own its text. tonic frees it after encoding, without wiping.
@@ -132,6 +133,9 @@ impl SecretService {
         let now_ms = self.core.clock().now_ms();
         let mut search = Search::default();
 
+        // A candidate is a `Rank`: the best that a secret's login could have, judging by metadata.
+        // A rank also identifies its secret, through the `Age` (creation time and name) that
+        // `age_of` builds. Between otherwise equal logins, the older secret wins.
         let mut candidates = if secrets.is_empty() {
             self.catalogs.read(view, &tenant, namespace, None, |catalog| catalog.candidates(image)).await?
         } else {
@@ -146,6 +150,7 @@ impl SecretService {
         };
         candidates.retain(|candidate| Some(candidate.secret()) != except);
 
+        // The candidates are sorted best first. Stop at the first that cannot beat the best login.
         let mut candidates = candidates.into_iter().peekable();
         let mut opened = 0;
         while let Some(candidate) = candidates.next_if(|at_best| search.can_improve(at_best)) {

@@ -1,7 +1,8 @@
 //! Get, Access, List and Watch of secrets.
 //!
-//! The revision is read before the data. If the view advances in between, the answer reports an
-//! older revision than it has, never a newer one.
+//! An answer's data comes from one *view*, an immutable snapshot of the state, and so does its
+//! revision. Only the fast path of Access reports a revision that was noted before the view was
+//! taken. That one may be older than the data, but never newer.
 
 use pi_proto::secrets::v1::{
     AccessRequest, AccessResponse, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest,

@@ -19,6 +19,7 @@
 //! | 8 | earlier payloads and rollbacks ([`pi_state::PAYLOAD_HISTORY`]) |
 //! | 9 | rollbacks erase no earlier payload ([`pi_state::LOSSLESS_ROLLBACKS`]) |
 //! | 9 | credentials from manifests ([`pi_state::DECLARED_CREDENTIALS`]) |
+//! | 9 | some requests run although the request table is full ([`pi_state::REQUEST_RESERVES`]) |
 
 pub(super) mod decode;
 pub(super) mod encode;

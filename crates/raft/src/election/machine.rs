@@ -124,6 +124,7 @@ impl ElectionTimer {
 impl Election {
     /// A node that has just started with the `stored` vote.
     pub fn new(node_id: NodeId, timing: Timing, stored: Option<Vote>, now: Instant) -> Self {
+        // A node that has never voted starts with term 0 and node id 0, which names no node.
         let vote = stored.unwrap_or_else(|| Vote::new(0, 0));
         let raft = Observation {
             role: ServerState::Learner,
@@ -310,6 +311,8 @@ impl Election {
     fn observe(&mut self, raft: Observation, now: Instant) {
         let before = std::mem::replace(&mut self.raft, raft);
         let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
+        // The last condition means that no entry was pending, so idle time does not count as a
+        // wait.
         let has_progressed = before.committed != self.raft.committed
             || before.replicated < self.raft.replicated
             || before.last_log <= before.committed;

@@ -67,7 +67,8 @@ const EVICTED_PER_ENTRY: usize = 8;
 /// region evict [`EVICTED_PER_ENTRY`] requests per scan instead of one.
 const EVICTION_SLACK_MS: i64 = 1_000;
 
-/// No remembered request has this id: a UUIDv7 is never all ones.
+/// The value of `header.requests_from`, the lower bound of the stored ids, when none is stored. It
+/// sorts after every real id, because a UUIDv7 is never all ones.
 const NOTHING_REMEMBERED: [u8; 16] = [u8::MAX; 16];
 
 const _: () = assert!(EVICTED_PER_ENTRY > 1, "eviction must remove requests faster than they are added");
@@ -144,6 +145,7 @@ impl Txn<'_> {
         let Some(target) = request::target(command) else { return Ok(()) };
         match allowance {
             Allowance::Reserve(id) => self.use_reserve(id)?,
+            // An entry that changes something sets the header's revision to its own.
             Allowance::IfChanged if self.header.revision != self.entry_revision => return Ok(()),
             Allowance::Table | Allowance::IfChanged => {}
         }
@@ -214,6 +216,7 @@ impl Txn<'_> {
         if age_ms(self.header.log_time_ms, &self.header.requests_from) <= REQUEST_AGE_MS_MAX + slack_ms {
             return Ok(());
         }
+        // Read one more than may be evicted, to learn the id at which the next eviction starts.
         let oldest = self.overlay.scan(&requests_from(&self.header.requests_from), EVICTED_PER_ENTRY + 1)?;
         let mut first_kept = NOTHING_REMEMBERED;
         for (position, pair) in oldest.into_iter().enumerate() {

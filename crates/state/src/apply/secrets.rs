@@ -20,6 +20,7 @@ type Expected = (Option<Uid>, Option<u64>);
 /// The fields of [`crate::CommandKind::UpdateSecret`] that describe the change.
 pub(crate) struct Update<'a> {
     pub payload: &'a Option<SealedPayload>,
+    /// The uid and generation of the stored payload that the proposer found equal to the new one.
     pub equal_to: &'a Option<(Uid, u64)>,
     pub labels: &'a Option<Labels>,
     pub annotations: &'a Option<Annotations>,

@@ -16,8 +16,12 @@ use crate::overlay::Overlay;
 use crate::{Fatal, Read, codec};
 
 /// The cache is cleared when it has more than this many records. They take about 1 MB, plus up to 8
-/// MB for [`CachedTenant::oldest`]. If more tenants are active, most of the changes that were read
-/// ahead into `oldest` are discarded before an eviction can use them.
+/// MB for [`CachedTenant::oldest`].
+///
+/// Clearing has a cost. A tenant's list of changes for watches (its *feed*) drops its oldest change
+/// when it is full, and `oldest` holds the next ones to drop, read in one scan. If more tenants
+/// than this are active, the cache is cleared before most of those are used, and the scans are
+/// repeated.
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]

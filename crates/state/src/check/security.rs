@@ -82,6 +82,9 @@ fn check_credentials(state: &dyn Read, counted: u32, census: &mut Census) -> Res
     )?;
     ensure(counted <= CREDENTIALS_MAX, security, "the number of credentials exceeds the limit")?;
 
+    // A credential may make a few *reserved requests* while its tenant's table of remembered
+    // requests is full (`apply/full_table.rs`). The record of their use must not outlive the
+    // credential.
     let reserves = RESERVES.each(state, |key, id, _| {
         ensure(CREDENTIALS.contains(state, id)?, key, "a deleted credential still has reserved requests")
     })?;
@@ -111,6 +114,8 @@ fn check_seeds(
     }
     let counts = SEED_USES.each(state, |key, id, SeedUses(uses)| {
         ensure(uses == payloads.remove(&id).unwrap_or(0), key, "wrong usage count for an encryption seed")?;
+        // Unencrypted payloads are counted under `SeedId::NONE`. No such seed is stored, so that
+        // count may exist only while there are such payloads.
         let is_needed = if id == SeedId::NONE { uses > 0 } else { SEEDS.contains(state, id)? };
         ensure(is_needed, key, "leftover usage count for an encryption seed that does not exist")
     })?;

@@ -85,6 +85,10 @@ pub(crate) enum Method {
 ///
 /// Commands of nodes and kubelets need no stored answer: they are safe to repeat, or name the state
 /// that they expect. A key rotation also sends one for each secret, which could fill the table.
+///
+/// A `RaiseFormat` that `lets_clocks_go_back` is safe to repeat too, and must not be remembered:
+/// the id of a remembered request is checked against the log's time. If fast clocks had advanced
+/// that time, the check would refuse the very command that resets it (`apply/requests.rs`).
 pub(crate) fn target(command: &Command) -> Option<RequestTarget<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {

@@ -124,6 +124,7 @@ pub(super) fn next_on_machines(
     // same node, and does not cut off a second one. Only a drained node precedes them, because it
     // may prevent their drain.
     let is_drained = |id| status(id, region).is_some_and(|it| it.drained);
+    // The lowest rank goes first, and `false` sorts before `true`.
     let rank = |id| (!is_drained(id), has_gateway(id, region));
     let is_last_in_reach = |id| {
         processes.len() > 1 && processes.keys().all(|other| has_gateway(*other, region) == (*other == id))

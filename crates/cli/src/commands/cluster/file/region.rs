@@ -80,15 +80,21 @@ impl<'a> FileRegion<'a> {
 
     /// Makes the planned changes, and records the voters in the file `formed/REGION`.
     pub(super) async fn change(&self, seen: &Observed, changes: &[Change], cx: &Context) -> Result {
+        // Whether the gateways' files still list addresses (*seeds*) of nodes that the cluster file
+        // has dropped. This is derived from the record, so ask before the record is rewritten.
         let has_extra_seeds = record::has_extra_seeds(self.file, self.region);
         if changes.is_empty() {
             self.print_match(seen, cx)?;
         } else {
+            // Record both the present and the planned voters first. If the change is interrupted,
+            // either of them may have the region's data.
             record::mark_changing(self.file, self.region, seen, cx);
             self.converge(cx).await?;
         }
 
         record::mark_matching(self.file, self.region, cx);
+        // `installs` is set for the commands that work on the machines, such as `deploy`, which
+        // updates the gateways itself.
         if has_extra_seeds && !self.file.installs {
             cx.note(&format!(
                 "note: the gateways may still have the removed nodes' addresses. To remove them: \
@@ -115,7 +121,9 @@ impl<'a> FileRegion<'a> {
                     last_step.clone_from(step);
                     retry.restart();
                 }
-                // `behind` is the node's lag in log entries, or 1 if it waits for anything else.
+                // `behind` is both a count and a signal. Above 1, it is the number of log entries
+                // that the new node lacks. 1 also stands for any other wait. With 0 there is
+                // nothing to wait for, so pause only if the leader has repeated its last step.
                 if *behind > 1 {
                     retry.pause_for_catch_up(step).await?;
                 } else if *behind > 0 || !is_new {

@@ -165,6 +165,9 @@ async fn check_regions(file: &ClusterFile<'_>, cx: &Context) -> Result<Running> 
             Ok((plan::check(region, &seen).map_err(|refusal| target.refused(&refusal)), seen))
         };
 
+        // There are three nested results. The outermost, which `?` takes, fails if `pi` is
+        // configured wrongly. The next fails if the region gives no answer, which is expected of a
+        // region that is not formed yet. The innermost fails if the file conflicts with `seen`.
         match FileRegion::ask_briefly(file, region, cx, observe).await? {
             Ok((Err(conflict), _)) => Err(Failure::local(conflict + "\nNo machine was changed")),
             Ok((Ok(()), seen)) => Ok(Some((region.name.clone(), seen))),
@@ -246,8 +249,8 @@ async fn present_node<'a>(
 }
 
 /// Refuses a machine whose node belongs to a second Raft group with this region's name, such as one
-/// left from a restore drill. The gateways would get its address, and of two such groups they
-/// follow the later one.
+/// left from a restore drill. The gateways would get that node's address. Of two groups with one
+/// name they use the one created later, so they could switch to the drill's data.
 fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node: &InstalledNode) -> Result {
     if !node.has_joined || node.region != region.name.as_str() || seen.members.contains_key(&node.id) {
         return Ok(());

@@ -1,12 +1,15 @@
 //! The part of `pi cluster rollout` that deals with earlier *revisions* of the Helm release. Each
-//! installation, upgrade or rollback is one revision, and has Jobs that run this command.
+//! installation, upgrade or rollback is one revision. A revision runs the command in up to two
+//! Jobs, whose names end in the same suffix: first the *check Job* `pi-check-…`, before an upgrade
+//! or a rollback changes anything, and then the *rollout Job* `pi-rollout-…`, once Helm has applied
+//! the new objects.
 //!
-//! It deletes what earlier revisions have left. Helm compares an upgrade with the last successful
-//! revision, so it forgets the Jobs and nodes that a failed one has created. It also refuses a
-//! revision that changes the volumes, or undoes a step in the rotation of a seal key. The chart
-//! passes its values in the environment variables `CHART_*`.
+//! This module deletes what earlier revisions have left. Helm compares an upgrade with the last
+//! successful revision, so Helm forgets the Jobs and nodes that a failed one has created. The
+//! module also refuses a revision that changes the volumes, or undoes a step in the rotation of a
+//! seal key. The chart passes its values in the environment variables `CHART_*`.
 //!
-//! **Invariant:** it deletes no member, no volume, and nothing that is newer than its own Job.
+//! **Invariant:** no member, no volume, and nothing newer than the running Job is deleted.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -98,7 +101,8 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
 pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
     let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
     let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };
-    // Values of 0.5.0 have no stages.
+    // A key's *stage* is how far it has come in a rotation, such as new, active or retired. The
+    // chart values of release 0.5.0 do not record stages, so `wanted` is `None` for them.
     let wanted = cx.var("CHART_SEAL_STAGES").and_then(parse);
 
     for set in namespace.list(STATEFUL_SETS).await?.values() {
@@ -121,10 +125,14 @@ pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Resu
     Ok(())
 }
 
-/// The Jobs older than `own`, except its revision's check Job. `None` if a newer rollout exists.
+/// The Jobs that `own`, the running Job, must delete: the check and rollout Jobs created before it,
+/// except its own revision's check Job. `None` if a rollout Job was created after `own`.
 ///
-/// A Helm rollback reuses the Job names of its target revision, so its check Job must delete the
-/// old rollout Job: Helm 3 fails if it finds an object that the failed revision does not list.
+/// Jobs are ordered by creation time, because a name does not show a Job's age: a rollback to
+/// revision A uses A's Job names again. Its check Job is created anew, but A's first rollout Job
+/// may still exist. That one is older, so it is deleted despite its equal suffix. This is
+/// necessary: Helm 3 fails a rollback if an object that it wants to create already exists and is
+/// not listed in the revision being rolled back.
 fn earlier_jobs<'j>(own: &Value, jobs: &'j [Value]) -> Option<Vec<&'j Value>> {
     let own_check = format!("{CHECK_PREFIX}{}", revision(own).unwrap_or_default());
     let others = || jobs.iter().filter(|job| revision(job).is_some() && name_of(job) != own_check);
