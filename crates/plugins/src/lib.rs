@@ -10,7 +10,8 @@
 //!   region hangs. Only DNS lookups add to that, by at most 30 s ([`dns::LOOKUP_MAX`]).
 //! - A password is written only to standard output, as part of a response.
 //! - A later region's answer counts only if each earlier region also fails a request that was sent
-//!   after that answer. A timeout counts only if that request had 750 ms or more.
+//!   after that answer. A timeout counts only if that request had 750 ms or more. The one
+//!   exception is a valid token in place of an expired one (`expired.rs`).
 //! - The helper reports every failure of `get` and `list` in a way that lets its caller continue
 //!   without Pi.
 
