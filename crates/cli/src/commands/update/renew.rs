@@ -64,8 +64,23 @@ fn earliest_expiry_ms(payload: &Payload) -> Option<i64> {
 }
 
 /// Whether the stored token has at least half as much time left as the new one. Its expiry time is
-/// 0 if it is unknown. A login that outlasts the new token is no earlier token of the same helper,
-/// but probably a password with a date from `--expires`, so it is not kept.
+/// 0 if it is unknown.
 fn lasts(stored_end_ms: i64, new_end_ms: i64, now_ms: i64) -> bool {
-    (now_ms + 1..=new_end_ms).contains(&stored_end_ms) && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
+    // An earlier token of the same helper would expire first. A login that outlasts a valid new
+    // token is probably a password with a date from `--expires`, and must not stop the renewals.
+    let is_other_kind = new_end_ms > now_ms && stored_end_ms > new_end_ms;
+
+    stored_end_ms > now_ms && !is_other_kind && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_token_never_replaces_a_valid_login() {
+        const NOW_MS: i64 = 1_000;
+        assert!(lasts(5_000, NOW_MS - 1, NOW_MS));
+        assert!(!lasts(5_000, NOW_MS + 100, NOW_MS));
+    }
 }
