@@ -43,8 +43,8 @@ impl Update<'_> {
 pub(super) fn note(shortened: Option<String>) -> String {
     let rewritten = shortened.map(|how| format!(". The payload {how}")).unwrap_or_default();
     format!(
-        "the password stays, but a change of the date stores a new version. The history keeps only \
-         {VERSIONS_PER_NAME_MAX} earlier versions, so {VERSIONS_PER_NAME_MAX} such changes erase the previous \
-         password{rewritten}"
+        "the password stays, but a change of the date stores a new version, so a rollback without \
+         --to-revision undoes only the date. The history keeps only {VERSIONS_PER_NAME_MAX} earlier versions, \
+         so {VERSIONS_PER_NAME_MAX} such changes erase the previous password{rewritten}"
     )
 }
