@@ -101,7 +101,7 @@ async fn every_method_keeps_to_the_scope() {
             continue;
         }
         assert!(method.has_namespace() && is_out_of_scope(outside), "{path}");
-        let is_listing = path.ends_with("/List") || path.ends_with("/Watch");
+        let is_listing = ["/List", "/ListDeleted", "/Watch"].iter().any(|name| path.ends_with(name));
         assert_eq!(is_out_of_scope(method.call(&node, &holder, "").await), !is_listing, "{path}");
         checked += 1;
     }
