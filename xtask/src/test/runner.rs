@@ -123,7 +123,7 @@ fn run_queue(mut waiting: VecDeque<Job>, concurrent_max: usize, summary: &mut Su
         {
             running.push(job.name.clone());
             let finished = finished.clone();
-            std::thread::spawn(move || finished.send(job.run()));
+            std::thread::spawn(move || _ = finished.send(job.run()));
         }
         if running.is_empty() {
             return Ok(());
