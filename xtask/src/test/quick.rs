@@ -61,7 +61,9 @@ const LEFT_OUT: &[(&str, &[&str])] = &[
 /// # Errors
 /// A build failed.
 pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
-    let build = |what, targets| Program::build_quickly(what, &[&NOT_BUILT[..], &[targets]].concat());
+    // Without `--bins`, cargo would leave out the programs of packages without integration tests.
+    let build =
+        |what, targets| Program::build_quickly(what, &[&NOT_BUILT[..], &["--bins", targets]].concat());
 
     step::announce_slow_build();
     let integration = build("build the integration tests", "--test=*")?;
