@@ -66,8 +66,10 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      # The tests with a terminal need the program `script` of util-linux.
+      # The tests with a terminal need the program `script` of util-linux, and that of
+      # completion needs the slow clock, which only Linux can preload.
       - run: >-
           cargo test --locked --profile quick --no-fail-fast
           --package pi-client --package pi-cli --package pi-plugins -- --skip terminal
+          --skip a_shell_completes_names
       - run: cargo xtask package --clients

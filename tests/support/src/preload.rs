@@ -13,7 +13,7 @@ const CROSS_COMPILER: &str = "PI_TEST_CROSS_CC";
 
 /// The credential plugins, for [`slow_clock`].
 pub const PLUGINS: [&str; 2] = ["docker-credential-pi", "pi-credential-provider"];
-/// More than `cargo xtask search --busy` slows down a program.
+/// About as much as `cargo xtask search --busy` slows down a program.
 const SLOWDOWN: u32 = 5;
 
 /// Writes `kernel.c`'s library into `dir`, and returns its path. It moves the wall clock by

@@ -2,8 +2,10 @@
 //! and the warnings of `pi apply`.
 
 use pi_dev::Role;
+use pi_e2e::command::output_of;
 use pi_e2e::files::write_in;
-use pi_e2e::{EU, Pi, TestCluster, US, eventually};
+use pi_e2e::{EU, Pi, TestCluster, US, assert_has};
+use pi_test_support::preload;
 use serde_json::{Value, json};
 
 const LOGIN: &str = "--docker-server=127.0.0.1:1 --docker-username=bob --docker-password";
@@ -26,10 +28,16 @@ async fn letters(pi: &Pi, arguments: &str, code: i32) -> String {
     all["logins"].as_array().unwrap().iter().map(|row| row["login"].as_str().unwrap_or("-")).collect()
 }
 
-/// Repeats a command until it prints `advice`. `pi` does not wait long for another region.
-async fn await_advice(pi: &Pi, line: &str, code: i32, advice: &str) {
-    let is_printed = || async { pi.line(line, code).await.contains(advice).then_some(()) };
-    eventually(&format!("`pi {line}` prints {advice:?}"), is_printed).await.unwrap();
+/// Runs a command that must print `advice`. `pi` does not wait long for another region, so it gets
+/// a slow clock.
+async fn assert_advice(pi: &Pi, line: &str, code: i32, advice: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = pi.command(&Vec::from_iter(line.split(' '))).unwrap();
+    command.env("LD_PRELOAD", preload::slow_clock(dir.path(), &["pi"]).unwrap());
+
+    let ran = output_of(command).await.unwrap();
+    assert_eq!(ran.code, code, "pi {line}: {ran:#?}");
+    assert_has(&ran.printed(), &[advice]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +87,7 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
         ("secret delete --all --dry-run", 0),
         ("secret verify db", 1),
     ] {
-        await_advice(&pi, line, code, &format!("left out {EU}")).await;
+        assert_advice(&pi, line, code, &format!("left out {EU}")).await;
         assert!(!pi.line(&format!("{line} -r {US}"), code).await.contains("left out"));
     }
 
@@ -87,11 +95,11 @@ async fn a_command_names_the_regions_that_its_context_leaves_out() {
     pi.line(&format!("credential create writer --tenant=acme --role=write --output={}", key.display()), 0)
         .await;
     pi.line(&format!("config set-credentials writer --from-file={}", key.display()), 0).await;
-    await_advice(&pi, &format!("{update} --user=writer"), 0, &format!("left out {EU}")).await;
+    assert_advice(&pi, &format!("{update} --user=writer"), 0, &format!("left out {EU}")).await;
 
     // With this timeout, a command that waited for the region would outlast the test.
     cluster.stop(Role::Region, EU, 1).await.unwrap();
-    await_advice(&pi, &format!("{update} --request-timeout=10m"), 0, "secret/db").await;
+    assert_advice(&pi, &format!("{update} --request-timeout=10m"), 0, "secret/db").await;
     assert_eq!(letters(&pi, "db", 3).await, "A");
 }
 
@@ -112,7 +120,7 @@ async fn apply_warns_of_an_outdated_export_and_of_a_removed_login() {
 
     pi.line(&format!("secret update db {LOGIN}=hidden-2"), 0).await;
     assert!(pi.line(&apply(&before, US), 0).await.contains(OUTDATED));
-    await_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
+    assert_advice(&pi, &apply(&export(EU).await, US), 0, OUTDATED).await;
     assert!(!pi.line(&apply(&export(US).await, EU), 0).await.contains(OUTDATED));
 
     pi.line(&format!("secret update db --merge {}=hidden-3", LOGIN.replace(":1", ":2")), 0).await;

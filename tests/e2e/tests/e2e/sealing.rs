@@ -6,6 +6,9 @@ use pi_e2e::status::{alarm, healthy};
 use pi_e2e::{Load, Pi, TestCluster, US, assert_has, eventually, one_region};
 use pi_seal::kms::fake::FakePlugin;
 
+/// Lets a command wait for an election or a busy machine.
+const PATIENTLY: &str = "--request-timeout=60s";
+
 async fn keys(pi: &Pi) -> serde_json::Value {
     pi.json(&["cluster", "keys", "-r", US]).await["regions"][0].take()
 }
@@ -49,7 +52,7 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
 /// Takes a backup, and returns whether the KMS of node 1 opens it.
 async fn new_backup_opens(cluster: &Generated, name: &str) -> bool {
     let backup = cluster.path(name).display().to_string();
-    cluster.operator().eventually_ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
+    cluster.operator().ok(&["cluster", "backup", "-r", US, "--output", &backup, PATIENTLY]).await;
 
     let config = cluster.root(1).join("etc/pi-region.toml").display().to_string();
     cluster.pi_region(&["backup", "verify", &backup, "--config", &config]).await.unwrap().code == 0
@@ -90,7 +93,7 @@ async fn a_replaced_kms_key_stops_restarts_and_the_advice_saves_every_secret() {
     // A node that restarts anyway loses the seed. The advice repairs it too.
     restart(&mut cluster, &[3]).await;
     alarm(&operator, "SEAL_FAILS", 3).await;
-    operator.eventually_ok(&["cluster", "rotate-key", "-r", US]).await;
+    operator.ok(&["cluster", "rotate-key", "-r", US, PATIENTLY]).await;
     healthy(&operator, &[1, 2, 3]).await;
     assert!(new_backup_opens(&cluster, "after.pibackup").await);
 

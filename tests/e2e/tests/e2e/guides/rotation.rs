@@ -196,7 +196,9 @@ fn assert_all_pull(shell: &mut Shell) {
     }
 
     for commands in pulls {
-        let step = Step { line: 0, commands, may_retry: true, shown: None };
+        // A copy changes only when the sync has seen the new password.
+        let may_retry = commands.starts_with("pull copy");
+        let step = Step { line: 0, commands, may_retry, shown: None };
         let ran = run(&step, shell);
         assert!(ran.failures.is_empty(), "{}: {}", step.commands, ran.output);
     }
