@@ -1,6 +1,9 @@
-//! The credentials that `pi cluster form -f` sets up after it has formed the regions: one for the
-//! Helm chart's Jobs, and optionally a first tenant's administrator. Both use the code of
-//! `pi credential create`.
+//! The credentials that `pi cluster form -f` sets up after it has *formed* the regions (created
+//! their Raft groups): one for the Helm chart's Jobs, and optionally a first tenant's
+//! administrator. Both use the code of `pi credential create`.
+//!
+//! A credential's keys are generated locally. A region accepts them only after the credential was
+//! *registered* (stored) there.
 
 use std::path::{Path, PathBuf};
 
@@ -22,6 +25,9 @@ const ADMIN: &str = "admin";
 /// Registers the generated credential with which the Helm chart's Jobs manage `region`. It is
 /// stored in that region's Kubernetes namespace, so it must not be valid in any other region.
 pub(super) async fn register_jobs(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result {
+    // `pi-region generate` has already written the credential to a file in the directory `keys`.
+    // `resume` is the option `--resume FILE`, which registers that file's credential instead of
+    // generating a new one.
     let resume = Some(file.keys().job_credential(&region.name));
     let existing = ApiCredentialCreateArgs { resume, ..Default::default() };
     create::run(&existing, &cx.in_regions(vec![region.name.to_string()])).await

@@ -55,7 +55,8 @@ pub(crate) async fn run(
     routes::wait_until(Need::Knows, file, cx).await?;
     routes::warn_of_outdated(file, cx).await;
 
-    // A region that fails does not stop the others, nor their Jobs.
+    // A region that fails does not stop the others. In Kubernetes, each formed region also gets the
+    // credential with which the Helm chart's Jobs manage it.
     let mut tally = Tally::default();
     let formed = form_each(file, forming, &mut tally, cx).await?;
     let mut registered = Ok(());
@@ -129,6 +130,8 @@ async fn confirm(
         match session.region(&region.name).inspect().await {
             Ok(_) => return Ok(Outcome::AlreadyFormed),
             Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => {
+                // The node that answered is empty. If nodes that the cluster file no longer lists
+                // may have the data, retry, because a gateway may still find them.
                 match record::data_elsewhere(file, region) {
                     Some(advice) => retry.pause(&advice).await?,
                     None => break,
@@ -192,7 +195,8 @@ fn unreached_by_gateway(failure: &Failure) -> Option<String> {
     }
 }
 
-/// Extends the advice for an unknown credential: only a formed region can register one.
+/// Extends the advice for an unknown credential. Only a formed region can register credentials.
+/// Until then, its nodes accept only the operator in their own configuration.
 fn explain_unknown_operator(failure: Failure, file: &ClusterFile<'_>, region: &Region) -> Failure {
     if !failure.is_unknown_credential() {
         return failure;

@@ -90,7 +90,9 @@ impl<'a> ClusterFile<'a> {
         cx.with_config(generated)
     }
 
-    /// Whether the configuration of `pi` exists. A new clone has none before `pi-region generate`.
+    /// Whether the configuration of `pi` exists. A new Git clone of the cluster file's directory
+    /// has none until `pi-region generate` has run. Without a chosen path, a chosen `--context`
+    /// counts as a configuration.
     fn is_configured(cx: &Context) -> bool {
         let chosen = cx.global.config.as_deref().or(cx.var("PI_CONFIG").map(Path::new));
         chosen.map_or(cx.global.context.is_some(), Path::exists)

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport, StatusResponse};
 use pi_proto::restart;
 
-/// This alarm compares a node with the others, and may never clear. It does not delay a restart:
-/// the region refuses the drain before the restart if that is unsafe.
+/// This alarm compares a node with the others, and may never clear. So it does not delay a restart.
+/// If the restart is unsafe, the region refuses the drain that precedes it.
 const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
-/// A node has this alarm once for each issuer whose keys it lacks.
+/// A node has this alarm once for each OIDC token issuer whose public keys it lacks.
 const ISSUER_KEYS_MISSING: &str = "ISSUER_KEYS_MISSING";
 
 /// The process of each node of the cluster file.
@@ -85,7 +85,8 @@ fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: 
         return Next::Wait(problem);
     }
 
-    // A node that cannot restart may have its data only in memory. Wait for the operator.
+    // `restart::check` fails for a node with an alarm that would keep it from starting again, such
+    // as a lost data file. It may have its data only in memory, so wait for the operator.
     if let Err(obstacle) = ids(true).try_for_each(|id| restart::check(region, id)) {
         return Next::Wait(obstacle);
     }
@@ -126,6 +127,8 @@ pub(super) fn next_on_machines(
     let is_drained = |id| status(id, region).is_some_and(|it| it.drained);
     // The lowest rank goes first, and `false` sorts before `true`.
     let rank = |id| (!is_drained(id), has_gateway(id, region));
+    // Whether `id` is the only one of several nodes that a gateway reaches. Its restart could cut
+    // the whole region off.
     let is_last_in_reach = |id| {
         processes.len() > 1 && processes.keys().all(|other| has_gateway(*other, region) == (*other == id))
     };
@@ -181,6 +184,7 @@ fn problem(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Op
         ));
     }
 
+    // `seal.loading` means that the node has not loaded the region's encryption key material yet.
     let has_started = status(id, region)
         .is_some_and(|it| !it.just_started && !it.seal.as_ref().is_some_and(|it| it.loading));
     (!has_started).then(|| format!("node {id} is starting"))

@@ -1,5 +1,7 @@
-//! Updates a region's [`Record`]: the file `formed/REGION` beside the cluster file, which says that
-//! the region exists and lists its voters.
+//! Updates a region's [`Record`]: the file `formed/REGION` beside the cluster file, which is the
+//! operator's list of regions and nodes. The record shows that the region was *formed*, which means
+//! that its Raft group was created. It lists the `voters` that were last seen, and during a change
+//! of members also the `planned` ones.
 //!
 //! The record is the operator's memory of a region that cannot be asked. With it, `pi cluster form`
 //! distinguishes a region that has lost its disks from a new one, `pi-region generate` gives the
@@ -12,7 +14,8 @@ use pi_cluster_file::plan::Observed;
 use super::ClusterFile;
 use crate::context::Context;
 
-/// Records that the region exists, unless it has a record.
+/// Records that the region exists, unless it has a record. The new record has an empty `voters`,
+/// which means that they are unknown.
 pub(super) fn mark_formed(file: &ClusterFile<'_>, region: &Region, cx: &Context) {
     if !region.formed_record(file.path).exists() {
         write(file, region, &Record::default(), cx);
@@ -34,20 +37,29 @@ pub(super) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Contex
     write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
 }
 
-/// Whether `pi-region generate` gives the gateways addresses of nodes that the file no longer has.
-/// A *seed* is an address at which a gateway looks for a region. The old ones are kept while most
-/// of the recorded voters are missing from the file.
+/// Whether `pi-region generate` gives the gateways extra *seeds*. A seed is a node's address in a
+/// gateway's configuration, at which the gateway looks for the region.
+///
+/// The seeds are normally the nodes of the cluster file. But if that file lists no majority of the
+/// recorded voters, or of the planned ones, the region could run on unlisted nodes alone. So their
+/// addresses are added. That is never done in Kubernetes, where the Helm chart's Jobs change the
+/// members and cannot update the record.
 pub(super) fn has_extra_seeds(file: &ClusterFile<'_>, region: &Region) -> bool {
     region.kubernetes.is_none() && !read(file, region).extra_seeds(region).is_empty()
 }
 
-/// The advice for a region whose answering nodes are empty, if a removed node may have its data.
+/// The advice for a region whose answering nodes are empty, if a node that the cluster file no
+/// longer lists may have its data. `None` if nothing points to such a node.
 pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
     let record = read(file, region);
+    // The recorded nodes that the cluster file lacks, or has at other addresses.
     let unlisted = record.unlisted(region).into_iter();
     let nodes: Vec<_> = unlisted.map(|node| format!("node {} at {}", node.id, node.client_address)).collect();
 
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
+        // On machines, the record names the nodes to start, and `deploy` gives the gateways their
+        // addresses. `installs` is set for `deploy`, `restart` and `restore`. Their advice also
+        // covers an interrupted restore, which stops the old nodes on purpose.
         let start = if file.installs {
             "If a restore was interrupted, repeat it, and start no old node. Otherwise start"
         } else {
@@ -60,6 +72,11 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
             file.word()
         )
     } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
+        // The record cannot name the nodes with the data, for one of two reasons:
+        // - The region is in Kubernetes, so the record may be outdated, and the gateways get no
+        //   extra seeds.
+        // - The voters are unknown. Only the cluster file's list `removed` then shows that the
+        //   region has had other nodes.
         format!(
             "{} lists removed nodes, which may still have it. Only if their removal had finished, see \
              /usr/share/doc/pi-secrets/operating/backups.md. Otherwise put them back into `nodes` until the \

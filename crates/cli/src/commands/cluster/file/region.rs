@@ -57,7 +57,8 @@ impl<'a> FileRegion<'a> {
             }
         };
 
-        // Stop before `open` reaches its own limit, which is an error.
+        // `open` retries for `file.wait`, and then fails with an error that would end the command.
+        // So give up after at most half of that time, and report only that there is no answer.
         let limit = if file.is_formed(region) { BRIEF_WAIT } else { BRIEF_WAIT_IF_NEW };
         let limit = limit.min(file.wait / 2);
         let no_answer = || Failure::local(format!("the region does not answer within {} s", limit.as_secs()));
@@ -105,7 +106,8 @@ impl<'a> FileRegion<'a> {
         Ok(())
     }
 
-    /// Takes steps until the region matches the file.
+    /// Takes steps until the region matches the file. The leader answers each request with the text
+    /// of its current `step`. A new text counts as progress, and restarts the deadline.
     pub(super) async fn converge(&self, cx: &Context) -> Result {
         let mut retry = RetryDeadline::new(self.file.wait);
         let mut seen = self.observe(&mut retry, cx).await?;
@@ -247,6 +249,7 @@ impl<'a> FileRegion<'a> {
         Ok(self.inspect(next_id).await?.map(|seen| Observed { used, ..seen }))
     }
 
+    /// The members as the leader reports them, still without the used ids.
     async fn inspect(&self, next_id: u64) -> Result<Option<Observed>> {
         let Some(status) = self.leader_status().await? else { return Ok(None) };
         let members = status.nodes.into_iter().map(member).collect();

@@ -91,6 +91,10 @@ pub(crate) async fn run(file: &ClusterFile<'_>, cx: &Context) -> Result {
     }
 }
 
+/// Looks at the pods and the region, and takes the first of these actions that applies: restart an
+/// outdated pod that the region does not depend on, change the members, or restart the next
+/// outdated pod. A pod is *outdated* if its StatefulSet has a newer template. Where possible, its
+/// node is first *drained*, which moves leadership away from it.
 async fn step(
     target: &FileRegion<'_>,
     namespace: &Namespace,
@@ -114,7 +118,8 @@ async fn step(
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
 
-    // Delete leftovers of failed Helm revisions first: a new node may need their Kubernetes node.
+    // First delete the pods and Services that failed Helm revisions have left, because a new node's
+    // pod may need the machine that such a pod occupies.
     if let Some(revision) = revision {
         let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
         revision.delete_other_nodes(&needed, cx).await?;
@@ -123,6 +128,7 @@ async fn step(
     let Some(status) = target.leader_status().await? else {
         return Ok(Step::Wait(NO_LEADER.to_owned()));
     };
+    // An outdated node that is no member, or does not answer the leader, cannot be drained.
     if let Some(id) = order::silent(&processes, &status) {
         return restart(id, &pods, namespace, cx).await;
     }
@@ -136,6 +142,8 @@ async fn step(
         Next::Restart(id) => restart(id, &pods, namespace, cx).await,
         Next::DrainAndRestart(node_id) => {
             let region = target.region.name.to_string();
+            // Before the leader is drained, wait until as many gateways reach each restarted voter
+            // as reach the leader. See `BalancerWait`.
             if let Some(cause) = order::lacks_reach(node_id, &processes, &status) {
                 if balancers.has_time(Instant::now()) {
                     return Ok(Step::Wait(cause));

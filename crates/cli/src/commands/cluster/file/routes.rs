@@ -29,8 +29,8 @@ pub(super) enum Need {
 }
 
 /// Waits until every gateway that answers meets `need`. This applies only to a cluster of several
-/// Helm releases. A region must not depend on another, so a gateway that does not answer does not
-/// fail the command.
+/// Helm releases: each release runs one region and its own gateway, and is upgraded separately. A
+/// region must not depend on another, so a gateway that does not answer does not fail the command.
 pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context) -> Result {
     if !file.cluster.has_several_releases() {
         return Ok(());
@@ -48,6 +48,8 @@ pub(super) async fn wait_until(need: Need, file: &ClusterFile<'_>, cx: &Context)
                     let regions = file.cluster.regions.values();
                     faults.extend(regions.filter_map(|region| fault(need, gateway, &listed, region)));
                 }
+                // `form` checks `Knows` before it forms the regions, and `Reaches` afterwards. Only
+                // the second check warns of a gateway that does not answer.
                 Err(failure) if need == Need::Reaches => cx.warn_once(&format!(
                     "cannot check whether gateway {} serves the regions. Repeat the command when it answers. \
                      The cause: {}",
@@ -100,6 +102,7 @@ fn connect(addresses: String, cx: &Context) -> Result<Session> {
 /// The cause and the remedy, unless the gateway's answer meets `need` for this region.
 fn fault(need: Need, gateway: &Gateway, listed: &ListRegionsResponse, region: &Region) -> Option<String> {
     let (host, name) = (&gateway.host, &region.name);
+    // The region whose Helm release runs this gateway. A gateway on a machine has none.
     let own = gateway.region.as_ref()?;
     let roll_out = format!("upgrade the release of {own} with the latest {own}/values.yaml ({GUIDE})");
 

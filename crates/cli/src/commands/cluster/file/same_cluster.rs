@@ -26,6 +26,7 @@ impl ClusterFile<'_> {
 
         let loaded = status.nodes.iter().filter_map(|node| node.status.as_ref()?.loaded.as_ref());
         let trusted = Vec::from_iter(loaded.flat_map(|loaded| &loaded.trusted_cas));
+        // If either list is empty, there is nothing to compare, and the region is accepted.
         if known.is_empty() || trusted.is_empty() || trusted.iter().any(|ca| known.contains(ca)) {
             return Ok(());
         }

@@ -99,8 +99,9 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
         return preview(&installer, args, &file.operator_context(cx)).await;
     }
 
-    // In a new clone, `generate` must first write the configuration with which `pi` asks the
-    // regions. Otherwise it runs after the checks, so that a refused file changes nothing.
+    // A new Git clone of the cluster file's directory lacks the configuration with which `pi` asks
+    // the regions, so `generate` must write it first. Otherwise `generate` runs after the checks,
+    // so that a refused file changes nothing.
     let generates_first = !file.beside(CONFIG).exists();
     if generates_first {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
@@ -112,6 +113,7 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
     }
 
+    // A region is *formed* (its Raft group exists) if it has answered, or if local files say so.
     let formed = file.only(|region| running.contains_key(&region.name) || file.is_formed(region));
     let outcome = change(&installer, &install, &formed, cx).await;
 
@@ -203,6 +205,7 @@ async fn displaced_nodes<'a>(
         }
 
         let ids: Vec<_> = found.iter().map(|(_, old)| old.id).collect();
+        // Without removed nodes, the installation stops no node, so the majority is not checked.
         if !region.removed.is_empty() && !seen.has_majority_without(&ids) {
             return Err(Failure::local(format!(
                 "new nodes take the machines of the nodes {ids:?}, but region {name} needs those for its \

@@ -44,6 +44,8 @@ impl<'a> Gateways<'a> {
         let formed = file.cluster.regions.values().filter(|region| file.is_formed(region));
         let round = Round::new(seen.into_iter().map(|seen| seen.answer).collect(), formed.count());
         let mut gateways = Self { file, probe, round };
+        // `unverified` is set if `pi` knows the issuer of no gateway's public certificate. The CAs
+        // of `pi` are then probably outdated, so that does not count as a fault of the gateways.
         if gateways.all().any(|(_, state)| state.unverified.is_some()) {
             cx.warn_once(&format!(
                 "the gateways are checked only under their own names, because their public certificate cannot be \
@@ -128,7 +130,8 @@ impl<'a> Gateways<'a> {
         Ok(())
     }
 
-    /// The next gateway to change, if it serves nothing or its unit has stopped. Does not wait.
+    /// Starts the turn of an unchanged gateway that serves nothing, or whose systemd unit has
+    /// stopped. Unlike `next`, it does not wait for the gateways that were changed before.
     pub(super) fn next_idle(&mut self, is_stopped: impl Fn(&Host) -> bool) -> Option<&'a Host> {
         let index = self
             .all()
@@ -217,8 +220,12 @@ impl<'a> Gateways<'a> {
         has_old_certificate
     }
 
+    /// Refuses to change a gateway if its clients would not accept the public certificate
+    /// (`tls.user_certificate`) that the cluster file names for it.
     async fn check_before_turn(&self, index: usize, cx: &Context) -> Result {
         let state = &self.round.states()[index];
+        // Skip a gateway that is known to serve no client, or whose failures prove nothing, for
+        // example because clients use another address.
         if state.is_idle() || state.may_stay_down {
             return Ok(());
         }

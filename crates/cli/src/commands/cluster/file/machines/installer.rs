@@ -127,6 +127,7 @@ impl<'a> Installer<'a> {
         let mut outcomes = Outcomes::of(only_nodes, cx, &work).await;
 
         let mut gateways = Gateways::survey(file, cx).await;
+        // How long `gateways.next` waits for the previously changed gateway to serve again.
         let mut limit = file.wait;
         loop {
             let host = match gateways.next(limit, cx).await {
@@ -273,9 +274,9 @@ impl InstallOptions<'_> {
         let ids = ids.map(u64::to_string).collect::<Vec<_>>().join(",");
         let set_aside: &[&str] = if ids.is_empty() { &[] } else { &["--set-aside", &ids] };
 
-        // `--replace-seal-keys` lets the file replace the node's seal keys during a rotation, and
-        // refuses a file that would undo a step. Without it, outdated keys would only cause a
-        // warning.
+        // A node's *seal keys* protect the region's encryption keys. With `--replace-seal-keys`,
+        // the machine's file may replace them during a rotation, and a file that would undo a step
+        // of that rotation is refused. Without it, outdated keys would only cause a warning.
         let command = [NODE, "install", "--replace-seal-keys"];
         let words = [&command, self.flags.as_slice(), set_aside, more, &["-"]].concat();
         machine.run(&words, Some(&hosts.join(machine.host.as_str()))).await

@@ -56,6 +56,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     }
     let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
     let cx = &file.operator_context(cx);
+    // The servers to restart: no nodes with `--gateways`, and no gateways with `-r`.
     let mut chosen = file.only(|_| !args.gateways);
     chosen.cluster.gateways.retain(|_| !has_regions);
 
@@ -65,6 +66,8 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     if has_regions {
         return restart_regions(&chosen, &stopped, &mut gateways, cx).await;
     }
+    // `gateway_names` are names that all gateways share, so a load balancer may be in front of
+    // them. It needs time to use a restarted gateway again, before the next one stops.
     if !file.cluster.gateway_names.is_empty() {
         gateways.round.pause_for_balancer();
     }
@@ -73,8 +76,9 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     // `unconfirmed` has the restarted gateways that have not been checked and reported yet.
     let mut unconfirmed = Vec::new();
     while let Some(host) = gateways.next_idle(|host| stopped.contains(&(host, GATEWAY))) {
-        // A running gateway can fail the operator's check, and still serve clients that trust other
-        // CAs. So give the load balancer time before this one stops, too.
+        // `next_idle` also returns a running gateway that serves nothing to `pi`, for example
+        // because `pi` does not trust its certificate. Clients that trust other CAs may still
+        // use it. So if another gateway was just restarted, first wait for the load balancer.
         if !unconfirmed.is_empty() && !stopped.contains(&(host, GATEWAY)) {
             tokio::time::sleep(gateways.round.pause()).await;
         }
@@ -85,6 +89,7 @@ pub(crate) async fn run(args: &RestartArgs, cx: &Context) -> Result {
     restart_regions(&chosen, &stopped, &mut gateways, cx).await?;
 
     loop {
+        // This waits until the restarted gateways serve, and returns the next one to restart.
         let next = gateways.next(file.wait, cx).await?;
         cx.lines(unconfirmed.drain(..).map(|host| format!("gateway/{host} restarted")));
 
@@ -213,6 +218,8 @@ async fn restart_region(
             }
         };
 
+        // The number of failures that the region survived at the first look. Each drain waits until
+        // it survives as many again.
         let tolerance = *tolerance_before.get_or_insert(status.failure_tolerance);
         let id = match order::next_on_machines(&processes, &status, tolerance) {
             Next::Done => return finish(region, &status, cx),
@@ -261,6 +268,7 @@ async fn check_members(target: &FileRegion<'_>, cx: &Context) -> Result {
     }
 }
 
+/// Moves leadership away from a node until its restart. The region refuses if it needs that node.
 async fn drain(target: &FileRegion<'_>, node_id: u64, cx: &Context) -> Result {
     let request = DrainNodeRequest { region: target.region.name.to_string(), node_id, validate_only: false };
     let leader = target.target().step(Client::drain_node, request).await?.leader_id;
@@ -305,6 +313,7 @@ fn finish(region: &Region, status: &InspectRegionResponse, cx: &Context) -> Resu
     if versions.len() > 1 {
         cx.warn(&format!("the nodes run different versions. To see which: `pi cluster status -r {name}`"));
     } else if nodes.iter().all(|node| node.log_format > node.region_log_format) {
+        // Every node can read a newer log format than the region has enabled.
         cx.note(&format!("note: to finish the upgrade: `pi cluster upgrade finalize -r {name}`"));
     }
     Ok(())

@@ -47,7 +47,8 @@ use crate::failure::{Failure, Result};
 
 /// How long the gateways usually need to find the restored node.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
-/// The warnings of `pi-region install` about the restore's own steps.
+/// The warnings of `pi-region install` that are hidden, because the restore itself causes them: a
+/// node gets a retired key back, or is not started because the restore has disabled its unit.
 const EXPECTED_WARNINGS: [&str; 2] = [ADDS_RETIRED_KEY, NOT_STARTED];
 
 /// `pi cluster restore`.
@@ -147,9 +148,11 @@ impl<'a> Restore<'a> {
         }
         self.confirm(cx)?;
 
-        // In a new clone, the operator's configuration exists only after `generate`.
+        // In a new Git clone of the cluster file's directory, the configuration of `pi` exists only
+        // after `generate`. So each later step calls `operator_context` again to find it.
         self.generate(cx).await?;
         self.prepare(&replaced, cx).await?;
+        // Try to save a backup of the old region if it serves, or if any of its nodes has answered.
         if replaced.is_serving || old.revision().is_some() {
             undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
         }
@@ -193,8 +196,9 @@ impl<'a> Restore<'a> {
         ));
     }
 
-    /// The options of `pi-region generate`. `--backup` gives the nodes a retired seal key if the
-    /// backup needs it. `--format` lets the new nodes start empty, which confirms that the old
+    /// The options of `pi-region generate`. A *seal key* protects the region's encryption keys, and
+    /// a backup from before its rotation needs the earlier, *retired* one. `--backup` gives the
+    /// nodes that key. `--format` lets the new nodes start empty, which confirms that the old
     /// nodes' data is given up.
     fn generate_options(&self) -> Vec<OsString> {
         let formats = self.region.nodes.keys().map(|id| format!("--format={}/{id}", self.region.name).into());
@@ -222,6 +226,8 @@ impl<'a> Restore<'a> {
         previewed.inspect_err(|_| gateways.advise_on_dead_machines(cx))?;
         gateways.check_certificates(cx).await?;
 
+        // `in_file` has the old node's id for each machine that also gets a new node. No new node
+        // has joined a Raft group at this stage, so a node that has joined one is old.
         let is_old = |node: &InstalledNode| node.has_joined || self.region.removed.contains(&node.id);
         let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, node)| (*host, node.id));
         let in_file = BTreeMap::from_iter(in_file);
@@ -233,6 +239,8 @@ impl<'a> Restore<'a> {
         };
         self.source.rehearse(&replaced, cx).await?;
 
+        // The new node that gets the backup is tested before the old nodes stop, except for an old
+        // node on its own machine. Warn if the old region needs that node for its quorum.
         let displaced = in_file.get(self.source.machines()[0].host).copied();
         if let Some(id) = displaced.filter(|id| old.has_leader() && old.needs(*id)) {
             cx.warn(&format!(
@@ -288,8 +296,8 @@ impl<'a> Restore<'a> {
         self.wait_for_leader(cx).await?;
         apply::run(file, cx).await?;
 
-        // Retire the old seal key that was brought back for the backup. If a rotation is under way,
-        // its last step does that.
+        // Retire the old seal key that was brought back for the backup. If a rotation of the seal
+        // key is under way, the rotation's last step retires it instead.
         if self.source.backup.needs_retired_key && !self.source.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
@@ -329,7 +337,8 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// Retries every error: until the gateways find the restored node, the empty ones answer.
+    /// Waits until a new node answers as the leader. It retries every error, because the empty new
+    /// nodes answer with errors until the gateways find the restored one.
     async fn wait_for_leader(&self, cx: &Context) -> Result {
         let Self { file, region, .. } = *self;
         let target = FileRegion::open(file, region, cx).await?;

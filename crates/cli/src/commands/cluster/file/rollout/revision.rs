@@ -37,7 +37,8 @@ pub(super) struct Revision<'a> {
 
 impl<'a> Revision<'a> {
     /// Stops the Jobs of earlier revisions, and fails if a later revision is being rolled out.
-    /// `None` with the chart of 0.4.0, whose Jobs lack the permissions.
+    /// `None` without `CHART_JOB`, the running Job's name. The chart of 0.4.0 does not set it, and
+    /// its Jobs lack the permissions for this.
     pub(super) async fn take_over(namespace: &'a Namespace, cx: &Context) -> Result<Option<Self>> {
         let Some(name) = cx.var("CHART_JOB") else { return Ok(None) };
         let jobs = namespace.select(JOBS, OF_CHART).await?;
@@ -96,8 +97,8 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
     Ok(())
 }
 
-/// Refuses values that undo a step in the rotation of a seal key. The chart does that too, but not
-/// in a rollback or under Argo CD.
+/// Refuses Helm values that undo a step in the rotation of a *seal key*, which protects the
+/// region's encryption keys. The chart does that too, but not in a rollback or under Argo CD.
 pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
     let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
     let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };

@@ -45,7 +45,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) struct Probe<'a> {
     file: &'a ClusterFile<'a>,
     trust: Option<Trust>,
-    /// The names under which clients reach every gateway: `gateway_names`, and the operator's own.
+    /// The names under which clients reach every gateway: `gateway_names` of the cluster file, and
+    /// the servers in the configuration of `pi` that are no gateway's host.
     shared_names: Vec<Host>,
 }
 
@@ -67,7 +68,8 @@ enum HandshakeError {
 }
 
 impl<'a> Probe<'a> {
-    /// Trusts the operator's CAs, or the cluster's in a new clone that has no configuration yet.
+    /// Trusts the CAs in the configuration of `pi`. If that does not exist yet, or names no CA, it
+    /// trusts the cluster's CAs from the directory `keys`.
     pub(super) fn new(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
         let is_configured = ClusterFile::is_configured(cx) || file.cas().is_empty();
         let settings = config::settings(Side::Operator, cx).ok().filter(|_| is_configured);
@@ -91,6 +93,8 @@ impl<'a> Probe<'a> {
         let Some((trust, path)) = self.trust.as_ref().zip(path).filter(|_| !pem.is_empty()) else {
             return Ok(());
         };
+        // `unverified` is the chain that the gateway presented at the start, if `pi` knew the
+        // issuer at no gateway. If the file has that same chain, nothing changes for clients.
         if state.unverified == Some(trust::bytes_of(&trust::certificates(&pem))) {
             return Ok(());
         }
@@ -98,6 +102,7 @@ impl<'a> Probe<'a> {
         let refused =
             |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
 
+        // A failure is meaningful only if `pi` trusts a CA besides the cluster's, as clients do.
         match trust.verify(&trust::certificates(&pem)) {
             Err(error) if trust.has_other_ca() => return Err(refused(trust::explain(&error))),
             Err(_) => cx.warn_once(&format!(
@@ -110,7 +115,9 @@ impl<'a> Probe<'a> {
             return Ok(());
         }
 
-        // A client that dials a DNS name and gets the cluster's certificate keeps getting it.
+        // The public certificate has none of the names that clients dial. That is harmless if they
+        // dial a DNS name and now get the gateway's own certificate, which has a `PeerIdentity`:
+        // they keep getting it. If no client can connect now, there is nothing to break.
         let Ok((name, stream)) = self.connect_as_client(trust, gateway).await else { return Ok(()) };
         if name.ip().is_none() && PeerIdentity::from_connection(stream.get_ref().1).is_some() {
             return Ok(());
@@ -161,8 +168,10 @@ impl<'a> Probe<'a> {
         Ok(ProbeResult { answer: GatewayState::Regions(regions), version, has_old_certificate })
     }
 
-    /// Asks under the gateway's own name, for which it presents the cluster's certificate. `None`
-    /// if that fails, or if the public certificate has another fault than an unknown issuer.
+    /// The second attempt after a certificate was refused with `cause`. It asks under the gateway's
+    /// host name, for which the gateway presents its own certificate. It then fetches the public
+    /// chain without verifying it, so that the caller can notice when that changes. `None` if a
+    /// step fails, or if the public certificate has another fault than an unknown issuer.
     async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<ProbeResult> {
         let trust = self.trust.as_ref()?;
         let stream = self.handshake(trust, gateway, gateway.host.as_str()).await.ok()?;
@@ -183,7 +192,7 @@ impl<'a> Probe<'a> {
         Some(ProbeResult { answer, version, has_old_certificate })
     }
 
-    /// The gateway's regions as in [`GatewayState::Regions`], and its version.
+    /// Each region of the gateway with whether it reaches the leader, and the gateway's version.
     async fn regions(
         &self,
         stream: TlsStream<Connection>,

@@ -3,9 +3,9 @@
 //! the same name, so the restore must stop it.
 //!
 //! **Invariant:** a working region on other machines is stopped only if the cluster file lists a
-//! gateway that serves it. An operator may run a drill with a copy of the cluster's directory and
-//! spare machines. The backup still has production's addresses, and that drill must not stop
-//! production.
+//! gateway that serves it. An operator may run a *drill*: a practice restore on spare machines,
+//! with a copy of the cluster file and its keys. The backup still has production's addresses, and
+//! that drill must not stop production.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -166,19 +166,23 @@ impl<'a> OldNodes<'a> {
     }
 
     /// Finds out what runs at an old node's Raft address. It asks the machine over `ssh` first. If
-    /// that does not show the old node, it connects to the address.
+    /// that does not show the old node, it connects to the address. A node that the region itself
+    /// reports as running (`is_reported`) never counts as stopped, absent or foreign.
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
         let answer = pi_region::installed_node(self.file.machine(host)).await;
         let is_reported = self.is_running(id);
 
         let node = answer.as_ref().ok().and_then(Option::as_ref);
+        // The machine has a node of this cluster and region, which the cluster file has removed.
+        // Only a refused connection shows that it is stopped: a timeout may be due to a firewall.
         if node.is_some_and(|node| node.belongs_to(backup) && self.region.removed.contains(&node.id)) {
             let is_stopped =
                 matches!(dial::connect(address, self.file.machine(host)).await, Err(dial::Error::Refused));
             return Found::Own { is_running: is_reported || !is_stopped };
         }
 
-        // `pi-region restore` refuses to run if its own machine reaches an old node.
+        // `pi-region restore` refuses to run if its own machine reaches an old node. So if a direct
+        // connection fails, try from the machine that gets the backup: that of the first new node.
         let restoring = self.region.nodes.values().next().expect("a region has a node");
         if let Ok(connection) = dial::connect(address, self.file.machine(&restoring.host)).await {
             if !is_reported && self.is_foreign(connection).await {
@@ -197,6 +201,8 @@ impl<'a> OldNodes<'a> {
         )
     }
 
+    /// Whether the server shows a certificate of another CA, or of a node of another region. Every
+    /// node's certificate has the name `MONITOR_NAME`.
     async fn is_foreign(&self, connection: Connection) -> bool {
         let security = Security::from_authorities(self.file.cas().as_bytes());
         let Ok(connector) = security.and_then(|it| it.connector(ServerAuth::Name)) else { return false };
@@ -204,8 +210,9 @@ impl<'a> OldNodes<'a> {
         timeout(ANSWER_TIMEOUT, ask).await == Ok(true)
     }
 
-    /// Refuses to stop a ready node, unless the file's gateways list it as a member. `running` has
-    /// the Raft address and the machine of each running node outside the file.
+    /// Enforces the module's invariant: refuses to stop a node that may be ready to serve, unless
+    /// the region behind the file's gateways has it as a member. `running` has the Raft address and
+    /// the machine of each running node outside the file.
     async fn check_not_a_drill(
         &self,
         mut running: Vec<(&String, &Host)>,
@@ -232,6 +239,8 @@ impl<'a> OldNodes<'a> {
         gateways.warn_of_gaps(cx);
         let hosts = Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", ");
         let (path, name) = (file.path.display(), &region.name);
+        // The restore is refused either way. If the gateways serve the region but its members could
+        // not be read, this may be no drill, so the advice is how to make them readable.
         if let Err(cause) = status
             && gateways.any_has_served(name.as_str())
         {

@@ -50,6 +50,7 @@ impl<'a> Source<'a> {
                 Err(cause) => obstacle(host, &cause, old, cx)?,
             }
 
+            // Only the first machine runs the real restore, for which sudo must allow `runuser`.
             if host == self.machines()[0].host
                 && let Err(cause) = self.try_runuser(machine).await
             {
@@ -78,6 +79,9 @@ impl<'a> Source<'a> {
                 )));
             }
             Some(Rehearsal::KeyUnavailable(cause)) => {
+                // The key management service (KMS) did not answer this machine. If it answers an
+                // old node, the fault is on this machine, and the restore would replace a serving
+                // region by one that cannot decrypt. Otherwise the KMS may be down, so only warn.
                 if old.is_serving && self.opens_on_old_node(old).await? {
                     return Err(Failure::local(format!(
                         "{cause}. The KMS answers an old node, so check its plugin on this machine"
@@ -88,10 +92,15 @@ impl<'a> Source<'a> {
                 ));
             }
             None => {
+                // The first machine runs the real restore. That fails if an old node still runs,
+                // and an old release would mistake another cluster's or region's server at an
+                // address from the backup (`has_foreign`) for one.
                 let is_first = host == self.machines()[0].host;
                 if is_first && old.has_foreign {
                     return Err(ssh::too_old());
                 }
+                // Without a rehearsal, only an old node can test a key in a KMS. The call fails if
+                // the key is wrong, and its other results do not matter here.
                 if is_first && self.backup.uses_kms {
                     self.opens_on_old_node(old).await?;
                 }
@@ -104,7 +113,8 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Whether the KMS decrypts the backup for an old node. Fails if it lacks the key.
+    /// Whether the KMS decrypts the backup for an old node, as a dry run of the restore on that
+    /// node's machine shows. Fails if the KMS lacks the backup's key.
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
             let printed = self.restore_on(self.file.machine(host), &["--dry-run"]).await?;
@@ -115,7 +125,9 @@ impl<'a> Source<'a> {
         Ok(false)
     }
 
-    /// The first line of each machine's input: its node's configuration and seal keys.
+    /// The *request* for each machine: one line with its new node's configuration and keys, which
+    /// are not installed yet. The machine reads it from standard input, before the backup.
+    /// `pi-region describe rehearsal` prints these lines in the order of the nodes.
     async fn requests(&self) -> Result<BTreeMap<&'a Host, String>> {
         let printed = pi_region::describe("rehearsal", self.file.path, self.path).await?;
         let hosts = self.region.nodes.values().map(|node| &node.host);

@@ -1,6 +1,16 @@
 //! The steps of `pi cluster restore` that change the machines, after the operator has confirmed it.
-//! They replace the region's old nodes by new ones with the backup's data, and run in this order:
-//! `prepare`, `replace_data`, `install_all`.
+//! They replace the region's *old* nodes by the *new* ones that the cluster file lists, with new
+//! ids. The new node with the lowest id gets the backup, and its machine is the *first machine*.
+//! The other new nodes start empty, and join it later.
+//!
+//! To *install* a machine means to run `pi-region install` there, with the configurations and keys
+//! that were generated for it. If a new node takes the machine of an old one, that stops the old
+//! node, and moves its data aside. The steps run in this order:
+//!
+//! 1. `prepare` installs the machines where that stops no old node, if the old region still serves.
+//! 2. `replace_data` installs the first machine unless step 1 has. It then stops all old and new
+//!    nodes, and restores the backup on the first machine.
+//! 3. `install_all` installs every machine, and starts the new nodes.
 //!
 //! **Invariant:** if the old region still serves, the node that gets the backup must first show
 //! that it can start, still empty. Only then are the old nodes on other machines stopped.
@@ -18,20 +28,24 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
-    /// If the old region still serves, installs the machines that have none of its nodes, and
-    /// starts their empty nodes. That finds what a rehearsal cannot, such as a broken unit or a
-    /// closed port.
+    /// Step 1: tests the new nodes while the old region still serves, by starting them empty. The
+    /// earlier checks have only restored the backup into a scratch directory, which cannot find a
+    /// broken systemd unit or a closed port. If the old region is down, there is no service to
+    /// protect, so this does nothing.
     pub(super) async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
         if !old.is_serving {
             return Ok(());
         }
+        // `old.hosts` are the machines with an old node. If the file puts a new node on one of
+        // them, installing it would stop the old node, so that machine waits for step 2 or 3.
         let waits = |host: &Host| old.hosts.contains(host) && self.file.units(host).contains(&NODE);
         let unused = self.file.machines().into_iter().filter(|machine| !waits(machine.host));
         let done = ssh::on_each(unused, cx, async |machine| self.try_out(machine, cx).await).await;
         done.map(drop).map_err(|failure| Failure::local(format!("{failure}. The old region still serves")))
     }
 
-    /// Installs a machine, and checks that its node starts and that a gateway's machine reaches it.
+    /// Installs a machine. If it has a new node, also starts that node, and checks that a gateway's
+    /// machine can connect to it.
     async fn try_out(&self, machine: Machine<'_>, cx: &Context) -> Result {
         self.installer.install(machine, &self.install_options(), cx).await?;
         let Some((id, node)) = self.region.nodes.iter().find(|(_, node)| node.host == *machine.host) else {
@@ -48,14 +62,19 @@ impl Restore<'_> {
         })
     }
 
-    /// Stops the old nodes, and restores the backup on the first new one.
+    /// Step 2: stops the old nodes, and restores the backup on the first machine.
     pub(super) async fn replace_data(&self, old: &Replaced, cx: &Context) -> Result {
         let machines = self.source.machines();
         let first = machines[0];
+        // From here on, a failure's exit code must not claim that nothing has changed.
         cx.changes.record_setup();
 
-        // Install the machine that gets the backup, unless `prepare` has done that. If this fails,
-        // the other old nodes keep running.
+        // The restore needs the new node's configuration on the first machine. There are three
+        // cases:
+        // - The old region is down, so `prepare` did nothing. Only install the machine.
+        // - It serves, and has a node on this machine, so `prepare` skipped the machine. Install
+        //   it, and test the new node. If that fails, the other old nodes keep running.
+        // - It serves, and has no node here. `prepare` has already installed and tested it.
         let replace_first = async |machine| {
             stop_node(machine).await?;
             if old.is_serving {
@@ -83,15 +102,22 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Whether the run that has restored the data may have ended before [`Self::install_all`] did.
-    /// That is so if only the restored node has joined, and the region's record lists no new voter.
+    /// Whether some machines may still lack their new configurations and keys. A repeated command
+    /// asks this when an earlier, interrupted `pi cluster restore` has already finished step 2.
+    /// `installed` has the node that each machine reports.
+    ///
+    /// That earlier command begins to add members only after step 3. It then writes the restored
+    /// node as a voter into the region's record, the file `formed/REGION`, and lets the other new
+    /// nodes join. So a new voter in the record, or a second new node that has joined, proves that
+    /// step 3 has finished. This returns true if there is neither proof.
     pub(super) fn may_lack_files(&self, installed: &Nodes<'_>) -> bool {
         let is_new = |id: &u64| self.region.nodes.contains_key(id);
         let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));
         joined.count() == 1 && !record::read(self.file, self.region).voters.iter().any(|it| is_new(&it.id))
     }
 
-    /// Installs every machine. The restored node starts even if another machine fails.
+    /// Step 3: installs every machine, and starts the new nodes. The restored node starts even if
+    /// another machine fails.
     pub(super) async fn install_all(&self, cx: &Context) -> Result {
         let work = async |machine: Machine<'_>| {
             let installed = self.installer.install(machine, &self.install_options(), cx).await;
@@ -100,7 +126,8 @@ impl Restore<'_> {
                 return start_node(machine).await;
             }
 
-            // The nodes can join without this gateway, and the last step installs it again.
+            // This machine has only a gateway, and the nodes can join without it. So a failure only
+            // warns: `Restore::finish` installs every machine again after they have joined.
             if let Err(failure) = installed {
                 cx.warn(&format!("{}: {failure}", machine.host));
             }

@@ -27,7 +27,8 @@ pub(super) struct Source<'a> {
 
 /// What the checks have found out about the region that a restore replaces.
 pub(super) struct Replaced {
-    /// Whether it has a leader, or a gateway has served it. The restore is then more careful.
+    /// Whether it has a leader, or a gateway has reached its leader during the checks. A failed
+    /// trial restore then refuses the command, and new nodes are tested before the old ones stop.
     pub is_serving: bool,
     /// The machines that have one of its nodes.
     pub hosts: Vec<Host>,
@@ -49,13 +50,14 @@ impl<'a> Source<'a> {
         Ok(Self { file, region, path, backup })
     }
 
-    /// The machines of the file's nodes. The first one gets the backup, because only higher ids can
-    /// join a restored node.
+    /// The machines of the region's nodes in the cluster file, by ascending node id. The first one
+    /// gets the backup, because only nodes with higher ids can join a restored node.
     pub(super) fn machines(&self) -> Vec<Machine<'a>> {
         self.region.nodes.values().map(|node| self.file.machine(&node.host)).collect()
     }
 
-    /// Runs `pi-region restore` with the machine's installed configuration.
+    /// Runs `pi-region restore` with the machine's installed configuration. `--alone` makes its
+    /// node the region's only member, and `-` reads the backup from standard input.
     pub(super) async fn restore_on(&self, machine: Machine<'_>, options: &[&str]) -> Result<Printed> {
         let command = ["restore", "--config", NODE_CONFIG, "--alone"];
         with_restore_timeout(machine)

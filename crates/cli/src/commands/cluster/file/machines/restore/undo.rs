@@ -18,7 +18,8 @@ use crate::commands::cluster::file::ClusterFile;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 
-/// Saves the backup, and prints how to return to it. A failure only warns: it must block no repair.
+/// Saves the backup, and prints how to return to it. A failure only warns, because the old region
+/// may be too broken for a backup, and the restore must still be able to replace it.
 pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option<&Path>, cx: &Context) {
     let name = &region.name;
     let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
@@ -70,6 +71,7 @@ async fn download(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Resu
     let Download { partial, header, .. } = Download::to(session.region(name), &unnamed).await?;
     partial.persist().map_err(unwritable)?;
 
+    // The final name has the Raft group's id and the revision, which only the download reveals.
     let header = header.unwrap_or_default();
     let group: String = header.group.iter().map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(format!("{name}-{group}-revision-{}-{time}.pibackup", header.revision));

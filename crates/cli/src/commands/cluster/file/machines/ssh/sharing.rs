@@ -56,6 +56,10 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
     let own = settings(host, &[]).await;
     let with_default = settings(host, &["-F", config.to_str()?]).await;
     let has = |settings: &str, start: &str| settings.lines().any(|line| line.starts_with(start));
+    // `ssh` uses the first value that it reads, so the user's files override our default. They turn
+    // sharing off with `ControlMaster no`, or with `ControlPath none`, for which `ssh -G` prints no
+    // path. The second test also requires a `controlmaster` line, because a failed `ssh -G` prints
+    // nothing at all.
     let is_turned_off = has(&with_default, "controlmaster false")
         || has(&with_default, "controlmaster ") && !has(&with_default, "controlpath ");
     if has(&own, "controlpath ") || is_turned_off {
@@ -70,6 +74,7 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
     ));
     let socket = format!("ControlPath={}", config.with_file_name(format!("{name:016x}")).display());
     let mut options = vec!["ControlMaster=auto".to_owned(), socket, PERSIST.to_owned()];
+    // 0 means that the user's configuration sets no keep-alive interval.
     options.extend(has(&own, "serveraliveinterval 0").then(|| KEEP_ALIVE.to_owned()));
     Some(options)
 }
