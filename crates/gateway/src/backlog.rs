@@ -177,6 +177,7 @@ impl Clients {
 
             for at in excess(backlogs.iter().copied(), BYTES_MAX) {
                 clients[at].closing.trigger();
+                // At most one log line per second. `others` counts those that were skipped.
                 if let Some(others) = throttle.allow() {
                     let (source, bytes) = backlogs[at];
                     tracing::warn!(%source, bytes, others, "closed a connection: too many unread responses");

@@ -34,6 +34,7 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
     let mut schedule = Schedule::new(&region.config.nodes);
     loop {
         let overdue_at = view.next_overdue();
+        // Keep polling often while a request waits for a new leader.
         schedule.woken |= region.has_waiters();
         let refresh_at = schedule.next_refresh(region.route().leader.is_available());
         tokio::select! {
@@ -96,6 +97,8 @@ impl Schedule {
 pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<PollAnswer>) {
     // Connecting has its own timeout, and takes several round trips.
     if !node.connect_all().await {
+        // `node.refusal` is set if TLS refused the server, which is then not the expected node.
+        // Record that for the log and for error messages.
         region.set_foreign_server(&node.address, node.refusal.lock().clone());
         return (node, None);
     }
@@ -106,6 +109,9 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
     // region even while one of the nodes is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
     let expiring = region.certificates.expiry().filter(|expiry| expiry.is_near(now_ms()));
+    // The poll also reports this gateway's observations to the node. `out_of_reach` lists the
+    // members that have not answered for 3 s. `certificate_end_ms` is 0 unless a certificate
+    // expires soon. `loaded` has the gateway's CAs and the result of its last reload.
     let request = GetMembersRequest {
         region: region.name().to_owned(),
         out_of_reach: region.route().out_of_reach(),

@@ -50,6 +50,8 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
                 return failures.answer(call);
             }
 
+            // End the pause early if a leader other than the known one appears, or if the region
+            // becomes unreachable.
             let known = region.route().leader.id();
             // Boxed, because it is rare and would enlarge every request's future.
             _ = Box::pin(timeout_at(retry_at, region.until_should_leave(known))).await;
@@ -62,12 +64,17 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
         call.progress.end_attempt();
         match outcome {
             Ok(Attempt::Answered(answer)) => return answer,
+            // `call.lost` builds the error for a request that a node may have executed. For a
+            // change, that is OUTCOME_UNKNOWN.
             Ok(Attempt::Late) => {
                 return call.lost(Code::DeadlineExceeded, "timed out waiting for a response");
             }
+            // A bootstrap was refused because the node cannot reach all members. It is not retried.
             Ok(Attempt::MembersAbsent(answer)) => {
                 return failures.broken.map_or(answer, |cause| call.lost(Code::Unavailable, &cause));
             }
+            // A refusal that is not retried, such as that of a disabled credential. It is passed
+            // on, unless an earlier attempt may have changed something.
             Ok(Attempt::NotAdmitted(code, answer)) => {
                 if call.only_reads() {
                     return answer;
@@ -76,6 +83,8 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
                 let cause = format!("{cause}. The retry was refused with gRPC status {code:?}");
                 return call.lost(Code::Unavailable, &cause);
             }
+            // The node did not propose the request, usually because it is not the leader. Retry at
+            // the `leader` that it names, or at another node.
             Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
                 failures.not_proposed = Some(Box::new(answer));
                 failures.is_redirect = leader.is_some() && !overloaded;

@@ -1,6 +1,10 @@
 //! The gateway's metrics and readiness checks.
 //!
 //! `docs/reference/metrics.md` lists every metric; an end-to-end test checks that list.
+//!
+//! A region's *seeds* are its node addresses in the gateway's configuration. Its *route* is what
+//! the gateway knows about its nodes and its leader. Of a check's results, only `Unready` makes
+//! `/readyz` fail.
 
 use std::sync::Arc;
 

@@ -131,6 +131,7 @@ impl Node {
         };
 
         on_connected();
+        // `None` means that the relay did not carry the request, which then gets its own stream.
         if let Some(answer) = connection.relay.send(path, headers, body).await {
             return answer;
         }

@@ -44,6 +44,8 @@ fn covers_one_attempt(status: &Details) -> bool {
     match status.reason.as_deref() {
         // A status without a reason is a success, or already means an unknown outcome.
         None | Some(reason::OUTCOME_UNKNOWN) => false,
+        // Some reasons also settle the earlier attempts, for example invalid content, which all
+        // attempts share. A status with the code UNAVAILABLE is never taken to settle them.
         other => status.code == Code::Unavailable || !reason::settles_earlier_attempts(other),
     }
 }

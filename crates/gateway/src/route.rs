@@ -93,6 +93,7 @@ impl Leader {
     /// The leader after `node` has failed a request, or has refused it and `named` a leader.
     pub(crate) fn after_failure(self, node: u64, named: Option<u64>) -> Self {
         match named {
+            // The leader itself has failed. The failure of any other node changes nothing.
             None if node == self.id() => Self::Unknown,
             None => self,
             // A node that names itself may be an old leader that does not know of the new one.

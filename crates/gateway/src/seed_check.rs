@@ -1,4 +1,5 @@
-//! Finds a region's outdated seeds: the configured addresses at which no member answers.
+//! Finds a region's outdated seeds. *Seeds* are the node addresses in the gateway's configuration.
+//! One is outdated if no member of the region answers there.
 //!
 //! A running gateway follows the members, but after a restart it knows only its seeds. Outdated
 //! ones are therefore logged, counted in a metric, and reported to the region, which raises an

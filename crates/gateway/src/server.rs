@@ -73,6 +73,7 @@ pub(crate) async fn serve(
                 _ = connections.spawn(connection(socket, acceptor.clone(), Arc::clone(&gateway), held))
             }
             Err(why) => {
+                // At most one log line per second. `others` counts those that were skipped.
                 if let Some(others) = throttle.allow() {
                     let (setting, limit) = (why.setting, why.limit);
                     tracing::warn!(%remote, setting, limit, others, "refused a connection: limit reached");
@@ -147,6 +148,8 @@ async fn refuse(
 ) {
     let refusing = async move {
         let Some(stream) = handshake(socket, acceptor).await else { return };
+        // `Shutdown` is used here as a plain signal: the first request triggers it. `answered.run`
+        // then returns `None`, and the connection is closed gracefully.
         let answered = Shutdown::new();
         let on_request = answered.clone();
         let service = service_fn(move |request: Request<Incoming>| {
@@ -166,6 +169,7 @@ async fn refuse(
     _ = tokio::time::timeout(REFUSAL_TIMEOUT, refusing).await;
 }
 
+/// Serves one admitted connection. `_held` counts it against the limits until it ends.
 async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _held: ConnectionPermits) {
     // Needed because after an unanswered ping, hyper would wait forever to write its GOAWAY.
     if let Err(error) = socket.set_stall_timeout(KEEPALIVE_TIMEOUT) {
@@ -179,6 +183,7 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
     let audited = address_header(remote);
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
     let client = gateway.clients.add(source, peer);
+    // `backlog.rs` triggers this to drop a connection that has too many unread responses.
     let closing = client.closing.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         // This replaces every value that the client has sent.
@@ -187,7 +192,12 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
             request.headers_mut().insert(CLIENT_ADDRESS, address.clone());
         }
         let (gateway, client, request) = (Arc::clone(&gateway), Arc::clone(&client), Box::new(request));
+        // If the client cancels while a node has the request, `Cancellable` lets the attempt finish
+        // in the background, so that it still counts against the limits.
         Cancellable::new(|progress| async move {
+            // If the client's gRPC library is retrying a change, an earlier attempt may have
+            // applied it. `correct` then turns a refusal that leaves this open into
+            // OUTCOME_UNKNOWN.
             let is_repeated = repeated::is_change(&request);
             let answer = gateway.answer(request, &client, &progress).await;
             let answer = answer.unwrap_or_else(|status| status_response(&status));
@@ -196,6 +206,7 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
         })
     });
 
+    // The budget makes a busy connection yield to the others after a fixed number of bytes.
     let budget = ReadBudget::default();
     let stream = TokioIo::new(budget.limit(stream));
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service));

@@ -2,6 +2,10 @@
 //!
 //! Health, reflection and ListRegions are answered here. `forward/` passes on everything else.
 //!
+//! A request is *large* if its headers or its body exceed 16 KiB. Large requests have an additional
+//! limit. Limits are shared fairly: a client gets another permit only while it holds no more than
+//! are *spare* (free), so one client takes at most about half of a limit.
+//!
 //! **Invariant:** only protobuf field 1 (the region) is decoded, so a new RPC needs no change here.
 
 use std::sync::Arc;
@@ -190,6 +194,7 @@ impl Gateway {
         let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         // A token's reads and its changes have separate limits.
         let token = (token, call.only_reads());
+        // Queues the request if its auth token already has many at the nodes. `None` is a refusal.
         let Some(token_permit) = region.token_limits.acquire(token, spare(), call.deadline).await else {
             // Without a leader the token's requests pile up, so report the missing leader instead.
             if region.is_leaderless() {
@@ -217,6 +222,7 @@ impl Gateway {
             answer = answer.map(|body| body.holding(permit));
         }
         drop(connection_permit);
+        // The token's limit adapts to the outcome and the latency of this request.
         token_permit.end(code_of(&answer)).await;
         answer
     }
@@ -279,9 +285,12 @@ impl Gateway {
             }
             if length > SMALL_BYTES_MAX && size == Size::Small {
                 large_permit = Some(admit_large()?);
+                // Release the permit for a small incomplete request. The next wait takes a large
+                // one.
                 (size, incomplete_permit) = (Size::Large, None);
             }
 
+            // Keep the first frame in `first`, without a copy. A second one moves both to `all`.
             if length == data.len() {
                 first = data;
             } else {

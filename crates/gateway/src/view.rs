@@ -2,8 +2,12 @@
 //! the region is down. Only the answers of the *followed* Raft group count, which `groups.rs`
 //! chooses: after a restore, nodes of the old group may still answer.
 //!
+//! A *poll* asks one node for the members and the leader. A node is *silent* if its last poll
+//! failed or is overdue.
+//!
 //! Seeds are the node addresses in the gateway's configuration. They are polled until the members
-//! are known, when no member answers, and after a reload until they lead to a working region.
+//! are known, when no member answers, and after a *reload* of the configuration until they lead to
+//! a working region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -187,6 +191,8 @@ impl View {
         let answers = self.reports.values().filter_map(Report::answered);
         let by_address = answers.map(|(node, answer)| (node.address.as_str(), answer));
         self.groups.observe(region.name(), by_address, is_lost);
+        // After a reload, the seeds decide which group to follow. The reload is complete once they
+        // lead to the followed group and that group has a leader.
         match self.reload.and_then(|reload| self.group_at_seeds(region, reload)) {
             Some(AtSeeds::Followed) => self.reload = None,
             Some(AtSeeds::Other(group)) => self.groups.switch_to(group, region.name()),
@@ -246,6 +252,8 @@ impl View {
             self.silent_since.get_or_insert_with(Instant::now);
         }
         route.leader = Leader::Unknown;
+        // A short silence is no fault yet. After that, the region is `Unreachable` if no node
+        // answers at all, and `Ignored` if a node of another group does.
         route.state = if !self.is_lost(region) {
             State::Open
         } else if answers.clone().next().is_none() {

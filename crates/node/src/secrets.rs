@@ -1,7 +1,8 @@
 //! Serves tenants' secrets (`pi.secrets.v1.Secrets`) and quotas (`pi.regions.v1.Regions`).
 //!
-//! This file maps each method of `Secrets` to its permission and its handler. The handlers are in
-//! `write`, `read` and `image`. `history` serves `pi.secrets.v1.History`.
+//! This file maps each method of `Secrets` to its permission and its handler. `serve!` checks the
+//! permission, calls the handler and audits the result. The handlers are in `write`, `read` and
+//! `image`. `history` serves `pi.secrets.v1.History`.
 
 mod advice;
 mod catalogs;
@@ -58,6 +59,8 @@ impl SecretService {
         let context = self.core.identity().seal_context(tenant, namespace, name, *uid, *generation);
         let seed_id = sealed.seed_id;
         match self.sealing.open(&context, sealed, call.deadline).await {
+            // `Unavailable` is a temporary error. If the payload's seed is lost, a retry cannot
+            // help, so report the permanent error instead.
             Err(sealing::Error::Unavailable(_)) if self.is_lost(seed_id) => {
                 Err(sealing::Error::DoesNotOpen(OpenError::UnknownSeed { seed_id }))
             }
@@ -140,6 +143,7 @@ impl Secrets for SecretService {
     }
 }
 
+/// The secret that a request names, for the audit record if admission refuses the request.
 fn named(namespace: &str, name: &str) -> Option<Named> {
     Target::read(namespace, name).ok().map(Named::Secret)
 }

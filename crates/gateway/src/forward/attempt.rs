@@ -1,4 +1,7 @@
 //! One attempt: sends a request to one node and classifies the beginning of its answer.
+//!
+//! The class determines what `forward.rs` does next. It depends on whether another attempt could
+//! succeed, and on whether a refusal also proves that earlier, unanswered attempts changed nothing.
 
 use std::time::Duration;
 
@@ -34,12 +37,17 @@ const CHANGING_THE_LEADER: [&str; 2] =
 
 /// How an attempt ended, unless it failed with a `SendError`.
 pub(super) enum Attempt {
-    /// A success, or a refusal that is final.
+    /// A success, or a refusal that also holds for all earlier attempts. The client gets it
+    /// unchanged.
     Answered(Response<Body>),
-    /// A refusal of this attempt alone. An earlier attempt may have succeeded, for example before
-    /// the credential was disabled or the disk became full.
+    /// Any error that fits no other variant, such as a disabled credential or a full disk. The
+    /// gateway does not retry it. It proves nothing about an earlier attempt, which may have
+    /// succeeded before the credential was disabled. So if an earlier attempt of a change got no
+    /// answer, the client gets OUTCOME_UNKNOWN instead.
     NotAdmitted(Code, Response<Body>),
-    /// The node did not propose the request to Raft, so this attempt changed nothing.
+    /// The node marked its refusal with the trailer `pi-not-proposed`: it did not propose the
+    /// request to Raft, for example because it is a follower or is overloaded. Unlike after
+    /// `NotAdmitted`, the gateway may retry. `leader` is the node that it named as the leader.
     NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
     /// The node refused to bootstrap the region, because it cannot reach all members. This is not
     /// retried: another node would try to reach the same members, which takes seconds if a firewall
@@ -62,6 +70,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Sen
         biased;
         result = answering => result,
         abandoned = abandoning => match abandoned {
+            // The node may have received the request, and may have executed it.
             Ok(cause) if call.progress.is_at_node() => Err(SendError::Broken(cause)),
             // A request that still waits for a connection has changed nothing.
             Ok(cause) => Err(SendError::NotSent(cause)),
@@ -129,6 +138,9 @@ fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
     }
 
     let bytes: usize = trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    // Choose the form of the response. A client's gRPC library may retry a `trailers_only` error by
+    // itself, but never a `headers_then_trailers` one. `maybe_executed` chooses the latter if such
+    // a retry could apply a change twice.
     let answer = match reason {
         _ if bytes > TRAILERS_ONLY_BYTES_MAX => headers_then_trailers(trailers),
         // REGION_UNAVAILABLE normally means that nothing was changed. But a node also returns it
@@ -137,6 +149,9 @@ fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
         Some(_) => trailers_only(trailers),
     };
     let code = status.as_ref().map_or(Code::Unknown, Status::code);
+    // A refusal *settles* the earlier attempts if it is their result too. Examples are invalid
+    // content, which all attempts share, and a refusal that the state machine gave after looking up
+    // the request id: it would have repeated the answer of an earlier success.
     let is_final = code == Code::Ok || reason::settles_earlier_attempts(reason);
     if is_final { Attempt::Answered(answer) } else { Attempt::NotAdmitted(code, answer) }
 }

@@ -88,6 +88,7 @@ impl Call<'_> {
     /// No node served the request, and it cannot have reached the log.
     pub(super) fn unavailable(&self, cause: &str) -> Status {
         let kind = match self.region.route().state {
+            // Only nodes of another Raft group answer, such as the one from before a restore.
             State::Ignored => Kind::GroupIgnored(()),
             State::Leaderless => Kind::LeaderUnreachable(()),
             State::Open | State::Unreachable => Kind::RegionUnreachable(cause.to_owned()),

@@ -57,6 +57,9 @@ impl Core {
         action: Action,
         named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<(Call, T), Status> {
+        // A dry run is requested by this extension or by the message's field `validate_only`.
+        // Handlers read that field themselves, so only the extension is copied into the `Call`
+        // below.
         let is_dry_run = request.extensions().get::<DryRun>().is_some();
         // The extensions hold the request's permit of the listener's limit (`server::limit`).
         let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
@@ -98,8 +101,9 @@ impl Core {
         drop(permit);
 
         // A node that lags, was just elected or has not joined yet may lack the caller's
-        // credential, so it refuses one only after a majority has confirmed that it leads. The
-        // exception is bootstrap: at that point the configured operator is the only credential.
+        // credential. So before it refuses one, it waits until a majority has confirmed that it
+        // leads, and checks again. The exception is a *pristine* node, which belongs to no Raft
+        // group yet: during bootstrap, the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
         if !forming
             && let Err(refused) = &admitted
@@ -116,6 +120,8 @@ impl Core {
             };
         }
 
+        // Audit a refusal, with as much as is known about the request. `shown_key` is the access
+        // key that the token claims, without verification.
         let mut call = admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
             // The header is untrusted text until it parses.
@@ -139,7 +145,8 @@ impl Core {
         Ok((call, request.into_inner()))
     }
 
-    /// Runs the checks against what this node has applied. On success the call takes `info`.
+    /// Runs the checks against what this node has applied. `cached` is the caller, if its token was
+    /// verified before. On success the call takes `info`.
     fn check(
         &self,
         request: &Request<impl Namespaced>,
@@ -215,9 +222,12 @@ impl Core {
     /// Audits a handler's result and builds the reply. A payload waits for its audit record.
     pub(crate) async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
         let message = result.map_err(|failure| self.refuse(call, &failure))?;
+        // A dry run needs no record, nor does a call that has set `skip_audit`. But a call that has
+        // begun a change always gets one.
         if call.change.has_begun() || !(call.skip_audit || call.is_dry_run) {
             call.record(call.revision).await.map_err(|failure| self.refuse(call, &failure))?;
         }
+        // If the response has a payload, remember the caller as a reader of that secret.
         self.readers.note(call, || self.clock.now_ms());
         Ok(Response::new(message))
     }

@@ -117,7 +117,8 @@ impl Call {
         self.audit.record(self.audit_context(), "VALIDATED");
     }
 
-    /// Runs a change. From here on, the call gets an audit record however it ends.
+    /// Runs a change, such as a Raft proposal. From here on, the call gets an audit record however
+    /// it ends.
     pub(crate) async fn carry_out<T>(&self, change: impl Future<Output = T>) -> T {
         *self.change.0.lock() = Some(self.audit.owe_record());
         change.await
@@ -131,9 +132,14 @@ impl Call {
     }
 
     /// Audits a success while `may_send` still decides whether the response may be sent, so that
-    /// the record is synced while a majority confirms the leader (`Core::confirm_ahead`). If the
-    /// response is then not sent, for any reason, a second record marks it as withheld. Returns the
-    /// result of `may_send` and that of the audit.
+    /// the record is synced while a majority confirms the leader (`Core::confirm_ahead`). Returns
+    /// the result of `may_send` and that of the audit.
+    ///
+    /// If `may_send` fails or returns false, or this future is dropped, the response is not sent,
+    /// and a second record with the outcome `WITHHELD` corrects the first.
+    ///
+    /// No second record is written if the audit itself failed, although the response is not sent
+    /// then either. The first record is then missing, or was not synced by the deadline.
     pub(super) async fn record_ahead<E>(
         &self,
         revision: u64,
@@ -154,6 +160,9 @@ impl Call {
         info.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
         let status = to_status(failure, &info);
 
+        // After a change has begun, only a rejection by the state machine proves that nothing
+        // changed. Any other failure is always recorded, while the records of refusals may be
+        // rate-limited.
         if self.change.has_begun() && !matches!(failure, Failure::Rejected(_)) {
             self.audit.failed_change(self.audit_context(), &status);
         } else {

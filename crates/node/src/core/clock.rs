@@ -139,6 +139,8 @@ impl Clock {
         self.started_ms.store(started_ms.saturating_add(correction_ms), Ordering::Relaxed);
         self.cautious_ms.store(started_ms.saturating_add(caution_ms), Ordering::Relaxed);
 
+        // `members` is the number of voters. The comparison counts once it includes most of their
+        // clocks.
         if 2 * all.len() > members {
             self.compared.store(true, Ordering::Release);
         }

@@ -43,6 +43,8 @@ impl Core {
     /// Answers as if `command` were the next log entry. A rejection becomes a failure.
     pub(super) async fn dry_run(&self, call: &Call, command: &Command) -> Result<Response> {
         let view = self.view(call).await?;
+        // As in a real proposal, refuse a command that needs a newer log format than the region has
+        // turned on.
         let needed = command.kind.properties().format;
         let allowed = self.replica.log_format();
         if needed > allowed {

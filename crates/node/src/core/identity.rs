@@ -153,6 +153,7 @@ impl Identities {
             Ok(verified) => return Ok((verified.record, None)),
             Err(error) => error,
         };
+        // `None` if the token is not an OIDC issuer's. The error of the first check then applies.
         let by_issuer = header.and_then(|it| self.oidc.verify(it, self.verifier.credentials(), now_ms));
         by_issuer.unwrap_or(Err(by_key)).map(|(record, oidc_token)| (record, Some(oidc_token)))
     }
@@ -163,8 +164,8 @@ impl Identities {
         pi_auth::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
 
-    /// Whether every view taken since authentication certainly has the credential as it was
-    /// verified. If not, the credential must be read from the view.
+    /// Whether every view (snapshot of the state) taken since authentication certainly has the
+    /// credential as it was verified. If not, the credential must be read from the view.
     pub(super) fn is_unchanged(&self, identified: &Identified) -> bool {
         let credentials = &self.verifier.credentials().credentials;
         identified.credentials_version.is_some_and(|version| credentials.unchanged_since(version))
@@ -178,11 +179,13 @@ impl Identities {
             (Caller::Kubelet { region, .. }, Action::AccessSecret | Action::SetPodStatus) => {
                 if *region == self.region { Decision::Allow } else { Decision::Deny }
             }
+            // No other decision depends on pods, so `NoPods` stands in for them.
             _ => decide(caller, action, &any_resource(caller, action), &self.region, &NoPods),
         };
         match decision {
             Decision::Allow => Ok(()),
             Decision::Deny => Err(Failure::Denied { caller: Box::new(caller.clone()), action }),
+            // The caller must not even learn whether the resource exists.
             Decision::DenyAsAbsent => Err(Failure::Rejected(Reject::NotFound)),
         }
     }

@@ -109,6 +109,8 @@ impl Issuers {
     }
 
     fn check_binding(&self, restrictions: &Restrictions) -> Result<(), Invalid> {
+        // A *binding* names the issuer whose tokens may use the credential, and the claims that
+        // they need. A credential without one has nothing to check.
         let Some(name) = restrictions.binding().map(|binding| binding.issuer()) else { return Ok(()) };
         let all = self.followed.lock();
         if let Some(followed) = all.iter().find(|followed| followed.config.name == *name) {

@@ -67,7 +67,8 @@ impl Core {
     }
 }
 
-/// Proposes the configured operator, until the state stores or refuses it.
+/// Proposes the configured operator, until the state stores or refuses it. It is a `Duty`, a
+/// periodic task: `lead` runs while this node is the leader, and `follow` otherwise.
 pub(crate) struct FirstOperator(pub(crate) Arc<Core>);
 
 impl Duty for FirstOperator {

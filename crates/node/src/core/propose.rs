@@ -49,6 +49,8 @@ impl Core {
                 return Ok(response);
             }
         };
+        // `refused` counts consecutive failures for an alarm. It uses the id's age and the time
+        // that was left to distinguish the region's fault from the caller's.
         self.refused.note(&failure, id_age_ms, time_left);
         Err(failure)
     }
@@ -132,6 +134,8 @@ impl Core {
         }
     }
 
+    /// Converts a proposal's error. A *pristine* node, which belongs to no Raft group yet, reports
+    /// that the region is not bootstrapped instead of a missing leader.
     fn not_proposed(&self, error: ProposeError) -> Failure {
         match error {
             ProposeError::NotLeader { leader: None } if self.is_pristine() => {

@@ -4,6 +4,9 @@
 //! that this node still leads (Raft's ReadIndex). This file also remembers the last confirmation,
 //! which watches and monitoring use as the proof of leadership.
 //!
+//! `Replica::read_stale` returns the node's current state without a confirmation. A *pristine* node
+//! belongs to no Raft group yet, and reports that the region is not bootstrapped.
+//!
 //! **Invariant:** a request gets a view only if its credential, as stored in that view, allows the
 //! request. Permission and data are therefore from the same moment.
 
@@ -64,6 +67,9 @@ impl Core {
     pub(crate) async fn confirm_ahead(&self, call: &mut Call, ahead: ReadAhead) -> Result<bool> {
         let (is_current, recorded) = call.record_ahead(ahead.revision, ahead.is_current()).await;
         let is_current = self.note_confirmation(is_current)?;
+        // If the view was not current, the caller reads and audits again, so a failure of this
+        // audit does not matter. Otherwise the record is written, and the reply must not add
+        // another.
         if is_current {
             recorded?;
             call.skip_audit = true;

@@ -1,13 +1,23 @@
 //! Builds the warnings in the response to a create, an update or a rollback.
 //!
-//! Several logins can match one image, and a pull gets only the best (`image.rs`). So a user may
-//! store a new password that pulls never get. The login that they get instead is *overlooked* if it
-//! is an unchanged one in the same payload. If it is in another secret, the new login is
-//! *outranked*. A login's *address* is its registry, optionally with a path.
+//! A payload has one or more *logins*, each for an *address*: a registry, optionally with a path. A
+//! pull gets only one of the logins that match its image. An unexpired login wins, then one that is
+//! not *personal* (added by `docker login` for a registry that another secret already served), then
+//! the one with the more specific address, and then that of the older secret.
+//! `pi_types::docker_config` has the full rule.
 //!
-//! A further warning reports that a write removes a login's expiry date.
+//! So a user may store a new password that pulls never get. There are four kinds of warning:
+//! - *Overlap*: a registry that is new in this secret is also covered by another secret. The
+//!   warning states which of the two pulls use. A create gets only this kind.
+//! - *Overlooked*: the write left a login of the same payload unchanged, although that login still
+//!   has the replaced password, or wins over a newly added login for some images.
+//! - *Outranked*: pulls get another secret's login instead of the one that was just written.
+//! - *Date*: the write removed a login's expiry date.
 //!
-//! This is only advice. It reads the node's own state, waits for no key, and never fails the write.
+//! In the texts of the warnings, "nodes" are the machines that pull images, not Raft's nodes.
+//!
+//! This is only advice. It reads this Raft node's state, which may be stale, waits for no
+//! encryption key, and never fails the write.
 //!
 //! **Invariant:** a warning reveals only what the caller's roles show anyway. Other secrets' names
 //! and addresses need `read`, the result of a pull needs `read` or `pull`, and every comparison of
@@ -47,11 +57,12 @@ pub(super) struct Written<'a> {
 }
 
 impl SecretService {
-    /// Warns of `registries` that another secret of the namespace also covers. `created` is the
+    /// Returns the *overlap* warnings for a secret that has gained `registries`. `age` is its
+    /// creation time and name, which decide which of two secrets is the older one. `created` is the
     /// secret, if this request has just created it.
     ///
     /// Only a caller that may list secrets is warned. Even a warning without names would let
-    /// another caller test which registries they have.
+    /// another caller test which registries the other secrets have.
     pub(super) async fn overlaps(
         &self,
         call: &Call,
@@ -67,10 +78,15 @@ impl SecretService {
         self.ask_catalog(call, namespace, created, find).await
     }
 
-    /// Warns of the images that do not get the new logins of a payload.
+    /// Returns the warnings of all four kinds for an update or a rollback. Most are about new
+    /// logins that some pulls will not use, hence the name.
     pub(super) async fn unused_logins(&self, call: &Call, written: Written<'_>) -> Vec<String> {
         let secret = written.secret;
+        // Only a caller with the role `access` may learn how the passwords compare. Without
+        // `previous`, every login of the payload counts as new.
         let previous = written.previous.filter(|_| call.has_role(Role::Accessor));
+        // This annotation lists the addresses of the personal logins. They are meant to lose
+        // against other logins, so `change` does not count them as new.
         let personal = secret.annotations.get(PERSONAL_LOGINS).unwrap_or_default();
         let change = PayloadChange::new(previous, written.payload, personal);
 
@@ -117,7 +133,8 @@ impl SecretService {
         Some(self.unused_logins(call, written).await)
     }
 
-    /// The addresses for which nodes get another secret's login, each with that secret.
+    /// The addresses for which pulls get another secret's login instead of the new one, each with
+    /// the name of that secret.
     async fn outranked(
         &self,
         call: &Call,
@@ -152,22 +169,29 @@ impl SecretService {
         outranked
     }
 
-    /// The login that a node gets for the images under `address`, if it is another secret's.
+    /// The login that a pull gets for the images under `address`, if it is another secret's. An
+    /// `Offer` is one secret's best login for an image, and the one with the greater `rank` wins.
     async fn chosen_instead(&self, call: &Call, written: &Written<'_>, address: &Address) -> Option<Offer> {
         let Written { secret, payload, .. } = written;
+        // Simulate the pull of an image under `address`. An empty `secrets` searches the whole
+        // namespace.
         let image = address.sample_image()?;
         let wanted = AccessImage { namespace: secret.namespace.clone(), image, secrets: Vec::new() };
 
         let view = self.core.replica().read_stale();
+        // The last argument excludes the written secret, so `other` is the best login of all other
+        // secrets.
         let search = self.search(&mut without_waiting(call), &view, &wanted, Some(&secret.name)).await;
         let (other, _) = self.core.stop_if_fatal(search).ok()?.best?;
 
-        // After a dry run the state lacks the new payload, so it is ranked here.
+        // The written secret's login is ranked from `payload`, because after a dry run the state
+        // does not have it.
         let own = Offer::of(payload, &age_of(secret), &wanted.image, self.core.clock().now_ms())?;
         (other.rank > own.rank).then_some(other)
     }
 
-    /// Queries the namespace's index of registries (`catalogs.rs`). Any failure gives an empty
+    /// Calls `ask` with the namespace's index of registries (`catalogs.rs`). Passing a secret that
+    /// was just `created` only makes the update of the index cheaper. Any failure gives an empty
     /// result.
     async fn ask_catalog<T>(
         &self,
@@ -242,7 +266,8 @@ impl SecretService {
     }
 }
 
-/// A copy of `call` that waits neither for a key nor in a queue, because the write is already done.
+/// A copy of `call` whose deadline is now, so that it waits neither for an encryption key nor in a
+/// queue. The write is already done, and advice must not delay its response.
 fn without_waiting(call: &Call) -> Call {
     let mut copy = call.clone();
     copy.deadline = Instant::now();

@@ -141,7 +141,8 @@ impl Index {
     }
 }
 
-/// A secret's sort key in a catalog: older secrets come first.
+/// A secret's sort key in a catalog: its creation time and name. Of two otherwise equal logins, a
+/// pull gets that of the older secret.
 pub(super) fn age_of(secret: &SecretMeta) -> Age {
     Age { create_time_ms: secret.create_time_ms, name: secret.name.clone() }
 }

@@ -1,9 +1,13 @@
 //! `pi.secrets.v1.History`: lists deleted secrets and a secret's *versions* (its payloads, past and
 //! present), and rolls back to one. Purges, which erase the earlier versions, are in `write`.
 //!
-//! A payload is sealed (encrypted) for one uid and generation, so a rollback decrypts the earlier
-//! one and seals it again. It is proposed even if no version was found: the state machine decides,
-//! and a retry must get the first answer even if the first attempt has removed the version.
+//! A payload is sealed (encrypted) for one uid and generation (the count of a secret's payloads),
+//! so a rollback decrypts the earlier one and seals it again. The rollback is proposed even if no
+//! version was found: the state machine decides, and a retry must get the first answer even if the
+//! first attempt has removed the version.
+//!
+//! A *revision* numbers the region's changes. A version's `origin` is the change that stored its
+//! payload, and its `end_revision` is the change that replaced or deleted it.
 
 use std::time::Instant;
 
@@ -63,6 +67,8 @@ impl SecretService {
 
         let mut versions = Vec::new();
         for version in query::versions(&*view, tenant, &namespace, &name)? {
+            // The state may still hold versions that have expired, or that ended before the history
+            // was turned off. Hide both.
             if now_ms < version.keep_until_ms() && !header.cleared_history_after(version.end_revision) {
                 versions.push(self.earlier_version(version));
             }
@@ -79,6 +85,7 @@ impl SecretService {
     async fn deleted_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListDeletedResponse> {
         let ListRequest { namespace, label_selector, page_size, consistency, page_token, .. } = &request;
         let list = List::read(namespace, label_selector, *page_size, *consistency)?;
+        // A hash of the arguments, which must stay the same for all pages of one list.
         let arguments = list.fingerprint(b"list-deleted", call.tenant()?, self.core.region(), None);
         let convert = |_: &View, version: Version| Ok(self.earlier_version(version));
         let Listed { objects: mut versions, next_page_token, .. } =
@@ -126,6 +133,9 @@ impl SecretService {
             let current = query::payload(&*view, tenant, namespace, name)?;
             let versions = query::versions(&*view, tenant, namespace, name)?;
             let version = Version::select(&versions, to_revision);
+            // `None` without a version, and `Some(Err(_))` if it cannot be decrypted or sealed. In
+            // both cases the command has no payload. The error is returned only if the state
+            // machine asks for the payload: see `Outcome::Reseal` below.
             let copy = match version {
                 Some(version) => Some(self.copy(call, &target, version, current.as_ref()).await),
                 None => None,
@@ -174,6 +184,8 @@ impl SecretService {
                         return Err(Failure::Contended);
                     }
                 }
+                // The encryption seed that sealed the copy was rotated and deleted meanwhile. Wait
+                // for the new one, and try again.
                 Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
                 _ => return Err(Failure::UnexpectedOutcome),
             }
@@ -194,8 +206,9 @@ impl SecretService {
         self.seal(call, target, next, &plaintext, Summary::of(&plaintext)).await
     }
 
-    /// Refuses a purge that reused the request id of an earlier change without a purge. It got that
-    /// change's stored answer, so the earlier payloads still exist.
+    /// Refuses a purge that reused the request id of an earlier change without a purge. It got the
+    /// stored answer of that change, which happened at `revision`. A real purge would have left no
+    /// version that ended at or before `revision`.
     pub(super) fn check_purged(&self, call: &Call, secret: &SecretMeta, revision: u64) -> Result<()> {
         let view = self.core.replica().read_stale();
         let versions = query::versions(&*view, call.tenant()?, &secret.namespace, &secret.name)?;

@@ -1,8 +1,12 @@
 //! AccessImage: returns the login that pulls an image, without the rest of its payload.
 //!
-//! `pi_types::docker_config` ranks the logins; an `Offer` is one secret's best. The metadata shows
-//! which payloads can match. These are opened (decrypted) best first, until no other can be better.
-//! No payload is cached.
+//! Several logins may match the image, and `pi_types::docker_config` ranks them. In short, an
+//! unexpired login wins, then one that is not *personal* (added by `docker login` for a registry
+//! that another secret already served), then the one with the more specific address, and then that
+//! of the older secret. An `Offer` is one secret's best login, with its `Rank`.
+//!
+//! The secrets' metadata shows which payloads can match. These are opened (decrypted) best first,
+//! until no other can be better. No payload is cached.
 
 use pi_proto::secrets::v1::{AccessImageRequest, AccessImageResponse};
 use pi_seal::OpenError;
@@ -103,6 +107,8 @@ impl SecretService {
                 revision: 0,
             });
         }
+        // No login was found. Report the most specific cause: a payload that cannot be decrypted,
+        // or that none of the secrets named in the request exists, or else that no login matches.
         if let Some((name, error)) = search.unreadable.into_iter().next() {
             call.about_secret(namespace, &name);
             return Err(Failure::DoesNotOpen(error));

@@ -67,6 +67,7 @@ impl SecretService {
     async fn reveal(&self, call: &mut Call, view: &View, access: &Access) -> Result<AccessResponse> {
         let Access { tenant, target: Target { namespace, name }, pod_uid } = access;
         let resource = Resource::Secret { tenant, namespace, name, pod_uid: *pod_uid };
+        // A kubelet may read only a secret that a pod on its own machine names.
         self.core.authorize_by_pods(call, view, &resource)?;
         let stored = query::payload(&**view, tenant, namespace, name)?;
         let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
@@ -80,6 +81,7 @@ impl SecretService {
     pub(crate) async fn list_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListResponse> {
         let ListRequest { namespace, label_selector, page_size, consistency, page_token, .. } = &request;
         let list = List::read(namespace, label_selector, *page_size, *consistency)?;
+        // A hash of the arguments, which must stay the same for all pages of one list.
         let arguments = list.fingerprint(b"list", call.tenant()?, self.core.region(), None);
         let convert = |_: &View, meta: SecretMeta| Ok(meta.into_wire(self.core.region()));
         let Listed { objects: secrets, next_page_token, revision } =
@@ -94,6 +96,7 @@ impl SecretService {
         request: WatchRequest,
     ) -> Result<Messages<WatchResponse>> {
         let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
+        // The stream outlives this handler, so it gets its own copy of the call.
         let mut call = call.clone();
         call.info.secret = watch.namespace.clone().zip(request.name.parse().ok());
         watch.start::<SecretMeta>(&self.core, &self.watches, call, &request.resume_token).await

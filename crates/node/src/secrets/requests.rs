@@ -1,4 +1,9 @@
 //! Parses the requests of `pi.secrets.v1.Secrets`.
+//!
+//! `Fields` collects the errors of all fields, so that one response reports them together. Its
+//! parsing methods note an error and return `None`. `finish` fails if any error was noted, and
+//! otherwise builds the result. `expect_uid` and `expect_revision` are preconditions on the stored
+//! secret; a revision of 0 means that there is none.
 
 use std::collections::BTreeSet;
 

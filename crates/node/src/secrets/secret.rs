@@ -1,4 +1,8 @@
 //! How a secret's metadata is listed, watched and sent to callers.
+//!
+//! `listing.rs` implements lists and watches once, for secrets and pods. This file supplies the
+//! parts for secrets: `Item` is what a list needs, and `Object` is what a watch and a response
+//! need.
 
 use pi_proto::secrets::v1::{Secret, WatchResponse};
 use pi_state::{Read, SecretMeta, Version, query};
@@ -50,6 +54,8 @@ impl Object for SecretMeta {
     }
 
     fn into_wire(self, region: &RegionName) -> Secret {
+        // The summary holds the payload's registries and earliest expiry. One that release 0.6.0 or
+        // earlier stored may also list a Docker account's session tokens, which are no logins.
         let summary = self.summary.unwrap_or_default().without_account_tokens();
         Secret {
             name: self.name.into(),

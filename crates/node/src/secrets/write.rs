@@ -1,16 +1,25 @@
 //! Create, Update and Delete of secrets: seals (encrypts) the payload, and proposes the command.
 //!
-//! The state machine decides existence, quota, preconditions and retries. This file decides only
-//! what needs the plaintext:
+//! A secret's *uid* is random and is chosen at its creation. Its *generation* counts its payloads.
+//! A sealed payload can be decrypted only with the uid and generation that it was sealed for. The
+//! key is derived from the region's current encryption *seed*. A *purge* is an update or a delete
+//! that also erases the secret's earlier payloads.
+//!
+//! The state machine decides existence, quota, preconditions and retries. It answers a client's
+//! retry with the stored first answer, and sets `replayed`. This file decides only what needs the
+//! plaintext:
 //!
 //! - An update compares its payload with the stored one. An equal payload is left out of the
 //!   command, so that the generation changes only with the payload.
 //! - An update is proposed even if nothing differs. That costs a log entry, but `changed = false`
 //!   then holds at its place in the log and is stored for retries. `validate_only` costs no entry.
-//! - A payload is sealed for, or found equal to, one uid and generation. If another update came
-//!   first, the state machine answers `Reseal`. If the encryption seed was rotated and deleted, it
-//!   answers `SealAgain`. It stores neither answer, and the handler retries with the same request
-//!   id until the deadline.
+//!
+//! Two outcomes mean "nothing changed, prepare the command again". The state machine stores
+//! neither, and the handler proposes again with the same request id until the deadline:
+//!
+//! - `Outcome::Reseal`: another write came first, so the payload was sealed for, or compared with,
+//!   the wrong uid or generation. It is unrelated to the command `Reseal` of a key rotation.
+//! - `Outcome::SealAgain`: the seed that sealed the payload was rotated and deleted meanwhile.
 
 use std::time::Instant;
 
@@ -83,6 +92,9 @@ impl SecretService {
                         self.check_retried_payload(call, &secret, &payload).await?;
                     }
 
+                    // Warn of registries that another secret also covers. Pulls then prefer the
+                    // older secret, which `Age` determines. `created` is set only if this attempt
+                    // stored the secret.
                     let registries = secret.summary.as_ref().map(Summary::registries).unwrap_or_default();
                     let created = (!response.replayed && !call.is_dry_run).then_some(&secret);
                     // A dry run has no creation time, so its secret ranks as the newest.
@@ -167,7 +179,10 @@ impl SecretService {
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
 
-                    // A retry finds its payload stored, but its caller has not seen the warnings.
+                    // Warn of logins that pulls will not use, but only if this request stored a new
+                    // payload. `equal_to` normally means that it did not. A retry, however, finds
+                    // the payload equal because its first attempt stored it, and its caller has not
+                    // seen the warnings.
                     let is_new = changed && (equal_to.is_none() || response.replayed);
                     if is_new && let Some(payload) = &update.payload {
                         let previous = previous.as_deref().map(Vec::as_slice);
@@ -250,6 +265,8 @@ impl SecretService {
                 prepared.previous = self.open_previous(call, &stored).await?;
                 let SecretMeta { uid, generation, summary, .. } = stored.0;
                 let is_equal = prepared.previous.as_ref().is_some_and(|previous| equals(previous, payload));
+                // An equal payload needs no new generation, unless its stored summary (registries
+                // and expiry time) must be replaced.
                 if is_equal && !summary.as_ref().is_some_and(|stored| lacks_date(stored, payload)) {
                     return Ok(Prepared { equal_to: Some((uid, generation)), ..Prepared::default() });
                 }
@@ -331,8 +348,8 @@ impl SecretService {
         match self.open(call, call.tenant()?, stored).await {
             Ok(plaintext) => Ok(Some(plaintext)),
             Err(sealing::Error::DoesNotOpen(_)) => Ok(None),
-            // This node can seal, but has not unwrapped the older seed of the stored payload. Treat
-            // the payload as different, so that the update need not wait.
+            // This node can seal, but has not yet decrypted the older seed that the stored payload
+            // needs. Treat the payload as different, so that the update need not wait.
             Err(sealing::Error::Unavailable(_)) if self.sealing.can_seal() => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -385,8 +402,12 @@ fn equals(plaintext: &[u8], payload: &Payload) -> bool {
     Payload::new(plaintext.to_vec()).is_ok_and(|stored| stored.same_as(payload))
 }
 
-/// Whether the summary of an equal payload lacks a login's date, because a node before 0.10.0 wrote
-/// it. Only a new generation replaces a summary.
+/// Whether `stored`, the summary of an equal payload, misses an expiry date that a login has. A
+/// node before 0.10.0 ignored such dates when it wrote a summary, and only a new generation
+/// replaces a summary.
+///
+/// A summary holds only the earliest expiry of all logins, and no expiry counts as the latest
+/// possible time. So a date is missing if a fresh summary expires earlier than the stored one.
 fn lacks_date(stored: &Summary, payload: &Payload) -> bool {
     let end_ms = |summary: &Summary| summary.expire_time_ms().unwrap_or(i64::MAX);
     end_ms(&payload.summary()) < end_ms(stored)
