@@ -149,6 +149,7 @@ impl LogReader {
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         for _ in 0..READ_ATTEMPTS_MAX {
             let segment = self.tail.lock().segment(start, end, bytes_max);
+            // The epoch counts purges and truncations.
             let epoch = segment.epoch;
             match self.read_segment(segment, bytes_max) {
                 // A concurrent purge or truncation removed the entries. Retry with the new bounds.
@@ -163,6 +164,8 @@ impl LogReader {
         Err(io::Error::other(reason))
     }
 
+    /// Reads the older part of a range from the store (`segment.stored`), and appends the newer
+    /// part, which was copied from memory (`segment.tail`).
     fn read_segment(&self, segment: Segment, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -179,6 +182,7 @@ impl LogReader {
                 next += 1;
             }
         }
+        // The newer part may follow only if the older one is complete and within the size limit.
         if next == segment.stored.end && (bytes <= bytes_max || entries.is_empty()) {
             entries.extend(segment.tail);
         }

@@ -67,7 +67,9 @@ pub(crate) struct Progress {
     pub(crate) applied_end: watch::Sender<u64>,
     /// The region's revision. Updated before `applied_end` and before proposers are answered.
     pub(crate) revision: AtomicU64,
+    /// The immutable view that readers share. It must be expired after each change of the state.
     pub(crate) view: SharedView,
+    /// Wakes the watchers of a single tenant.
     pub(crate) hub: WatchHub,
     pub(crate) credentials: Arc<Credentials>,
     /// Announces each batch's changes, for watchers of more than one tenant.
@@ -142,6 +144,7 @@ impl Machine {
         if found > read {
             return Err(codec::Error::Format { what: "the region's log", found, read }.into());
         }
+        // The header has 0 if no format was ever set. Every log may hold `BASE_FORMAT`.
         self.progress.log_format.store(found.max(codec::BASE_FORMAT), Ordering::Relaxed);
         self.progress.revision.store(header.revision, Ordering::Release);
         self.progress.applied_end.send_replace(end_of(self.applied));
@@ -180,6 +183,8 @@ impl Machine {
             answers.extend(responder.map(|responder| (responder, response)));
         }
         let done = txn.finish().map_err(io::Error::other)?;
+        // Mark the in-memory credentials as outdated before the state changes. Until `update`
+        // below, a request that checks its credential again reads it from the state.
         if !done.credentials.is_empty() {
             self.progress.credentials.begin_change();
         }

@@ -1,7 +1,8 @@
 //! A replica's timing and limits, and their conversion to openraft's configuration.
 //!
-//! Three settings are fixed: Pre-Vote is on, a restarted leader needs an election, and a follower's
-//! log may not revert. There is no option for lease reads; `reads.rs` explains why.
+//! Three settings are fixed: a candidate first asks whether it would win (Pre-Vote), a restarted
+//! leader needs an election, and a follower's log may not lose acknowledged entries. There is no
+//! option to serve reads without a majority's confirmation (lease reads); `reads.rs` explains why.
 
 use openraft::{Config, SnapshotPolicy};
 use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};

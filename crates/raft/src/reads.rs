@@ -164,11 +164,13 @@ async fn read_index(group: &Group, elections: &Elections) -> RoundResult {
     if elections.saving_vote_for_peer().is_some() {
         return Err(ReadError::NotLeader { leader: elections.leader(&group.metrics().borrow_watched()) });
     }
-    // A round sends heartbeats, so none may start while the election logic has paused them.
+    // A leader that gets no answers from a majority pauses its heartbeats, so that the followers
+    // can elect another. A round sends heartbeats, so none may start during that pause.
     if elections.pauses_heartbeats() {
         return Err(unconfirmed);
     }
 
+    // The lease's length serves only as a timeout here. A majority confirms every round.
     let confirmed = tokio::time::timeout(elections.lease(), group.get_read_linearizer(ReadPolicy::ReadIndex));
     match confirmed.await {
         Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index() + 1),

@@ -227,19 +227,24 @@ impl Replica {
     ///
     /// `None` if the view would probably be stale: this node does not lead, or a write is pending.
     pub fn read_ahead(&self, deadline: impl Into<Instant>) -> Option<ReadAhead> {
+        // Each pending proposal holds one permit.
         let idle = self.inner.proposals.available_permits() == self.inner.proposals_max;
         if !idle || self.stopped() || self.leader() != Some(self.inner.node_id) {
             return None;
         }
         // A batch may be applied meanwhile, so read in this order: `end`, the revision, the view.
-        // Then each is at least as new as the one before.
+        // Then each is at least as new as the one before. `end` is the index after the last applied
+        // entry, and a round is one confirmation of leadership by a majority.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
         let answer = self.inner.reads.join_round().ok()?.boxed();
         Some(ReadAhead { view: self.view()?, revision, end, answer, deadline: deadline.into() })
     }
 
-    /// An immutable view of this node's state, which may be arbitrarily stale.
+    /// A view of this node's state, which may be arbitrarily stale.
+    ///
+    /// The view is immutable, unless the store fails to create one. That error is fatal, so the
+    /// node is about to exit. The result then reads the live state, which may change between reads.
     pub fn read_stale(&self) -> Arc<dyn Read + Send + Sync> {
         self.view().unwrap_or_else(|| self.inner.store.reader())
     }
@@ -395,6 +400,7 @@ impl Replica {
         Ok(())
     }
 
+    /// An immutable view of the state. If the store fails, trips the fatal signal and is `None`.
     fn view(&self) -> Option<Arc<dyn Read + Send + Sync>> {
         let view = self.inner.progress.view.get(&*self.inner.store);
         self.inner.progress.fatal.on_error("read the state", view).ok()

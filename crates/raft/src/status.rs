@@ -107,6 +107,7 @@ pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>, elections: &Elections) 
         voters: membership.voter_ids().collect(),
         voter_sets: membership.membership().get_joint_config().clone(),
         leader: elections.leader(metrics),
+        // While this node saves a vote for another, openraft's metrics still show the old term.
         term: elections.saving_vote_for_peer().map_or(metrics.current_term, |vote| vote.leader_id.term),
         membership_index: membership.log_id().map_or(0, |log_id| log_id.index),
     }

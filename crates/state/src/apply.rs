@@ -54,9 +54,12 @@ pub struct Cache {
 
 /// A transaction that applies a batch of committed entries.
 pub struct Txn<'a> {
+    /// The stored state, without this transaction's writes.
     base: &'a dyn Read,
+    /// Buffers the writes. Reads through it see them.
     overlay: Overlay<'a>,
     cache: Cache,
+    /// The number of payloads per encryption seed, which `finish` writes.
     seed_uses: BTreeMap<SeedId, seeds::CachedUses>,
     header: Header,
     header_before: Header,
@@ -151,6 +154,8 @@ impl<'a> Txn<'a> {
 
         let outcome = self.execute(index, command).or_else(Stop::into_outcome)?;
         let response = self.respond(outcome);
+        // An answer that makes the node encrypt again and repeat the request is not final.
+        // `allowance` names the limit that the stored answer counts against.
         if response.outcome.is_final() {
             self.remember(command, &response, allowance)?;
         }

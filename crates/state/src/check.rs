@@ -46,12 +46,14 @@ pub struct Census {
 
 /// Checks every invariant of a state and counts its keys. Reads the whole state several times.
 ///
-/// - The header's digest matches the pairs. Its revision is at least its base, and at least that of
-///   every change.
-/// - Each tenant's counts and feed bounds match its keys.
-/// - No remembered request has an id below `Header::requests_from`, where eviction starts.
+/// - The checksum (digest) in the state's header matches all other key-value pairs. The header's
+///   revision is at least that of every change, and at least `revision_base`, which a restore
+///   raises.
+/// - Each tenant's record has the right counts, and the right first and last revision of the
+///   changes that are kept for its watches.
+/// - No answer for retries has a request id below `Header::requests_from`, where eviction starts.
 /// - Credentials match their index by tenant and the region's count. None is marked as deleted.
-/// - Every count of reserved requests belongs to a credential.
+/// - Every count of reserved requests (those beyond a tenant's limit) belongs to a credential.
 /// - Each seed's count equals the number of its payloads. The active seed and every payload's seed
 ///   exist.
 /// - Each pod has a manifest with its uid, and is in either the bound or the unbound index.
@@ -179,6 +181,7 @@ fn check_bounds<T: Clone>(
         key,
         "wrong revision recorded for a tenant's newest watch event",
     )?;
+    // `compacted` is the revision of the last evicted change, and the oldest is evicted first.
     ensure(compacted <= first, key, "compaction did not delete an old watch event")?;
     Ok(events)
 }

@@ -31,6 +31,9 @@ pub(crate) fn decode<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> Option<T> {
 
 /// Stores a field as an `Option`, with `None` for its default value. A record that does not use
 /// the field then has the bytes that it had before the field existed.
+///
+/// A field selects this with `#[cbor(with = "codec::optional", has_nil)]`. minicbor then calls
+/// `nil` for the value of an absent field, and `is_nil` to learn whether it may omit the field.
 pub(crate) mod optional {
     use minicbor::encode::{Error, Write};
     use minicbor::{Decode, Decoder, Encode, Encoder};

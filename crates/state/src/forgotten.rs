@@ -4,15 +4,21 @@
 //! An evicted request must never run again, so every unknown request id from these spans is
 //! refused. With correct clocks and steady traffic there is one span, which grows at its end.
 //!
-//! Clocks that run ahead create a second span in the future. Once they are corrected, new requests
-//! fall into the gap before it, so the gap must stay open. It is closed only when the span after it
-//! is as long as the gap. Wrong clocks therefore cause refusals for no longer than they were wrong.
+//! Clocks that jump ahead start a second span, in the future. Once they are corrected, new requests
+//! fall into the *gap* between the two spans, and must be accepted. To *close* a gap is to merge
+//! its two spans. That keeps the list short, but refuses every id from the gap, so it should wait
+//! until the real time has passed the gap.
+//!
+//! The length of the later span shows when that is. Suppose the clocks jump from 12:00 to 13:00.
+//! When the new span has grown to 14:00, they have run for an hour, so the real time is at least
+//! 13:00. A gap is therefore closed when the span after it is as long as the gap.
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 
-/// Gaps up to this length (10 minutes) are closed immediately. If fast clocks caused the gap,
-/// closing it refuses correct requests for at most 10 minutes. That is no longer than the clocks
-/// were wrong, because a request that they dated is evicted only after 10 minutes.
+/// Gaps up to this length (10 minutes) are closed immediately. Most are just pauses between two
+/// requests. If clocks jumped over the gap, the real time has normally passed it already, because
+/// the first request after the jump was stored for 10 minutes before its eviction. At worst,
+/// closing the gap refuses correct requests for 10 minutes.
 const GAP_MS_MIN: i64 = 600_000;
 /// Above this number of spans the oldest gap is closed, because its time has most likely passed.
 const SPANS_MAX: usize = 32;

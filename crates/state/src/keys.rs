@@ -121,7 +121,7 @@ pub(crate) const NODE_IDS: Table<(), NodeIds> =
 pub(crate) const VERSIONS: Table<(TenantId, Namespace, SecretName), Vec<Version>> =
     Table::new(0x23, "cannot decode a secret's version history");
 
-/// An index of [`VERSIONS`] by the revision that replaced or deleted each.
+/// An index of [`VERSIONS`] by the revision that replaced or deleted each payload.
 pub(crate) const VERSIONS_BY_AGE: Table<(TenantId, Namespace, u64), IndexedVersion> =
     Table::new(0x24, "cannot decode an entry in the database index of old secret versions");
 

@@ -1,7 +1,8 @@
 //! One table with the properties of every command, for upgrades, authorization and full disks. It
 //! has no default row, so a new command does not compile without its own.
 //!
-//! A row starts with the log format that the command needs. Formats from 6 on have constants in
+//! A row starts with the log format that the command needs. That is the region's feature level,
+//! which an operator raises once all nodes are upgraded. Formats from 6 on have constants in
 //! `command.rs`. The earlier ones appear as numbers, and added:
 //! - 2: the caller and encryption seeds. No command is written in an earlier format.
 //! - 3: pods and machines.
@@ -73,6 +74,7 @@ impl CommandKind {
             |format, scope, proposers, on_full_disk| Properties { format, scope, proposers, on_full_disk };
         match self {
             Self::CreateSecret { payload, .. } => row(format_of_payload(payload), Tenant, Users, Refused),
+            // This update only erases the secret's earlier payloads, so it frees disk space.
             // `purge` needs no newer format, because under an older one no earlier payloads exist.
             Self::UpdateSecret { payload: None, labels: None, annotations: None, purge: true, .. } => {
                 row(2, Tenant, Users, Allowed)
@@ -108,7 +110,8 @@ impl CommandKind {
 
             Self::CreatePod(_) => row(3, Tenant, Users, Refused),
             Self::DeletePod { .. } => row(3, Tenant, Users, Allowed),
-            // Refused on a full disk, because the reports about a failing pull never end.
+            // Refused on a full disk, because the reports about a failing pull never end. Format 4
+            // added `instance`, which identifies the reporting kubelet.
             Self::SetPodStatus { report, .. } if report.instance.is_none() => {
                 row(3, Tenant, Kubelets, Refused)
             }

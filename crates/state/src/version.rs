@@ -73,8 +73,10 @@ pub struct Version {
     /// Whether that change was a delete.
     #[n(4)]
     pub deleted: bool,
+    /// The encrypted payload.
     #[cbor(n(5), with = "minicbor::bytes")]
     pub(crate) sealed: Vec<u8>,
+    /// The encryption seed from which the payload's key is derived.
     #[n(6)]
     pub(crate) seed_id: SeedId,
 }

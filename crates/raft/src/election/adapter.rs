@@ -8,7 +8,8 @@
 //! - A follower refuses votes during a *lease*, the time after it has last heard its leader. With
 //!   long timers, that delays each failover (P22). `campaign`, `pre_vote` and `vote` bypass it.
 //! - openraft reports its old role while it saves a vote (P23). `leader` and `leads` correct that.
-//! - A pause of openraft's heartbeats also pauses its entries (P27). See `pauses_heartbeats`.
+//! - A leader without a majority must pause its heartbeats, but openraft's own pause also stops its
+//!   entries (P27). `pauses_heartbeats` is used instead.
 //! - openraft abandons an election if a later pre-vote succeeds. `PendingVotes` prevents that.
 
 use std::collections::{BTreeSet, HashMap};

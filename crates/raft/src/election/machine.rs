@@ -1,6 +1,10 @@
 //! The election state machine of one node: decides when it sends heartbeats, starts an election
 //! and grants pre-votes. It does no I/O and reads no clock, so tests can script it. `adapter.rs`
-//! connects it to openraft, and `event.rs` explains its input, its output and their terms.
+//! connects it to openraft, and `event.rs` explains its input and its output.
+//!
+//! A *pre-vote* is a trial vote that raises no term, and a *campaign* is a series of requests for
+//! pre-votes. A `Vote` is a term and the node voted for. It is `committed` once that node has won,
+//! and then identifies the leader. A *hand-over* is a planned transfer of leadership.
 //!
 //! ```text
 //!                     timeout, or the leader is dead
@@ -226,6 +230,7 @@ impl Election {
 
     fn tick(&mut self, now: Instant) -> Option<Action> {
         let is_waiting = matches!(self.state, State::Following(_) | State::GivenUp(..));
+        // The only voter has no other leader to wait for, so it needs no timeout.
         if is_waiting && self.raft.role == ServerState::Follower && self.is_only_voter() {
             self.state = State::Following(ElectionTimer::begin(now));
             return Some(Action::ElectSelf);
@@ -310,6 +315,7 @@ impl Election {
     /// Stores openraft's state, and starts or stops leading if the role has changed.
     fn observe(&mut self, raft: Observation, now: Instant) {
         let before = std::mem::replace(&mut self.raft, raft);
+        // openraft still reports its old role and vote while a newer vote is being saved.
         let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
         // The last condition means that no entry was pending, so idle time does not count as a
         // wait.

@@ -57,8 +57,10 @@ impl Timing {
         Duration::from_millis(self.patience_ms)
     }
 
-    /// How long a candidate waits for a vote. It mirrors `configure` in `adapter.rs`: the transport
-    /// waits for three quarters of openraft's minimum election timeout.
+    /// How long a candidate waits for a vote: `patience_ms` with the default settings. The
+    /// transport waits for three quarters of openraft's minimum election timeout. `configure` in
+    /// `adapter.rs` sets that to the greatest of `election_min_ms` and four thirds of `patience_ms`
+    /// and of `heartbeat_ms`.
     pub fn vote_deadline(&self) -> Duration {
         Duration::from_millis(self.patience_ms.max(self.heartbeat_ms).max(self.election_min_ms * 3 / 4))
     }
@@ -120,6 +122,7 @@ impl Peak {
         current.max(previous)
     }
 
+    /// Advances to the period that contains `now`, and forgets the maxima that are too old.
     fn aged(self, now: Instant) -> Self {
         let age = now - self.period_began;
         if age >= 2 * MEMORY {

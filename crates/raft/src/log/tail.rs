@@ -7,6 +7,13 @@
 //! - The entries are consecutive and end with `bounds.last`.
 //! - Every entry that is not yet durable is here, so all others can be read from the store.
 //! - No purged entry is here.
+//!
+//! A *purge* removes old entries that a snapshot covers, and a *truncation* removes the newest
+//! ones, which a leader has overruled. An `end` is an exclusive bound: `end_of` returns the index
+//! after a log id, or 0 for `None`.
+//!
+//! Each change is made here first, and then queued for the log writer. When the writer has stored
+//! it, `mark_durable` follows an `append`, and `mark_truncated` follows a `truncate_after`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -66,6 +73,7 @@ impl Tail {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
             }
             if self.bounds.last.is_none() {
+                // The log begins at this entry, so no earlier one awaits a sync.
                 self.durable_end = entry.log_id.index;
                 self.start = entry.log_id.index;
             }
@@ -77,7 +85,11 @@ impl Tail {
         Ok(())
     }
 
-    /// Removes the entries after `last`.
+    /// The first step of a truncation: removes the entries after `last` from memory and from the
+    /// bounds, so that no reader looks for them while the store removes them.
+    ///
+    /// `durable_end` stays until `mark_truncated`. Lowering it here would not last: the writer may
+    /// still be storing the removed entries, and would raise it again with `mark_durable`.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
         if end_of(last) >= end_of(self.bounds.last) {
             return;
@@ -119,7 +131,10 @@ impl Tail {
         }
     }
 
-    /// Notes that the store has removed all entries from `end` on.
+    /// The second step of a truncation, after `truncate_after`: the store has removed all entries
+    /// from `end` on. Lowers `durable_end`, or their replacements would count as durable and could
+    /// be evicted too early. Nothing is appended between the two steps, because
+    /// `LogStore::truncate_after` waits for this one.
     pub(super) fn mark_truncated(&mut self, end: u64) {
         self.durable_end = self.durable_end.min(end.max(end_of(self.bounds.purged)));
     }

@@ -46,6 +46,8 @@ pub(super) fn start(
             }
         })?;
     } else {
+        // A simulation has no threads, so a task runs the batches. Each one takes ownership of the
+        // writer and the queue, and returns them.
         tokio::spawn(async move {
             while let Some(op) = queue.recv().await {
                 let written = threads.blocking(move || {
@@ -85,6 +87,8 @@ impl Writer {
         debug_assert!(self.records.is_empty() && self.flushed.is_empty(), "a batch is flushed completely");
     }
 
+    /// Buffers an append, or runs any other operation. That first writes the buffered entries, to
+    /// keep the queue's order. Results are noted in `log.tail`, the in-memory end of the log.
     fn take(&mut self, op: Op) {
         match op {
             Op::Append { entries, flushed } => self.buffer_append(&entries, flushed),
@@ -128,6 +132,7 @@ impl Writer {
         let records = std::mem::take(&mut self.records);
         let started = Instant::now();
         let result = match records.last() {
+            // The appends had no entries, but their callbacks still need an answer.
             None => self.check_not_failed(),
             Some(last) => self.attempt("append to the log", |store| store.append(&records)).map(|()| {
                 self.log.metrics.appends.observe(started.elapsed().as_secs_f64());

@@ -29,6 +29,8 @@ pub(crate) type CachedCaller = Arc<(CredentialRecord, authorize::Caller)>;
 impl Txn<'_> {
     /// Refuses the command unless its caller may run it.
     pub(super) fn authorize(&mut self, command: &Command) -> Result<(), Stop> {
+        // A command must name a tenant unless it is region-wide. The exception is self-service: a
+        // change of a credential is region-wide, but names the tenant whose user makes it.
         match (&command.tenant, command.kind.is_region_wide()) {
             (None, false) => return invalid("tenant", "Required value"),
             (Some(_), true) if is_self_service(command) => {}
@@ -36,6 +38,8 @@ impl Txn<'_> {
             (Some(_), false) | (None, true) => {}
         }
 
+        // Only a credential has a record to check. A node that acts by itself, and a user with an
+        // unsigned token (`Insecure`), may run the commands that list their kind as `proposers`.
         match (command.caller, command.kind.properties().proposers) {
             (Caller::Credential(id), _) => self.authorize_credential(id, command),
             (Caller::Insecure, Users | UsersAndNodes) | (Caller::Node, Nodes | UsersAndNodes) => Ok(()),
@@ -71,6 +75,7 @@ impl Txn<'_> {
         };
 
         // The state has only its own region's credentials, so a kubelet's region needs no check.
+        // `DenyAsAbsent` answers "not found", so that the caller does not learn what exists.
         match (decide_here(caller, action, &resource, &ThisPod { is_bound }), resource) {
             (Decision::Allow, _) => Ok(()),
             (Decision::Deny, _) => Err(Reject::NotPermitted.into()),

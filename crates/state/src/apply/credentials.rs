@@ -55,9 +55,11 @@ impl Txn<'_> {
 
     /// Adds a credential, or gives a stored one the grant (roles and restrictions) of `new`. It is
     /// one command, because a delete and a create would undo a concurrent disable. Restrictions
-    /// change only if `replace` is set.
+    /// change only if `replace` is set and the credential is enabled.
     pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Handled {
         let stored = self.credential(new.access_key_id)?;
+        // Only a tenant's credential can be changed here. `put_credential` adds a missing one, and
+        // refuses to change an operator's or a kubelet's.
         let Some(old) = stored.filter(|old| old.grant.tenant().is_some()) else {
             return self.put_credential(new);
         };

@@ -38,6 +38,7 @@ impl Txn<'_> {
         kind: ChangeKind,
         pod: &PodMeta,
     ) -> Result<(), Fatal> {
+        // Wake the watch of the pod's machine, if it has one, and the scheduler.
         self.machines_touched.extend(pod.status.node.clone());
         self.pods_changed = true;
         self.push_change(Feed::Pods, POD_FEED, tenant, FeedEntry { kind, meta: Cow::Borrowed(pod) })
@@ -54,6 +55,8 @@ impl Txn<'_> {
         let revision = self.entry_revision;
         self.overlay.insert(table, (tenant, revision), &entry)?;
 
+        // The tenant's record has the feed's bounds: the number of stored changes (`events`), and
+        // the revisions of the `first` and the `last`.
         let cached = self.cache.tenants.load(self.base, Some(tenant))?;
         let mut bounds = cached.record.bounds(feed);
         assert!(revision > bounds.last, "changes are added in revision order");
@@ -67,6 +70,8 @@ impl Txn<'_> {
             bounds.events += 1;
         } else {
             let first_key = table.key((tenant, bounds.first));
+            // Each cached change is a revision and the hash of its key and value. With that hash, a
+            // delete can update the state's checksum without reading the value again.
             let oldest = &mut cached.oldest[feed as usize];
             // An eviction needs two changes: the one to evict, and the one that becomes the first.
             if oldest.len() < 2 {
@@ -95,6 +100,7 @@ impl Txn<'_> {
         }
 
         cached.record.set_bounds(feed, bounds);
+        // The watches of these tenants are woken after the transaction.
         if !self.touched.contains(tenant) {
             self.touched.insert(tenant.clone());
         }

@@ -36,7 +36,8 @@ const _: () = assert!(
 
 impl Txn<'_> {
     /// Decides on a request whose tenant's table is full. It uses the credential's reserve if any
-    /// is left. Otherwise it runs only if all that it does is to remove something.
+    /// is left. Otherwise it runs only if all that it does is to remove something. Its answer is
+    /// then stored only if it did (`Allowance::IfChanged`).
     pub(super) fn allowance_beyond_limit(&mut self, command: &Command) -> Result<Allowance, Stop> {
         require(self.header.log_format >= REQUEST_RESERVES, Reject::RequestTableFull)?;
 

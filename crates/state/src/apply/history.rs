@@ -79,11 +79,12 @@ impl Txn<'_> {
 
         let mut versions = self.versions(path)?;
         // Select the version again, because the history may have changed since the proposer read
-        // it.
+        // it. Versions that have expired, or that predate turning history off, do not count.
         versions.retain(|version| !self.header.cleared_history_after(version.end_revision));
         require(current.is_some() || !versions.is_empty(), Reject::NotFound)?;
         let version = Version::select(&versions, to_revision).filter(|it| self.now_ms < it.keep_until_ms());
         let version = version.ok_or(Reject::VersionNotFound { revision: to_revision })?;
+        // A version is identified by the revision that stored its payload, as in `rollback.source`.
         let source = version.origin.revision;
 
         // The proposer must prepare the copy again (`Reseal`) if it copied another version, or
@@ -100,6 +101,7 @@ impl Txn<'_> {
         let copy_of = Some((source, version.secret.revision));
         let origin = self.new_origin(author).map(|origin| Origin { copy_of, ..origin });
         let outcome = if let Some(Current { secret, .. }) = &current {
+            // Below this log format, the region may have older nodes, which keep the annotations.
             let annotations = &if self.header.log_format >= LOSSLESS_ROLLBACKS {
                 with_personal_logins(&secret.annotations, &version.secret.annotations)?
             } else {
@@ -114,6 +116,7 @@ impl Txn<'_> {
         Ok(match outcome {
             Outcome::Updated { secret, .. } => Outcome::RolledBack { secret, source, how: Return::Updated },
             Outcome::Created { secret, .. } => {
+                // An update removes the restored version through `Swap`, but a create does not.
                 self.erase(path, |it| it.end_revision == version.end_revision)?;
                 Outcome::RolledBack { secret, source, how: Return::Restored }
             }
@@ -150,6 +153,8 @@ impl Txn<'_> {
             secret,
         };
         let mut versions = self.versions(path)?;
+        // A rollback (`Swap`) removes the version that becomes current again. Any other change
+        // removes the name's oldest version if the name is at its limit.
         let evicted = match earlier {
             Earlier::Swap(end_revision) => versions.iter().position(|it| it.end_revision == end_revision),
             Earlier::Keep | Earlier::Purge => (versions.len() >= VERSIONS_PER_NAME_MAX).then_some(0),

@@ -65,6 +65,8 @@ impl Txn<'_> {
                 return invalid(field, reason);
             }
         }
+        // The active kubelet may register again, and keeps its start time. Any other must name it
+        // in `instead_of`. An `instance` is a random id that changes when a kubelet restarts.
         let since_ms = match active {
             Some(active) if active.instance == instance => active.since_ms,
             Some(active) if Some(active.instance) != instead_of => return Err(Reject::MachineTaken.into()),

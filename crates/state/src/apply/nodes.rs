@@ -53,8 +53,8 @@ impl Txn<'_> {
         Ok(self.respond(Outcome::Blank))
     }
 
-    /// Reserves the next node id. `above` is needed because a region whose members never changed
-    /// has no record of their ids.
+    /// Reserves the next node id. `above` is the greatest id that the proposing node knows. It is
+    /// needed because a region whose members never changed has no record of their ids.
     pub(super) fn reserve_node(&mut self, above: u64) -> Handled {
         let mut ids = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
         let Some(node_id) = ids.highest.max(above).checked_add(1).filter(|id| *id <= ID_MAX) else {
@@ -73,8 +73,8 @@ impl Txn<'_> {
 
     /// Sets the log format of a new region. All initial members must support it.
     ///
-    /// Only a new region keeps history by default. The users of an older one expect that a delete
-    /// erases the payload.
+    /// Only a new region (revision 0) keeps earlier payloads for rollbacks by default. The users of
+    /// an older one expect that a delete erases the payload.
     pub fn begin_with_format(&mut self, format: u32) {
         self.header.keeps_history |= format >= PAYLOAD_HISTORY && self.header.revision == 0;
         self.header.log_format = self.header.log_format.max(format);
@@ -82,7 +82,8 @@ impl Txn<'_> {
 
     /// The format never decreases, because the log may already hold entries that need it.
     pub(super) fn raise_format(&mut self, format: u32) -> Outcome {
-        // From this format on, `requests.rs` tracks the times of evicted request ids.
+        // From this format on, `requests.rs` tracks the times of evicted request ids. Starting that
+        // also sets the region's time back, if clocks that ran ahead had advanced it.
         if format >= CLOCKS_MAY_GO_BACK && self.header.log_format < CLOCKS_MAY_GO_BACK {
             self.start_tracking_forgotten();
         }

@@ -2,6 +2,10 @@
 //!
 //! The scheduler may have decided from an older state. A decision that no longer fits the pod or
 //! the machine is refused with [`Reject::NotPlaced`].
+//!
+//! There are four decisions: `Bind` the pod, leave it `Pending` with a reason, mark it `Lost`
+//! because its machine's heartbeats timed out, and `Released` because its machine was deleted. Here
+//! a `node` is the name of a machine, as in Kubernetes.
 
 use pi_types::Uid;
 use pi_types::credential::NodeName;
@@ -32,6 +36,7 @@ impl Txn<'_> {
             }
             Placement::Pending(why) => {
                 let new = self.unscheduled("Unschedulable", why);
+                // Repeating the stored reason adds no event and wakes no watcher.
                 let old = pod.status.condition(POD_SCHEDULED);
                 if old.is_some_and(|old| old.reason == new.reason && old.message == new.message) {
                     return Ok(Outcome::PodSet { pod, changed: false });
@@ -41,6 +46,7 @@ impl Txn<'_> {
                 (EventKind::Warning, "FailedScheduling", why.clone())
             }
             Placement::Lost(node) => {
+                // A pod that has finished keeps its result, and a lost one is not marked twice.
                 if !matches!(pod.status.phase, Phase::Pending | Phase::Running) {
                     return Ok(Outcome::PodSet { pod, changed: false });
                 }
@@ -121,6 +127,7 @@ impl Txn<'_> {
         Status { conditions: vec![self.unscheduled("WaitingToBeBound", message)], ..Status::default() }
     }
 
+    /// The condition `PodScheduled` with the status `False`.
     fn unscheduled(&self, reason: &str, message: &str) -> Condition {
         Condition {
             kind: POD_SCHEDULED.to_owned(),

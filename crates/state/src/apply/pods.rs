@@ -86,7 +86,8 @@ impl Txn<'_> {
     pub(super) fn set_pod_status(&mut self, path: PodPath<'_>, uid: Uid, report: &PodReport) -> Handled {
         let pod = self.overlay.get(PODS, path)?.filter(|pod| pod.uid == uid).ok_or(Reject::PodNotFound)?;
         if let (Some(instance), Some(node)) = (report.instance, &pod.status.node) {
-            // A report from a replaced kubelet may be arbitrarily old.
+            // `instance` identifies the kubelet's process; older kubelets send none. Only the
+            // machine's active kubelet may report, because a replaced one's report may be outdated.
             let active = self.overlay.get(MACHINES, node)?.and_then(|machine| machine.kubelet);
             require(active.is_some_and(|active| active.instance == instance), Reject::MachineTaken)?;
         }
@@ -139,7 +140,9 @@ impl Txn<'_> {
     }
 }
 
-/// The reported status, with the parts that the region owns: node, `PodScheduled` and times.
+/// The reported status, except for the parts that the region owns. The pod's machine (`node`) and
+/// the condition `PodScheduled` come from `old`. Every other condition keeps its old transition
+/// time, or gets `now_ms` if it is new or its status has changed.
 fn merge_status(old: &Status, reported: &Status, now_ms: i64) -> Status {
     let mut conditions = Vec::from_iter(old.condition(POD_SCHEDULED).cloned());
     for condition in reported.conditions.iter().filter(|condition| condition.kind != POD_SCHEDULED) {

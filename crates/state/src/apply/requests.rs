@@ -95,8 +95,10 @@ impl Txn<'_> {
     /// Decides whether a request may run, and sets the entry's time.
     pub(super) fn admit(&mut self, command: &Command) -> Result<Admitted, Stop> {
         let target = request::target(command);
-        // The command that raises the format to `CLOCKS_MAY_GO_BACK` skips the check too. Otherwise
-        // a log time that fast clocks had advanced would refuse the command that resets it.
+        // A command without a target is safe to repeat, and skips the time check from the format
+        // `CLOCKS_MAY_GO_BACK` on. The command that raises the format that far skips it too: it
+        // resets a log time that fast clocks had advanced (`start_tracking_forgotten`), and would
+        // otherwise be refused because of that very log time.
         if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
             self.now_ms = command.time_ms;
             return Ok(Admitted::New(Allowance::Table));

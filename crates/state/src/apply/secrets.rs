@@ -2,6 +2,11 @@
 //!
 //! The checks here are authoritative, because they run in log order. The node that proposes a
 //! command (the *proposer*) runs most of them too, but only to fail early.
+//!
+//! The proposer *seals* (encrypts) a payload for the secret's uid and *generation*, which counts
+//! its payloads from 1. The key derives from a random value, the *seed*. Two answers write nothing,
+//! and make the proposer seal again: `Outcome::Reseal` if the uid or the generation is outdated,
+//! and `Outcome::SealAgain` if the seed is not usable.
 
 use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
 use pi_types::{Annotations, Labels, Namespace, SecretName, SeedId, TenantId, Uid};
@@ -131,6 +136,7 @@ impl Txn<'_> {
         let annotations = update.annotations.clone().filter(|new| *new != secret.annotations);
         let purged = update.earlier == Earlier::Purge && self.purge(path)?.is_some();
         if update.payload.is_none() && labels.is_none() && annotations.is_none() {
+            // Erasing earlier payloads is visible to users, so the region's revision advances.
             if purged {
                 self.move_revision();
             }
@@ -151,6 +157,7 @@ impl Txn<'_> {
             self.retire_payload(path, ChangeKind::Updated, update.earlier)?;
             self.write_secret(path, &secret, payload, update.origin)?;
         } else {
+            // Only metadata changed. It shares a record with the payload, which is copied over.
             let key = SECRETS.key(path);
             let missing = || Fatal::corrupt(&key, "the secret being updated is unexpectedly missing");
             let old = self.overlay.read(key.clone())?.ok_or_else(missing)?;
@@ -169,6 +176,8 @@ impl Txn<'_> {
         earlier: Earlier,
     ) -> Handled {
         let (tenant, ..) = path;
+        // A deleted secret may still have earlier payloads, which a purge erases. With a
+        // precondition, the secret itself must exist.
         if earlier == Earlier::Purge && expected == (None, None) && !self.overlay.contains(SECRETS, path)? {
             return self.purge_deleted(path);
         }
@@ -197,6 +206,7 @@ impl Txn<'_> {
         let is_target =
             |Current { secret, .. }: &Current| secret.uid == new.uid && secret.generation == new.generation;
         let Some(Current { mut secret, seed_id, origin }) = self.secret(path)?.filter(is_target) else {
+            // The payload is not the current one, so look for it among the earlier payloads.
             return self.reseal_version(path, old_seed, new);
         };
 
@@ -206,7 +216,8 @@ impl Txn<'_> {
             return Ok(seal_again);
         }
 
-        // Secrets from older versions have no summary. Watchers must see that it was added.
+        // Secrets from older releases have no summary. Watchers must see that it was added. Below
+        // this log format, the region may have older nodes, which would not add it.
         if secret.summary.is_none()
             && new.summary.is_some()
             && self.header.log_format >= RESEALS_ADD_SUMMARIES

@@ -42,6 +42,7 @@ impl Txn<'_> {
         let own = &caller.grant;
         require(own.tenant() == Some(tenant), Reject::NotPermitted)?;
 
+        // `own` is the caller's grant: its tenant, roles and restrictions.
         match &command.kind {
             PutCredential(new) | ApplyCredential { credential: new, .. } => {
                 if new.grant.tenant() != Some(tenant) {
@@ -65,6 +66,7 @@ impl Txn<'_> {
                 check_within(own, *roles, self.grant_in(tenant, *access_key_id)?.expire_time_ms())
             }
             SetCredentialDisabled { access_key_id, .. } | DeleteCredential { access_key_id, .. } => {
+                // Disabling or deleting requires only that the credential is the tenant's.
                 self.grant_in(tenant, *access_key_id).map(drop)
             }
             _ => Err(Reject::NotPermitted.into()),

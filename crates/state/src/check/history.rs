@@ -1,4 +1,11 @@
 //! Checks earlier payloads (*versions*) against their index and the counts that refer to them.
+//!
+//! A secret's payload becomes a version when an update or a delete replaces it. It was stored at
+//! the revision `origin.revision`, and replaced at `end_revision`. Three tables must agree:
+//! - `VERSIONS` has the versions of each secret's name, oldest first.
+//! - `VERSIONS_BY_AGE` is the index. It has one key per version: tenant, namespace, `end_revision`.
+//! - `VERSION_SHARES` has a record for each namespace with versions, its *share*. It holds their
+//!   number (`versions`), and a lower (`from`) and an upper bound (`last`) of their `end_revision`.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +29,7 @@ pub(super) fn check(
     let names = VERSIONS.each(state, |key, (tenant, namespace, name), versions| {
         let is_bounded = (1..=VERSIONS_PER_NAME_MAX).contains(&versions.len());
         ensure(is_bounded, key, "a secret's version history is empty or too long")?;
+        // Each payload must have been replaced no later than the next one was stored.
         let is_sorted = versions.is_sorted_by(|a, b| a.end_revision <= b.origin.revision);
         ensure(is_sorted, key, "a secret's earlier payloads are stored out of order")?;
 
@@ -33,6 +41,8 @@ pub(super) fn check(
             *payloads_by_seed.entry(version.seed_id).or_default() += 1;
             let is_here = version.secret.namespace == namespace && version.secret.name == name;
             ensure(is_here, key, "an old version of a secret is stored under the wrong name or namespace")?;
+            // Eviction searches the index from `share.from` on, so it would miss an older version.
+            // No version can have been replaced after the region's current revision.
             let is_in_range = (share.from..=share.last.min(header.revision)).contains(&version.end_revision);
             ensure(is_in_range, key, "an old version of a secret has an out-of-range revision")?;
             let indexed = VERSIONS_BY_AGE.get(state, (&tenant, &namespace, version.end_revision))?;
@@ -45,14 +55,15 @@ pub(super) fn check(
         Ok(())
     })?;
 
-    // A *share* is a namespace's count of versions. It must match the index, as must each tenant's
-    // count.
+    // Each namespace's count must match the index. A namespace without versions has no share.
     let shares = VERSION_SHARES.each(state, |key, (tenant, namespace), share| {
         let indexed = count(state, &VERSIONS_BY_AGE.under(&tenant, Some(&namespace)))?;
         let is_right = indexed > 0 && indexed == u64::from(share.versions);
         ensure(is_right, key, "wrong count of old secret versions for a namespace")
     })?;
 
+    // Each tenant's count must match the index too. The record without a tenant (`None`) belongs to
+    // the region itself, which has no versions.
     let mut counted = 0;
     TENANTS.each(state, |key, tenant, record| {
         let indexed = tenant.map_or(Ok(0), |tenant| count(state, &VERSIONS_BY_AGE.under(&tenant, None)))?;
@@ -64,6 +75,7 @@ pub(super) fn check(
         header::KEY,
         "the database index of old secret versions has the wrong number of entries",
     )?;
+    // Below this log format (the region's feature level), history cannot have been turned on.
     let is_allowed = header.log_format >= PAYLOAD_HISTORY || (found == 0 && !header.keeps_history);
     ensure(
         is_allowed,

@@ -1,4 +1,8 @@
 //! Checks pods and machines against their indexes and counts.
+//!
+//! A pod's `status.node` names the machine that it is *bound* to. Such a pod must be in the index
+//! `BOUND_PODS`, and every other pod in `UNBOUND_PODS`. An error names the key of the faulty
+//! record, or the key of the state's header if no single record is at fault.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +69,9 @@ pub(super) fn check_pods(state: &dyn Read, header: &Header) -> Result<u64, Fatal
     })
 }
 
-/// Checks manifests, events, both indexes and machines. Returns the number of their keys.
+/// Checks manifests, events, both indexes and machines. Returns the number of their keys, so that
+/// the caller can detect keys that belong to no table. `census.pods` must already hold the number
+/// of pods, and `census.machines` is set here.
 pub(super) fn check_dependents(state: &dyn Read, census: &mut Census) -> Result<u64, Fatal> {
     let exists = |(tenant, namespace, name): PodKey| PODS.contains(state, (&tenant, &namespace, &name));
     let manifests = MANIFESTS.each(state, |key, pod, _| {
@@ -102,6 +108,7 @@ pub(super) fn check_dependents(state: &dyn Read, census: &mut Census) -> Result<
         )?;
         let counted = by_machine.remove(&name).unwrap_or(0);
         ensure(machine.pods == counted, key, "wrong pod count recorded for a worker machine")?;
+        // A machine that is marked as deleted must be removed together with its last pod.
         ensure(
             machine.deleted_ms.is_none() || counted > 0,
             key,

@@ -24,6 +24,8 @@ type Payloads = BTreeMap<SeedId, u64>;
 
 /// Runs all checks of this file, and adds the counts of credentials, seeds and heads to `census`.
 pub(super) fn check(state: &dyn Read, payloads: Payloads, census: &mut Census) -> Result<u64, Fatal> {
+    // This single record holds the region's number of credentials, and the id of the encryption
+    // seed for new payloads. It is not stored while both have their default.
     let key = &SECURITY.key(());
     let stored = SECURITY.get(state, ())?;
     ensure(stored != Some(Security::default()), key, "the database's security metadata record is empty")?;
@@ -52,6 +54,7 @@ pub(super) fn check(state: &dyn Read, payloads: Payloads, census: &mut Census) -
     Ok(u64::from(stored.is_some()) + credential_keys + seed_keys + census.audit_heads + node_keys)
 }
 
+/// `counted` is the number of credentials that the `SECURITY` record states.
 fn check_credentials(state: &dyn Read, counted: u32, census: &mut Census) -> Result<u64, Fatal> {
     let security = &SECURITY.key(());
     let mut by_tenant = BTreeMap::new();
@@ -73,7 +76,8 @@ fn check_credentials(state: &dyn Read, counted: u32, census: &mut Census) -> Res
         ensure(agrees, key, "invalid entry in a tenant's list of credentials")
     })?;
 
-    // Deleted operators count against the limit, because their records stay.
+    // A deleted operator's access key stays on record, so that it is never reused. It still counts
+    // against the limit.
     let found = census.credentials + DELETED_OPERATORS.each(state, |_, _, _| Ok(()))?;
     ensure(
         found == u64::from(counted),

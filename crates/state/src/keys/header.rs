@@ -26,8 +26,8 @@ pub struct Header {
     /// group.
     #[n(1)]
     pub revision_base: u64,
-    /// The time that request ids are checked against, in milliseconds since the Unix epoch. See
-    /// `apply/requests.rs`.
+    /// The region's time, in milliseconds since the Unix epoch, taken from accepted commands. A
+    /// request id that is too far from it is refused (`apply/requests.rs`).
     #[n(2)]
     pub log_time_ms: i64,
     /// The checksum of the state; it finds divergence, not tampering.
@@ -40,7 +40,8 @@ pub struct Header {
     /// its scan when nothing has expired, and avoid RocksDB's tombstones of earlier evictions.
     #[cbor(n(4), with = "minicbor::bytes")]
     pub(crate) requests_from: [u8; 16],
-    /// The time spans of evicted requests. Tracked from log format 6 on.
+    /// The time spans of the request ids whose answers were evicted. A new request from such a span
+    /// is refused, because it may have run before. Tracked from log format 6 on.
     #[cbor(n(6), with = "codec::optional", has_nil)]
     pub(crate) forgotten: Forgotten,
     /// Whether updates and deletes keep the old payload. Never set below log format 8.

@@ -14,7 +14,8 @@ use crate::{Fatal, Origin, SealedPayload, SecretMeta, codec};
 /// functions of this module.
 pub(crate) enum MetaAndPayload {}
 
-/// A payload that is sealed for its secret's uid and generation.
+/// A payload that decrypts only with its secret's uid and generation (its count of payloads).
+/// `seed_id` names the encryption seed from which its key is derived.
 #[derive(Encode, Decode)]
 pub(crate) struct StoredPayload<'a> {
     #[cbor(b(0), with = "minicbor::bytes")]
@@ -27,6 +28,8 @@ pub(crate) struct StoredPayload<'a> {
 }
 
 impl StoredPayload<'_> {
+    /// Adds what decryption needs from the metadata. The summary (registries and expiry time) is
+    /// left out: a reader finds it in `secret`.
     pub(crate) fn to_sealed(&self, secret: &SecretMeta) -> SealedPayload {
         SealedPayload {
             sealed: self.sealed.to_vec(),

@@ -14,6 +14,7 @@ pub(crate) struct Tenant {
     /// later release changes that.
     #[n(0)]
     pub secrets_max: Option<u32>,
+    /// The number of secrets.
     #[n(1)]
     pub secrets: u32,
     /// The number of requests whose answers are stored for retries.
@@ -28,13 +29,15 @@ pub(crate) struct Tenant {
     last: u64,
     #[n(6)]
     compacted: u64,
+    /// The number of pods. `codec::optional` stores a default value as absent, so that a record
+    /// which does not use a later field keeps the bytes that it had before the field existed.
     #[cbor(n(7), with = "codec::optional", has_nil)]
     pub pods: u32,
     #[cbor(n(8), with = "codec::optional", has_nil)]
     pod_feed: Bounds,
     #[n(9)]
     pub pods_max: Option<u32>,
-    /// The number of earlier payloads.
+    /// The number of earlier payloads that are kept for rollbacks.
     #[cbor(n(10), with = "codec::optional", has_nil)]
     pub versions: u32,
 }

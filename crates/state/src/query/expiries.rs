@@ -31,10 +31,12 @@ pub struct SecretExpiry {
 /// tenant's record, and all secrets of the changed tenants.
 pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpiries>, Fatal> {
     TENANTS.all().take(state, usize::MAX, |key, value| {
+        // A tenant's record has the revision of the last change of its secrets, for watches.
         let revision = TENANTS.decode(key, value)?.bounds(Feed::Secrets).last;
         if revision <= after_revision {
             return Ok(None);
         }
+        // The record without a tenant belongs to the region itself, which has no secrets.
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
         let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
             let secret = secret::decode_meta(key, value)?;

@@ -55,10 +55,12 @@ impl FeedEnd {
     /// then update its cache without reading the feed.
     pub fn is_next_after(self, Self(earlier): Self) -> bool {
         let Self(now) = self;
+        // `events` is the number of stored changes, and `first` the revision of the oldest.
         if earlier.events < FEED_EVENTS_PER_TENANT_MAX {
             now.events == earlier.events + 1 && now.compacted == earlier.compacted
         } else {
-            // Each change of a full feed evicts the oldest one.
+            // Each change of a full feed evicts the oldest one. So after exactly one change, the
+            // last evicted change is the one that was the oldest before.
             now.compacted == earlier.first
         }
     }

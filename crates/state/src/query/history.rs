@@ -1,4 +1,9 @@
 //! Reads of earlier payloads (*versions*), including expired ones that the leader has not dropped.
+//!
+//! An update or a delete keeps the old payload as a version, so that a rollback can restore it. Its
+//! `end_revision` and `end_ms` are those of that change. A version becomes unusable when it expires
+//! (`keep_until_ms`), or when history is turned off later (`cleared_history_after`). It stays
+//! stored until the leader finds it with `versions_to_drop` and erases it.
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId, Uid};
 
@@ -23,7 +28,8 @@ pub struct VersionId {
 pub struct VersionBatch {
     /// The matching versions.
     pub found: Vec<VersionId>,
-    /// The `after` of the next call; `None` at the end.
+    /// The `after` of the next call: the tenant, namespace and `end_revision` of the last scanned
+    /// version. `None` at the end.
     pub next: Option<(TenantId, Namespace, u64)>,
 }
 
@@ -61,6 +67,7 @@ impl VersionCount {
                 self.payloads += usable;
                 self.secrets += 1;
                 self.deleted_secrets += u64::from(!SECRETS.contains(state, path.key())?);
+                // Names are sorted by tenant, so this counts each tenant once.
                 self.tenants += u64::from(self.last_tenant.as_ref() != Some(&path.tenant));
                 self.last_tenant = Some(path.tenant.clone());
             }

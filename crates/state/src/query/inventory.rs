@@ -61,6 +61,7 @@ impl InventoryBuilder {
 
         let mut holdings = Vec::new();
         TENANTS.each(&state, |_, tenant, record| {
+            // `tenant` is `None` for the region's own record. `versions` counts earlier payloads.
             let owner = if record.secrets > 0 || record.versions > 0 { tenant } else { None };
             holdings.extend(owner.map(|tenant| Holding {
                 tenant,

@@ -1,4 +1,5 @@
-//! Reads of pods and machines, including those that authorize kubelets.
+//! Reads of pods and machines, including the reads that authorize kubelets. Here a `node` is the
+//! name of a kubelet's machine, as in Kubernetes, and not a member of the Raft group.
 
 use std::cell::Cell;
 
@@ -134,6 +135,8 @@ impl<'a> NodePods<'a> {
         self.failed.into_inner().map_or(Ok(()), Err)
     }
 
+    /// The pod with this uid, if it is bound to `node`. The trait `Pods` cannot return errors, so a
+    /// read error is saved in `failed`, and the result is `None`.
     fn find(&self, node: &NodeName, tenant: &TenantId, uid: Uid) -> Option<PodMeta> {
         let key = BOUND_PODS.key((node, tenant, uid));
         let value = self.state.get(&key).transpose()?;

@@ -76,6 +76,8 @@ pub fn payloads_without_summary(
     scan_payloads(state, after, scan_max, |secret, _| secret.summary.is_none())
 }
 
+/// Reads up to `scan_max` secrets of all tenants, starting after the secret `after`. Returns the
+/// payloads of those that `is_wanted` selects by their metadata and their encryption seed.
 fn scan_payloads(
     state: &dyn Read,
     after: Option<&SecretPath>,

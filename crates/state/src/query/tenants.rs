@@ -48,6 +48,8 @@ pub fn tenants(
     Ok((page, names.len() > limit))
 }
 
+/// The first `limit` tenants after `after` that have a credential. The index has one key for each
+/// credential, sorted by tenant, so only the first key of each tenant yields its name.
 fn with_credentials(
     state: &dyn Read,
     after: Option<&TenantId>,
@@ -64,12 +66,14 @@ fn with_credentials(
     })
 }
 
-/// Skips records that remain only for watches and retries after a tenant's objects are deleted.
+/// The first `limit` tenants after `after` that have a secret, a pod or a quota of their own. Skips
+/// records that remain only for watches and retries after a tenant's objects are deleted.
 fn with_objects_or_quota(
     state: &dyn Read,
     after: Option<&TenantId>,
     limit: usize,
 ) -> Result<Vec<TenantId>, Fatal> {
+    // The table's key is an `Option`: `None` is the region's own record, which is not a tenant.
     TENANTS.after(after.map(Some)).take(state, limit, |key, value| {
         let record = TENANTS.decode(key, value)?;
         let exists =

@@ -1,4 +1,6 @@
 //! Converts the bytes of `pi.raft.v1.Command` to a command, and validates every field.
+//!
+//! An optional revision or expiry time is absent if it is 0, and an optional id if it has no bytes.
 
 use pi_proto::raft::v1::command::Kind;
 use pi_proto::raft::v1::{self as pb, place_pod, put_credential};
@@ -28,6 +30,7 @@ const MACHINE: &str = "machine command";
 /// Decodes a command from the log.
 pub fn decode_command(bytes: &[u8]) -> Result<Command> {
     let command: pb::Command = decode(COMMAND, bytes)?;
+    // Each command carries a version number, its format. `read` is the latest that this node knows.
     let read = command_format();
     if !(1..=read).contains(&command.format) {
         return Err(Error::Format { what: COMMAND, found: command.format, read });
@@ -258,6 +261,7 @@ fn valid<T>(what: &'static str, raw: impl TryInto<T, Error = Invalid>) -> Result
     raw.try_into().map_err(|why| invalid(what, why))
 }
 
+/// Decodes an enum value, which the log stores as its index in `values`.
 fn numbered<T: Copy>(what: &str, values: &[T], number: u32) -> Result<T> {
     let value = values.get(number as usize).copied();
     value.ok_or_else(|| invalid(POD, format!("this release does not support pod {what} code {number}")))

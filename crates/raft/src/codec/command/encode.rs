@@ -228,6 +228,7 @@ fn grant(grant: Grant) -> put_credential::Grant {
     }
 }
 
+/// Omits the pod's machine (`node`) and the conditions' times, because the state machine sets them.
 fn status(Status { phase, node: _, reason, message, conditions, containers }: Status) -> pb::PodStatus {
     let conditions = conditions.into_iter().map(|condition| pb::PodCondition {
         r#type: condition.kind,
@@ -250,6 +251,7 @@ fn number<T: PartialEq>(values: &[T], value: T) -> u32 {
     values.iter().position(|listed| *listed == value).unwrap_or(values.len()) as u32
 }
 
+/// The id of an encryption seed. "No seed" is encoded as no bytes.
 fn seed(id: SeedId) -> Bytes {
     if id == SeedId::NONE { Bytes::new() } else { Bytes::copy_from_slice(id.as_bytes()) }
 }
