@@ -45,7 +45,9 @@ pub(crate) struct Region {
     /// A permit for each request that waits for the first message of its answer.
     pub(crate) requests: Semaphore,
     pub(crate) token_limits: TokenLimits,
-    /// The requests that each client connection has at the nodes.
+    /// Counts the requests that each client connection has at the nodes, so that one connection
+    /// cannot take all free permits. The key is the connection's remote address and a `Size`: small
+    /// and large requests are counted separately, because large ones have a further limit.
     pub(crate) connection_shares: FairShares<(Option<SocketAddr>, Size)>,
     /// The answer when `requests` has no permit left.
     pub(crate) region_full: Refusal,
@@ -80,6 +82,7 @@ impl Region {
             round_robin: AtomicUsize::new(0),
             requests: Semaphore::new(limits.requests_per_region_max),
             token_limits: TokenLimits::new(limits.requests_per_token),
+            // `requests_per_token = 0` also turns this limit off. Other values do not affect it.
             connection_shares: FairShares::unless_zero(limits.requests_per_token),
             region_full: full("requests", limits.requests_per_region_max),
             token_full: full("requests with the same auth token", limits.requests_per_token),

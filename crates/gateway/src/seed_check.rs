@@ -64,18 +64,20 @@ async fn seeds_without_member(region: &Region) -> Vec<String> {
     let members = region.route().nodes.clone();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
-    // A seed that equals a member's address needs no poll. Poll the others, and keep those at which
-    // no member answers.
+    // A seed that equals a member's address needs no poll. `others` are the remaining seeds, so if
+    // they are fewer than the configured ones, at least one seed is a member's address.
     let others = region.other_seeds(&members);
     let names_a_member = others.len() < region.seeds.lock().configured.len();
     let mut answers = join_all(others.into_iter().map(|seed| poll_node(region, seed))).await;
 
+    // Keep the seeds at which no member answers. If that drops any, a seed has led to a member.
     let before = answers.len();
     answers.retain(|(_, answer)| !answer.as_ref().is_some_and(|answer| is_member(answer.members.node_id)));
 
-    // A generated configuration lists a new node before it joins. Such a seed is not outdated,
-    // provided that another seed leads to a member, by its address or by its answer. Otherwise the
-    // gateway would find no member at all after a restart.
+    // A generated configuration lists a new node before it joins. That node answers that it is
+    // *pristine*: in no Raft group yet. Its seed is not outdated if another seed leads to a member,
+    // by its address (`names_a_member`) or by its answer (`answers` has shrunk). If none does, the
+    // seed is reported too, because the gateway would find no member after a restart.
     if names_a_member || answers.len() < before {
         let waits_to_join = |answer: &PollAnswer| is_pristine(&answer.members);
         answers.retain(|(_, answer)| !answer.as_ref().is_some_and(waits_to_join));

@@ -45,7 +45,9 @@ mod tests {
     use super::*;
     use crate::tests::command_of;
 
-    /// The codec changes this command: it decodes with a quota of 0 secrets.
+    /// The codec changes this command on purpose: it decodes with a quota of 0 secrets, because log
+    /// formats before 4 encoded that quota as no field. A node never proposes it: the handler
+    /// refuses a request that sets neither quota.
     fn empty_quota() -> Command {
         command_of(CommandKind::SetQuota { secrets_max: None, pods_max: None })
     }

@@ -232,9 +232,11 @@ impl Replica {
         if !idle || self.stopped() || self.leader() != Some(self.inner.node_id) {
             return None;
         }
-        // A batch may be applied meanwhile, so read in this order: `end`, the revision, the view.
-        // Then each is at least as new as the one before. `end` is the index after the last applied
-        // entry, and a round is one confirmation of leadership by a majority.
+        // `end` is the index after the last applied entry. A *round* is one confirmation of
+        // leadership by a majority, and its `answer` is the index that a current view must have
+        // reached. `is_current` compares that with `end`, so `end` must not be newer than the view,
+        // or a stale view could pass. Entries may be applied meanwhile, so take the view last. The
+        // revision, which is for the read's audit record, is then not newer than the view either.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
         let answer = self.inner.reads.join_round().ok()?.boxed();
@@ -391,6 +393,8 @@ impl Replica {
     /// would probably hang, and this way the client knows that nothing was done.
     fn check_accepts_writes(&self) -> Result<(), ProposeError> {
         let elections = &self.inner.elections;
+        // This node has accepted another node as a candidate or leader, and is still writing that
+        // vote to disk. Until the write ends, openraft reports the former role, perhaps as leader.
         if elections.saving_vote_for_peer().is_some() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }

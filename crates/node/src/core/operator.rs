@@ -1,7 +1,8 @@
 //! Stores the first operator's credential from the configuration in the replicated state.
 //!
 //! A new region has no credentials. The leader stores the one from `[operator]`, once. The state
-//! machine remembers deleted access keys, so the configuration cannot bring one back.
+//! machine remembers the access keys of deleted operators, so the configuration cannot bring one
+//! back. It does not remember the keys of other deleted credentials.
 //!
 //! Until then, a node that belonged to no Raft group when it started accepts the configured
 //! operator's tokens, so that the operator can bootstrap the region. This covers only requests that
@@ -115,7 +116,7 @@ impl Duty for FirstOperator {
 }
 
 impl FirstOperator {
-    /// The configured credential, unless the state has or had its access key.
+    /// The configured credential, unless its access key is in use or was a deleted operator's.
     fn missing(&self) -> Result<Option<NewCredential>> {
         let Core { identities, replica, .. } = &*self.0;
         let Some(record) = identities.operator().record.as_deref() else { return Ok(None) };

@@ -93,7 +93,12 @@ impl Core {
     /// The state machine notices a wrong clock by comparing a command's time with that of its
     /// request id. Here both come from one clock, so it cannot. Before log format
     /// [`CLOCKS_MAY_GO_BACK`] the state's time never decreases, so a time in the future would be
-    /// permanent. In those formats the node therefore reuses the state's own time.
+    /// permanent. In those formats the node therefore reuses the state's own time, `log_time_ms`,
+    /// unless that is still 0.
+    ///
+    /// Otherwise it uses `cautious_ms`. The nodes compare their clocks, and normally that is the
+    /// same as `now_ms`: this node's clock, corrected if it is far from their median. But if no
+    /// majority of the clocks agrees, it is the time of the earliest one.
     fn own_time_ms(&self) -> i64 {
         if self.replica.log_format() < CLOCKS_MAY_GO_BACK
             && let Ok(header) = Header::read(&*self.replica.read_stale())

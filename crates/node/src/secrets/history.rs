@@ -115,6 +115,8 @@ impl SecretService {
         }
     }
 
+    /// Reads the earlier version, seals a copy of its payload, and proposes the rollback. Repeats
+    /// these steps if a concurrent change has made the copy unusable.
     async fn roll_back(&self, call: &mut Call, request: RollbackRequest) -> Result<RollbackResponse> {
         let target = Target::read(&request.namespace, &request.name)?;
         let to_revision = Some(request.to_revision).filter(|revision| *revision != 0);
@@ -132,6 +134,9 @@ impl SecretService {
             }
             let current = query::payload(&*view, tenant, namespace, name)?;
             let versions = query::versions(&*view, tenant, namespace, name)?;
+            // `versions` has only earlier payloads. Select the one that the secret had at
+            // `to_revision`: from its `origin` up to the secret's last change with that payload.
+            // Without `to_revision`, select the newest.
             let version = Version::select(&versions, to_revision);
             // `None` without a version, and `Some(Err(_))` if it cannot be decrypted or sealed. In
             // both cases the command has no payload. The error is returned only if the state
@@ -154,10 +159,13 @@ impl SecretService {
             let response = self.core.propose(call, Some(tenant), kind).await?;
             match response.outcome {
                 Outcome::RolledBack { secret, source, how } => {
-                    // A retry that names another version must not be told that it succeeded.
-                    // `source` is the revision that stored the payload to which the first attempt
-                    // returned. `to_revision` names another payload if it is earlier than that, or
-                    // selects a version with another origin.
+                    // A `replayed` answer is the stored one of an earlier request with this id.
+                    // Refuse it if this request asks for another payload. `source` is the revision
+                    // that stored the payload to which the earlier request returned. `to_revision`
+                    // need not equal it, because a secret keeps a payload over a range of revisions
+                    // that starts at `source`. It names another payload if it is before that range,
+                    // or selects a version with another origin. A missing `version` proves nothing,
+                    // because a rollback removes its version from the history.
                     let is_other = to_revision.is_some_and(|it| it < source)
                         || version.is_some_and(|it| to_revision.is_some() && it.origin.revision != source);
                     check_retry(!(response.replayed && is_other))?;
@@ -166,6 +174,9 @@ impl SecretService {
                     call.notes.generation = Some(secret.generation);
                     call.detail(json!({ "to_revision": source, "generation": secret.generation }));
 
+                    // Collect the same warnings as for an update, mostly about logins that pulls
+                    // will not use because another login takes precedence. They compare the payload
+                    // with the previous one. In a retry, `current` may already be the new one.
                     let previous = current.filter(|_| !response.replayed);
                     let warnings = Box::pin(self.unused_after_rollback(call, &secret, previous)).await;
                     return Ok(RollbackResponse {
@@ -176,16 +187,18 @@ impl SecretService {
                         warnings: warnings.unwrap_or_default(),
                     });
                 }
-                // The state machine needs the earlier payload sealed for the secret's present
-                // generation. Fail if this attempt could not seal it, and otherwise try again.
+                // `Reseal` is about the secret: the command had no copy, or the secret or its
+                // history changed after the read above. Nothing was written. Return the error of
+                // `copy` if it has one. Otherwise read and copy again immediately.
                 Outcome::Reseal { .. } => {
                     copy.transpose()?;
                     if Instant::now() >= call.deadline {
                         return Err(Failure::Contended);
                     }
                 }
-                // The encryption seed that sealed the copy was rotated and deleted meanwhile. Wait
-                // for the new one, and try again.
+                // `SealAgain` is about the key, which derives from the region's encryption *seed*:
+                // the copy's seed was deleted meanwhile, or the copy is unencrypted although the
+                // region now has a seed. Nothing was written. Wait for the new seed, and retry.
                 Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
                 _ => return Err(Failure::UnexpectedOutcome),
             }

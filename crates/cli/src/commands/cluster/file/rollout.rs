@@ -101,6 +101,9 @@ async fn step(
     balancers: &mut BalancerWait,
     cx: &Context,
 ) -> Result<Step> {
+    // A Helm *revision* is one installation, upgrade or rollback. Stop the Jobs of earlier ones,
+    // and fail if a later one is being rolled out. The result is this Job's revision. It is `None`
+    // under the chart of 0.4.0, whose Jobs lack the permissions to clean up after other revisions.
     let revision = Revision::take_over(namespace, cx).await?;
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.
@@ -118,8 +121,8 @@ async fn step(
         Err(refusal) => return Ok(Step::Refused(target.refused(&refusal))),
     };
 
-    // First delete the pods and Services that failed Helm revisions have left, because a new node's
-    // pod may need the machine that such a pod occupies.
+    // A failed Helm revision may have left nodes that are neither in the file nor members. Delete
+    // their StatefulSets and Services first, because a new node's pod may need their machine.
     if let Some(revision) = revision {
         let needed: BTreeSet<u64> = target.region.nodes.keys().chain(seen.members.keys()).copied().collect();
         revision.delete_other_nodes(&needed, cx).await?;

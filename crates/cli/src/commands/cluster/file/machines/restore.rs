@@ -6,9 +6,20 @@
 //! A *rehearsal* restores the backup into a scratch directory, to test the disk and the keys while
 //! the old nodes still run. A *drill* (`--drill`) is only such a rehearsal, and replaces nothing.
 //!
-//! [`restore::stage`] decides from the machines how far the restore has come, so the command keeps
-//! no state. `old_nodes` finds the old region's nodes on other machines, `rehearsal` tries the
-//! restore first, `undo` saves the old region, and `replace` changes the machines.
+//! To *generate* means to write each machine's configurations and keys on the operator's computer,
+//! with `pi-region generate`. To *install* a machine means to put those files on it. A restore has
+//! these steps, and the submodules are in parentheses:
+//!
+//! 1. Find the old nodes (`old_nodes`), rehearse (`rehearsal`), and ask for confirmation.
+//! 2. Generate. If the old region still serves, test the new nodes by starting them empty
+//!    (`replace`). Save a backup of the old region if it answers (`undo`).
+//! 3. Stop the old nodes, and restore the backup on the new node with the lowest id (`replace`).
+//! 4. Install every machine, and start the new nodes (`replace`).
+//! 5. Let the other new nodes join. Then generate and install again, to remove the addresses and
+//!    the key that were needed only during the restore.
+//!
+//! The command keeps no state. [`restore::stage`] decides from the machines how far an interrupted
+//! restore has come: a repeated command resumes if step 3 has finished, and otherwise starts over.
 //!
 //! **Invariants:**
 //! - All checks and the confirmation prompt come before the first change.
@@ -138,7 +149,7 @@ async fn start_node(machine: Machine<'_>) -> Result {
 }
 
 impl<'a> Restore<'a> {
-    /// Replaces the old region by the backup.
+    /// Replaces the old region by the backup, in the five steps above.
     async fn start(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result {
         let Self { args, file, region, .. } = *self;
         let replaced = self.check(old, installed, &file.operator_context(cx)).await?;
@@ -151,18 +162,21 @@ impl<'a> Restore<'a> {
         // In a new Git clone of the cluster file's directory, the configuration of `pi` exists only
         // after `generate`. So each later step calls `operator_context` again to find it.
         self.generate(cx).await?;
+        // If the old region serves, install the machines where that stops no old node, and check
+        // that their new nodes start.
         self.prepare(&replaced, cx).await?;
         // Try to save a backup of the old region if it serves, or if any of its nodes has answered.
         if replaced.is_serving || old.revision().is_some() {
             undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
         }
 
+        // Steps 3, 4 and 5.
         self.replace_data(&replaced, cx).await?;
         self.install_all(cx).await?;
         self.finish("", &file.operator_context(cx)).await
     }
 
-    /// Finishes an earlier run that has restored the data.
+    /// Finishes an earlier run that has restored the data (step 3).
     async fn resume(&self, installed: &Nodes<'_>, cx: &Context) -> Result {
         self.note_earlier_run(cx);
         if cx.dry_run.is_set() {
@@ -170,6 +184,8 @@ impl<'a> Restore<'a> {
             return Ok(());
         }
 
+        // Repeat step 4, unless the earlier run has provably begun step 5. Until then, some
+        // machines may lack their new configurations and keys.
         if self.may_lack_files(installed) {
             self.generate(cx).await?;
             self.install_all(cx).await?;
@@ -232,6 +248,9 @@ impl<'a> Restore<'a> {
         let in_file = installed.iter().filter(|(_, node)| is_old(node)).map(|(host, node)| (*host, node.id));
         let in_file = BTreeMap::from_iter(in_file);
 
+        // The old region counts as serving if its status shows a leader, or if a gateway reached
+        // its leader at any time during `Gateways::survey` above. The status alone is not enough:
+        // an election interrupts a region briefly, and `pi` may be unable to read the status.
         let replaced = Replaced {
             is_serving: old.has_leader() || gateways.any_has_served(name.as_str()),
             hosts: in_file.keys().copied().cloned().chain(elsewhere.hosts).collect(),
@@ -287,17 +306,19 @@ impl<'a> Restore<'a> {
         ))
     }
 
-    /// Starts the nodes, lets them join the restored one, and removes the old addresses and keys.
-    /// `when` ends the line that reports the success.
+    /// Step 5: starts any new node that is stopped, lets the others join the restored one, and
+    /// removes the old addresses and keys. `when` ends the line that reports the success.
     async fn finish(&self, when: &str, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
         cx.changes.record_setup();
         ssh::on_each(self.source.machines(), cx, start_node).await?;
         self.wait_for_leader(cx).await?;
+        // Add the other new nodes as members, as `pi cluster apply` does.
         apply::run(file, cx).await?;
 
         // Retire the old seal key that was brought back for the backup. If a rotation of the seal
-        // key is under way, the rotation's last step retires it instead.
+        // key is under way, the rotation's last step retires it instead. Despite its name,
+        // `Installer::generate` runs the subcommand that it is given: here `pi-region rotate`.
         if self.source.backup.needs_retired_key && !self.source.backup.is_rotating {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
@@ -311,6 +332,9 @@ impl<'a> Restore<'a> {
                 ))
             })?;
         }
+        // The installed files date from before the members changed. Generate them again, now
+        // without the old nodes' addresses for the gateways and without the key retired above.
+        // Then install them, and check that every server runs.
         self.installer.generate_again(cx).await?;
         let options = InstallOptions { flags: self.install_options().flags, ..InstallOptions::default() };
         let install = async |machine| self.installer.install_and_check(machine, &options, cx).await;

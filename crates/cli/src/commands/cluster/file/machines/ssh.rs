@@ -33,16 +33,23 @@ const CONNECT_TIMEOUT: &str = "ConnectTimeout=20";
 /// A shell script that runs its arguments as root, in a directory that every user can enter. It
 /// uses the first way that works: directly if the login is root, in a shell under `sudo`, or with
 /// `sudo` alone. It exits with 126 if `sudo` refuses, and with 127 if the program is missing.
+///
+/// In `sh -c SCRIPT sh ARGUMENTS`, the second `sh` only fills `$0`. `sudo -n` fails instead of
+/// asking for a password.
 const AS_ROOT: &str = concat!(
-    // This part runs after sudo, which replaces PATH. The node's user cannot enter root's TMPDIR.
+    // Define `$run`, an inner script that the first two ways run as root. It extends PATH there,
+    // because sudo replaces PATH. It unsets TMPDIR, because some commands switch to the node's
+    // user, who cannot enter root's TMPDIR. Then it runs the program.
     r#"run='PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; unset TMPDIR; "#,
     r#"command -v "$1" >/dev/null || exit 127; exec "$@"'; "#,
-    // `echo` ends the last line of a login script.
+    // First way: the login is root. A login script may have printed text without a newline, so
+    // `echo` starts a new line for the program's output.
     r#"cd /; echo; [ "$(id -u)" = 0 ] && exec sh -c "$run" sh "$@"; "#,
-    // Test whether sudo allows a shell. The test reads /dev/null, because with `log_input` sudo
-    // would consume the real input even if the command does not.
+    // Second way: sudo allows a shell, which is first tested with the program `true`. The test
+    // reads /dev/null, because sudo's option `log_input` would make it consume the real input.
     r#"sudo -n -- sh -c "$run" sh true </dev/null >/dev/null 2>&1 && exec sudo -n -- sh -c "$run" sh "$@"; "#,
-    // A rule of sudo may forbid shells. Then sudo must find the program, and its TMPDIR stays.
+    // Third way: a rule of sudo forbids shells, so sudo runs the program itself. Without `$run`,
+    // sudo's own PATH must have the program, and TMPDIR is not unset.
     r#"sudo -n true </dev/null || exit 126; "#,
     r#"PATH=$PATH:/usr/sbin:/sbin; command -v "$1" >/dev/null || exit 127; exec sudo -n -- "$@""#,
 );

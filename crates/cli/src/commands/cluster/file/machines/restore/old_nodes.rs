@@ -3,9 +3,10 @@
 //! the same name, so the restore must stop it.
 //!
 //! **Invariant:** a working region on other machines is stopped only if the cluster file lists a
-//! gateway that serves it. An operator may run a *drill*: a practice restore on spare machines,
-//! with a copy of the cluster file and its keys. The backup still has production's addresses, and
-//! that drill must not stop production.
+//! gateway that serves it. An operator may practise a real restore on spare machines, with a copy
+//! of the cluster file and its keys. This file calls that a *drill*, although it does not use the
+//! option `--drill`. The backup still has production's addresses, and that drill must not stop
+//! production.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,8 +34,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node is not ready during an election, so it is asked again after this time.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
-/// The old region's nodes, from three sources: the members in the backup, the region's record in
-/// the directory `formed`, and the status of the running region.
+/// The old region's nodes, from three sources: the members in the backup, the members that earlier
+/// commands have recorded in the directory `formed` beside the cluster file, and the status of the
+/// running region.
 pub(super) struct OldNodes<'a> {
     file: &'a ClusterFile<'a>,
     region: &'a Region,
@@ -73,6 +75,7 @@ impl<'a> OldNodes<'a> {
         backup: &Backup,
         cx: &Context,
     ) -> Result<Self> {
+        // A new Git clone has no configuration of `pi` yet, and so cannot ask the region.
         let status = if ClusterFile::is_configured(cx) {
             FileRegion::brief_status(file, region, cx).await?.unwrap_or_default()
         } else {
@@ -196,6 +199,8 @@ impl<'a> OldNodes<'a> {
             }
             return Found::Nothing;
         }
+        // A server runs there that may be the old node. But `ssh` has failed, or has not found the
+        // old node on the machine, so the restore cannot stop that server.
         Found::Unstoppable(
             answer.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned()),
         )

@@ -3,8 +3,21 @@
 //! `pi-region install --rehearse` does that work, and this file decides what the results mean. A
 //! *drill* (`--drill`) is a rehearsal on the first machine, without a restore afterwards.
 //!
-//! **Invariant:** if the old region still serves, a failed rehearsal refuses the restore. If it is
-//! down, there is less to lose: a failed rehearsal only warns, unless the key is wrong.
+//! A machine's result either refuses the restore or only warns. The rules are stricter while the
+//! *old* region, which the restore replaces, still serves, because there is more to lose. The key
+//! that opens the backup is in a file or in a key management service (KMS).
+//!
+//! | result | the old region serves | it is down |
+//! |---|---|---|
+//! | the key is wrong | refuse | refuse |
+//! | the rehearsal fails, or sudo forbids `runuser` | refuse | warn |
+//! | the KMS does not answer this machine, but answers an old node | refuse | warn |
+//! | the KMS answers neither | warn | warn |
+//! | some payloads are damaged | warn | warn |
+//! | the machine's `pi-region` is too old to rehearse | warn | warn |
+//!
+//! The last row has two exceptions for the *first machine*, which runs the real restore. `judge`
+//! explains them.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -92,15 +105,17 @@ impl<'a> Source<'a> {
                 ));
             }
             None => {
-                // The first machine runs the real restore. That fails if an old node still runs,
-                // and an old release would mistake another cluster's or region's server at an
-                // address from the backup (`has_foreign`) for one.
+                // First exception. The real restore refuses to run while an old node answers at an
+                // address from the backup. `has_foreign` means that a server of another cluster or
+                // region now has such an address. A release this old would mistake that server for
+                // an old node, and fail after the old nodes were stopped. So refuse now.
                 let is_first = host == self.machines()[0].host;
                 if is_first && old.has_foreign {
                     return Err(ssh::too_old());
                 }
-                // Without a rehearsal, only an old node can test a key in a KMS. The call fails if
-                // the key is wrong, and its other results do not matter here.
+                // Second exception. Without a rehearsal, only an old node can test a key in a KMS.
+                // If the key is wrong, the call fails, which refuses the restore. If the KMS does
+                // not answer, the call returns false, and the warning below is enough.
                 if is_first && self.backup.uses_kms {
                     self.opens_on_old_node(old).await?;
                 }
@@ -114,7 +129,7 @@ impl<'a> Source<'a> {
     }
 
     /// Whether the KMS decrypts the backup for an old node, as a dry run of the restore on that
-    /// node's machine shows. Fails if the KMS lacks the backup's key.
+    /// node's machine shows. Fails if a dry run fails, as it does if the KMS lacks the key.
     async fn opens_on_old_node(&self, old: &Replaced) -> Result<bool> {
         for host in &old.hosts {
             let printed = self.restore_on(self.file.machine(host), &["--dry-run"]).await?;
@@ -147,7 +162,8 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Refuses the restore of a serving region, and otherwise only warns.
+/// Handles an error of the rehearsal or of the test of `runuser`: refuses the restore if the old
+/// region serves, and otherwise only warns.
 fn obstacle(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Result {
     if old.is_serving {
         return Err(Failure::local(format!("the rehearsal failed: {cause}")));

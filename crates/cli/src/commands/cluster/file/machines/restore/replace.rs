@@ -5,7 +5,7 @@
 //!
 //! To *install* a machine means to run `pi-region install` there, with the configurations and keys
 //! that were generated for it. If a new node takes the machine of an old one, that stops the old
-//! node, and moves its data aside. The steps run in this order:
+//! node, and moves its data aside. This file's steps run in this order:
 //!
 //! 1. `prepare` installs the machines where that stops no old node, if the old region still serves.
 //! 2. `replace_data` installs the first machine unless step 1 has. It then stops all old and new

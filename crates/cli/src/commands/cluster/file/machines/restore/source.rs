@@ -27,8 +27,8 @@ pub(super) struct Source<'a> {
 
 /// What the checks have found out about the region that a restore replaces.
 pub(super) struct Replaced {
-    /// Whether it has a leader, or a gateway has reached its leader during the checks. A failed
-    /// trial restore then refuses the command, and new nodes are tested before the old ones stop.
+    /// Whether it has a leader, or a gateway has reached its leader during the checks. The checks
+    /// are then stricter, and the new nodes are tested before the old ones stop.
     pub is_serving: bool,
     /// The machines that have one of its nodes.
     pub hosts: Vec<Host>,
@@ -37,6 +37,7 @@ pub(super) struct Replaced {
 }
 
 impl<'a> Source<'a> {
+    /// Lets the local `pi-region` describe the backup at `path`. Fails if it is another region's.
     pub(super) async fn read(file: &'a ClusterFile<'a>, region: &'a Region, path: &'a Path) -> Result<Self> {
         let backup: Backup = pi_region::description(&pi_region::describe("backup", file.path, path).await?)?;
         if backup.region != region.name.as_str() {

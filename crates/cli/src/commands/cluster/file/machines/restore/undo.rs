@@ -1,9 +1,12 @@
 //! Saves a backup of the running region before `pi cluster restore` replaces it, so that a wrong
 //! restore can be undone.
 //!
-//! That backup and the directory `keys` together decrypt every secret. So the backup is not stored
-//! beside the cluster file, but by default in `~/.local/state/pi/before-restore`, where only its
-//! owner can read it.
+//! The directory `keys` beside the cluster file has the keys that decrypt every secret in that
+//! backup. So the backup is stored elsewhere, by default in `~/.local/state/pi/before-restore`,
+//! where only its owner can read it.
+//!
+//! Undoing is another restore, from the saved backup. Like every restore, it needs new node ids in
+//! the cluster file, so `save` prints the lines with those ids.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -42,7 +45,7 @@ pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option
     }
 }
 
-/// The operator's task for the saved backups of this run and of earlier ones.
+/// A reminder to delete the saved backups of this run and of earlier ones. `None` without any.
 pub(super) fn task(region: &Region, cx: &Context) -> Option<String> {
     let dir =
         directory(region, cx).filter(|dir| dir.read_dir().is_ok_and(|mut files| files.next().is_some()))?;
