@@ -90,6 +90,7 @@ async fn metadata_is_filtered_and_a_missing_request_id_is_added() {
         ("tracestate", "a=1"),
         ("x-evil", "1"),
         ("pi-leader", "9"),
+        ("pi-audited-address", "192.0.2.1"),
     ] {
         request.metadata_mut().insert(key, value.parse().unwrap());
     }
@@ -102,7 +103,11 @@ async fn metadata_is_filtered_and_a_missing_request_id_is_added() {
     let [first, second] = &node.seen()[..] else { panic!("two calls") };
     let mut keys: Vec<_> = first.metadata.keys().map(String::as_str).collect();
     keys.retain(|key| !matches!(*key, "content-type" | "te"));
-    assert_eq!(keys, ["authorization", "grpc-timeout", "pi-request-id", "traceparent", "tracestate"]);
+    assert_eq!(
+        keys,
+        ["authorization", "grpc-timeout", "pi-audited-address", "pi-request-id", "traceparent", "tracestate"]
+    );
+    assert_eq!(first.metadata["pi-audited-address"], "127.0.0.1", "no client chooses its address");
     assert!(first.request_id().parse::<pi_types::RequestId>().is_ok(), "{first:?}");
     assert_eq!(second.request_id(), "0190163d-8694-739b-aea5-966c26f8ad91");
     assert!(!second.metadata.contains_key("grpc-timeout"), "the client set none");
