@@ -27,6 +27,10 @@ async fn a_search_names_older_nodes_and_then_finds_their_records() {
         site.replace(Role::Region, node, &current).await;
     }
     operator.transfer_leader(1).await;
+
+    // An older follower refuses the search without naming the leader. For a method that it knows,
+    // it does, so the gateway knows the new leader after this read.
+    pi.ok(&["secret", "get", "regcred"]).await;
     if is_older {
         let partial = pi.ends(&SEARCH, 3).await;
         assert_has(&partial.err, &["records of node 3 may be missing, because it runs an older release"]);
