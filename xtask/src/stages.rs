@@ -26,8 +26,8 @@ pub fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs `tests`, and gives `background` the CPU time that they leave unused. Most tests wait for
-/// timers and disks, but have deadlines that a compiler of equal priority would make them miss.
+/// Runs `tests`, and gives `background` the CPU time that they leave unused. Tests have deadlines,
+/// which a compiler of equal priority would make them miss.
 pub fn beside<T, B: Send>(tests: impl FnOnce() -> T, background: impl FnOnce() -> B + Send) -> (T, B) {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(BACKGROUND.to_owned());

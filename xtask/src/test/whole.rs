@@ -1,6 +1,6 @@
 //! The order of `cargo xtask test --all`.
 //!
-//! The tests leave much CPU time unused, so every check that compiles runs beside them. The tests
+//! Every check that compiles runs beside the tests, in the CPU time that they leave. The tests
 //! that start the previous release come last, because it is built beside the others.
 
 use std::path::Path;
