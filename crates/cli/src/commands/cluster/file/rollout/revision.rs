@@ -130,7 +130,7 @@ pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Resu
 /// except its own revision's check Job. `None` if a rollout Job was created after `own`.
 ///
 /// Jobs are ordered by creation time, because a name does not show a Job's age: a rollback to
-/// revision A uses A's Job names again. Its check Job is created anew, but A's first rollout Job
+/// revision A uses A's Job names again. Helm creates a new check Job, but A's first rollout Job
 /// may still exist. That one is older, so it is deleted despite its equal suffix. This is
 /// necessary: Helm 3 fails a rollback if an object that it wants to create already exists and is
 /// not listed in the revision being rolled back.
