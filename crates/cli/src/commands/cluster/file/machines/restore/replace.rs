@@ -5,12 +5,13 @@
 //!
 //! To *install* a machine means to run `pi-region install` there, with the configurations and keys
 //! that were generated for it. If a new node takes the machine of an old one, that stops the old
-//! node, and moves its data aside. This file's steps run in this order:
+//! node, and moves its data aside. Of the five steps in `restore.rs`, the first runs the checks,
+//! and the last adds the members. This file has those in between:
 //!
-//! 1. `prepare` installs the machines where that stops no old node, if the old region still serves.
-//! 2. `replace_data` installs the first machine unless step 1 has. It then stops all old and new
+//! 2. `prepare` installs the machines where that stops no old node, if the old region still serves.
+//! 3. `replace_data` installs the first machine unless step 2 has. It then stops all old and new
 //!    nodes, and restores the backup on the first machine.
-//! 3. `install_all` installs every machine, and starts the new nodes.
+//! 4. `install_all` installs every machine, and starts the new nodes.
 //!
 //! **Invariant:** if the old region still serves, the node that gets the backup must first show
 //! that it can start, still empty. Only then are the old nodes on other machines stopped.
@@ -28,7 +29,7 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
-    /// Step 1: tests the new nodes while the old region still serves, by starting them empty. The
+    /// Step 2: tests the new nodes while the old region still serves, by starting them empty. The
     /// earlier checks have only restored the backup into a scratch directory, which cannot find a
     /// broken systemd unit or a closed port. If the old region is down, there is no service to
     /// protect, so this does nothing.
@@ -37,7 +38,7 @@ impl Restore<'_> {
             return Ok(());
         }
         // `old.hosts` are the machines with an old node. If the file puts a new node on one of
-        // them, installing it would stop the old node, so that machine waits for step 2 or 3.
+        // them, installing it would stop the old node, so that machine waits for step 3 or 4.
         let waits = |host: &Host| old.hosts.contains(host) && self.file.units(host).contains(&NODE);
         let unused = self.file.machines().into_iter().filter(|machine| !waits(machine.host));
         let done = ssh::on_each(unused, cx, async |machine| self.try_out(machine, cx).await).await;
@@ -62,7 +63,7 @@ impl Restore<'_> {
         })
     }
 
-    /// Step 2: stops the old nodes, and restores the backup on the first machine.
+    /// Step 3: stops the old nodes, and restores the backup on the first machine.
     pub(super) async fn replace_data(&self, old: &Replaced, cx: &Context) -> Result {
         let machines = self.source.machines();
         let first = machines[0];
@@ -103,20 +104,20 @@ impl Restore<'_> {
     }
 
     /// Whether some machines may still lack their new configurations and keys. A repeated command
-    /// asks this when an earlier, interrupted `pi cluster restore` has already finished step 2.
+    /// asks this when an earlier, interrupted `pi cluster restore` has already finished step 3.
     /// `installed` has the node that each machine reports.
     ///
-    /// That earlier command begins to add members only after step 3. It then writes the restored
+    /// That earlier command begins to add members only after step 4. It then writes the restored
     /// node as a voter into the region's record, the file `formed/REGION`, and lets the other new
     /// nodes join. So a new voter in the record, or a second new node that has joined, proves that
-    /// step 3 has finished. This returns true if there is neither proof.
+    /// step 4 has finished. This returns true if there is neither proof.
     pub(super) fn may_lack_files(&self, installed: &Nodes<'_>) -> bool {
         let is_new = |id: &u64| self.region.nodes.contains_key(id);
         let joined = installed.iter().filter(|(_, node)| node.has_joined && is_new(&node.id));
         joined.count() == 1 && !record::read(self.file, self.region).voters.iter().any(|it| is_new(&it.id))
     }
 
-    /// Step 3: installs every machine, and starts the new nodes. The restored node starts even if
+    /// Step 4: installs every machine, and starts the new nodes. The restored node starts even if
     /// another machine fails.
     pub(super) async fn install_all(&self, cx: &Context) -> Result {
         let work = async |machine: Machine<'_>| {
