@@ -56,7 +56,7 @@ pub(super) struct ClusterFile<'a> {
     has_several_regions: bool,
     /// Whether this is a command for machines (`deploy`, `restart` or `restore`). It only selects
     /// the advice in messages.
-    installs: bool,
+    manages_machines: bool,
     /// How long the command waits without progress.
     wait: Duration,
 }
@@ -80,7 +80,7 @@ impl<'a> ClusterFile<'a> {
 
         cluster.regions.retain(|name, _| chosen.is_empty() || chosen.contains(&name.as_str()));
         let has_several_regions = cluster.regions.len() > 1;
-        Ok(Self { path, cluster, all_regions: names, has_several_regions, installs: false, wait })
+        Ok(Self { path, cluster, all_regions: names, has_several_regions, manages_machines: false, wait })
     }
 
     /// The path of `name` in the cluster file's directory.
@@ -105,7 +105,7 @@ impl<'a> ClusterFile<'a> {
     }
 
     /// The file's path, quoted for the shell, for a command that a message suggests.
-    fn word(&self) -> String {
+    fn quoted_path(&self) -> String {
         shell_word(&self.path.display().to_string()).to_string()
     }
 

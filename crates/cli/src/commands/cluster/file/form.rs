@@ -145,7 +145,7 @@ async fn confirm(
         "region {name} is not new ({evidence}), but the nodes that answer have no data. It was not formed \
          again. {RESTORE}. To give up all its secrets and start empty: `pi cluster form -f {} --again -r \
          {name}`",
-        file.word(),
+        file.quoted_path(),
         name = region.name
     )))
 }

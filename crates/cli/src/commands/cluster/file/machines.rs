@@ -45,7 +45,7 @@ impl<'a> ClusterFile<'a> {
                 path.display()
             )));
         }
-        Ok(Self { installs: true, ..file })
+        Ok(Self { manages_machines: true, ..file })
     }
 
     /// A copy with only the chosen regions.

@@ -5,6 +5,10 @@
 //! A node is normally *drained* before its restart: it hands over leadership, and does not lead
 //! again until it has restarted. The region refuses a drain if it could stop without that node.
 //!
+//! Callers try `stopped`, then `silent`, and then `next`. `next_on_machines` combines the last two
+//! for systemd units. The status lists *alarms*, the problems that the region has detected. A
+//! gateway *reaches* a node if it has polled that node within the last seconds.
+//!
 //! **Invariant:** no process is restarted while an updated one is down, so a broken release stops
 //! one node at most.
 
@@ -43,8 +47,9 @@ pub(super) enum Next {
     Restart(u64),
 }
 
-/// An outdated process that does not run its node, unless an updated process is down too. No alarm
-/// delays its restart, so a Helm rollback can repair a release that crashes.
+/// An outdated process whose node is down, so that its restart costs the region nothing. `None` if
+/// an updated process is down too. This needs no status of the region, so a Helm rollback can
+/// repair a release that crashes on every node.
 pub(super) fn stopped(processes: &Processes) -> Option<u64> {
     let mut stopped = processes.iter().filter(|(_, process)| !process.runs_node);
     if stopped.clone().any(|(_, process)| !process.is_outdated) {
@@ -77,24 +82,23 @@ pub(super) fn next(processes: &Processes, region: &InspectRegionResponse) -> Nex
 
 /// Like [`next`], and takes the nodes with the lowest `rank` first.
 fn next_by<R: Ord>(processes: &Processes, region: &InspectRegionResponse, rank: impl Fn(u64) -> R) -> Next {
-    let ids = |is_outdated| {
-        processes.iter().filter(move |(_, process)| process.is_outdated == is_outdated).map(|it| *it.0)
-    };
+    let outdated = || processes.iter().filter(|(_, process)| process.is_outdated).map(|it| *it.0);
+    let updated = || processes.iter().filter(|(_, process)| !process.is_outdated).map(|it| *it.0);
     let problem = |id| problem(id, processes, region);
-    if let Some(problem) = ids(false).find_map(problem) {
+    if let Some(problem) = updated().find_map(problem) {
         return Next::Wait(problem);
     }
 
     // `restart::check` fails for a node with an alarm that would keep it from starting again, such
     // as a lost data file. It may have its data only in memory, so wait for the operator.
-    if let Err(obstacle) = ids(true).try_for_each(|id| restart::check(region, id)) {
+    if let Err(obstacle) = outdated().try_for_each(|id| restart::check(region, id)) {
         return Next::Wait(obstacle);
     }
 
     // Restart unhealthy nodes first, because the release may repair them. Restart the leader last,
-    // so that leadership moves only once.
+    // so that leadership moves only once. In the key, `false` sorts before `true`.
     let has_redundancy = processes.len() >= 3;
-    match ids(true).min_by_key(|id| (rank(*id), problem(*id).is_none(), *id == region.leader_id)) {
+    match outdated().min_by_key(|id| (rank(*id), problem(*id).is_none(), *id == region.leader_id)) {
         Some(id) if has_redundancy => Next::DrainAndRestart(id),
         Some(id) => Next::Restart(id),
         // All are restarted. Wait until the region tolerates as many failures as its size allows.
@@ -150,8 +154,9 @@ pub(super) fn has_gateway(id: u64, region: &InspectRegionResponse) -> bool {
     gateways_reaching(id, region).is_some_and(|count| count > 0)
 }
 
-/// Why the drain of node `id` could cut gateways off: it is a healthy leader, and more gateways
-/// reach it than a restarted voter, which may become its successor.
+/// A reason to delay the drain of node `id`, if it is a healthy leader. For example, three gateways
+/// reach the leader, but only two reach a restarted voter so far. If that voter became the leader,
+/// the third gateway would lose the region.
 pub(super) fn lacks_reach(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Option<String> {
     if id != region.leader_id || problem(id, processes, region).is_some() {
         return None;
@@ -196,8 +201,9 @@ fn blocks(alarm: &Alarm, region: &InspectRegionResponse) -> bool {
     let mut answering = region.nodes.iter().filter(|node| node.status.is_some()).map(id_of);
     match alarm.name.as_str() {
         UNFIT_TO_LEAD => false,
-        // Wait only if another node still has issuer keys that this one lacks: that node could lose
-        // them too when it restarts.
+        // A node that restarts while an issuer is down may be unable to get its keys. If another
+        // node has fewer of these alarms, it still has such keys, and its restart could lose them
+        // too. If no node has fewer, waiting protects nothing.
         ISSUER_KEYS_MISSING => answering.any(|other| count(other) < count(alarm.node_id)),
         _ => !alarm.warning,
     }

@@ -58,9 +58,9 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
 
     let advice = if !nodes.is_empty() && region.kubernetes.is_none() {
         // On machines, the record names the nodes to start, and `deploy` gives the gateways their
-        // addresses. `installs` is set for `deploy`, `restart` and `restore`. Their advice also
-        // covers an interrupted restore, which stops the old nodes on purpose.
-        let start = if file.installs {
+        // addresses. The advice of `deploy`, `restart` and `restore` also covers an interrupted
+        // restore, which stops the old nodes on purpose.
+        let start = if file.manages_machines {
             "If a restore was interrupted, repeat it, and start no old node. Otherwise start"
         } else {
             "Start"
@@ -69,7 +69,7 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
             "{} may still have it. {start} those nodes, and give the gateways their latest files: `pi cluster \
              deploy -f {}`",
             nodes.join(", "),
-            file.word()
+            file.quoted_path()
         )
     } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
         // The record cannot name the nodes with the data, for one of two reasons:
@@ -108,7 +108,7 @@ fn write(file: &ClusterFile<'_>, region: &Region, record: &Record, cx: &Context)
             path.display(),
             pi_client::plain(&cause),
             region.name,
-            file.word()
+            file.quoted_path()
         ));
     }
 }

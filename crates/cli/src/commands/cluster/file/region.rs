@@ -1,7 +1,12 @@
 //! One region of a cluster file, with an operator's session: reads its status and its members, and
-//! sends the membership changes that [`plan`] chooses to make the region match the file.
-//! `pi cluster apply`, `deploy`, `restart`, `restore` and `rollout` share this code, and each
-//! decides when to call it.
+//! sends the membership changes that [`plan`] chooses to make the region match the file. `pi
+//! cluster apply`, `deploy`, `restart`, `restore` and `rollout` share this code, and each decides
+//! when to call it.
+//!
+//! The *cluster file* is the operator's list of regions and nodes. To *form* a region means to
+//! create its Raft group. A region's *record* is the local file `formed/REGION`, which remembers
+//! its voters for times when it cannot be asked. `seen` always holds the members as the leader
+//! reported them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +57,7 @@ impl<'a> FileRegion<'a> {
                     Err(failure @ Failure::OtherCluster(_)) => Err(failure),
                     answer => Ok(answer),
                 },
+                // A request has failed, as opposed to reading the local configuration.
                 Err(failure) if failure.service().is_some() => Ok(Err(failure)),
                 Err(failure) => Err(failure),
             }
@@ -94,20 +100,21 @@ impl<'a> FileRegion<'a> {
         }
 
         record::mark_matching(self.file, self.region, cx);
-        // `installs` is set for the commands that work on the machines, such as `deploy`, which
-        // updates the gateways itself.
-        if has_extra_seeds && !self.file.installs {
+        // `deploy` and `restore` update the gateways themselves, so only `apply` needs this note.
+        if has_extra_seeds && !self.file.manages_machines {
             cx.note(&format!(
                 "note: the gateways may still have the removed nodes' addresses. To remove them: \
                  `pi cluster deploy -f {}`",
-                self.file.word()
+                self.file.quoted_path()
             ));
         }
         Ok(())
     }
 
-    /// Takes steps until the region matches the file. The leader answers each request with the text
-    /// of its current `step`. A new text counts as progress, and restarts the deadline.
+    /// Takes steps until the region matches the file. Adding or removing a node takes several
+    /// requests, so each pass plans from the latest members, sends one request, and reads the
+    /// members again. The leader answers with the text of its current `step`. A new text counts as
+    /// progress, and restarts the deadline.
     pub(super) async fn converge(&self, cx: &Context) -> Result {
         let mut retry = RetryDeadline::new(self.file.wait);
         let mut seen = self.observe(&mut retry, cx).await?;
@@ -205,6 +212,8 @@ impl<'a> FileRegion<'a> {
                 Ok(Some(seen)) => return Ok(seen),
                 Ok(None) => retry.pause("the gateway does not reach the region's leader").await?,
                 Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => {
+                    // The node that answered is empty. Fail immediately, unless nodes that the file
+                    // no longer lists may have the data.
                     let advice =
                         record::data_elsewhere(self.file, self.region).ok_or_else(|| self.without_data())?;
                     // A gateway that has just started may have reached only the empty nodes so far.
@@ -219,7 +228,7 @@ impl<'a> FileRegion<'a> {
         Failure::local(format!(
             "the nodes of region {name} that answer have no data, and this command never forms a region. \
              {RESTORE}. If the region is new: `pi cluster form -f {} -r {name}`",
-            self.file.word(),
+            self.file.quoted_path(),
             name = self.region.name
         ))
     }
@@ -235,6 +244,7 @@ impl<'a> FileRegion<'a> {
         let next_id = self.target().validate(Client::reserve_node, request).await?.node_id;
         let Some(seen) = self.inspect(next_id).await? else { return Ok(None) };
 
+        // A reserved id that is no member either has not joined yet, or has joined and left.
         let mut used = BTreeSet::new();
         for &id in self.region.nodes.keys().filter(|id| **id < next_id && !seen.members.contains_key(id)) {
             if self.is_used(id).await? {

@@ -8,9 +8,11 @@
 //! `pods` talks to Kubernetes, [`order`] chooses the next pod to restart, `revision` cleans up
 //! after earlier Helm revisions, and the members change as in [`super::apply`].
 //!
-//! The command keeps no state, so it can be interrupted at any point.
+//! The *cluster file* lists the nodes that the region should have after the upgrade. The command
+//! keeps no state, so it can be interrupted at any point.
 //!
-//! **Invariant:** it never forms a region, and of a member's objects it deletes only outdated pods.
+//! **Invariant:** it never creates a region's Raft group. Of a member's Kubernetes objects, it
+//! deletes only pods with an outdated template.
 
 mod pods;
 mod revision;
@@ -231,6 +233,9 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
 /// have already joined. `None` if all leaving nodes are down: their pods can then be deleted now,
 /// and the members replaced later. Fails if no voter would stay, or if more than one would be
 /// missing meanwhile.
+///
+/// For example, an upgrade changes the nodes 1, 2, 3 to 1, 3, 4. Node 4 has no pod yet, so `check`
+/// shrinks the region to 1 and 3, and `run` adds node 4 later. A change to 1, 4, 5 is refused.
 fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>, String> {
     if !plan::leaving(region, seen).iter().any(|(_, member)| member.is_up) {
         return Ok(None);
@@ -253,7 +258,7 @@ fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>,
 
 fn in_kubernetes<'a>(file: &'a ClusterFile<'_>) -> Result<(&'a Region, &'a Kubernetes)> {
     file.cluster.in_kubernetes().next().ok_or_else(|| {
-        let file = file.word();
+        let file = file.quoted_path();
         Failure::usage(format!(
             "{file} has no region in Kubernetes. For machines: `pi cluster apply -f {file}`"
         ))

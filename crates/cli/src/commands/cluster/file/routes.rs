@@ -83,7 +83,7 @@ pub(super) async fn warn_of_outdated(file: &ClusterFile<'_>, cx: &Context) {
                 "gateway {} does not know region {name}, so its clients would leave that region out. To fix \
                  that: `pi cluster deploy -f {}`",
                 view.server,
-                file.word()
+                file.quoted_path()
             ));
         }
     }

@@ -21,7 +21,8 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// How long a refusal must last. A server may have read its files while they were being replaced.
 const REFUSED_FOR: Duration = Duration::from_secs(8);
 
-/// Fails if a server of the file keeps refusing its files. All regions of `file` must be formed.
+/// Fails if a server of the cluster file keeps refusing its new files. Each region of `file` must
+/// already have a Raft group, because this reads its status.
 pub(super) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let regions = file.cluster.regions.values().map(|region| lasting_refusals(file, region, cx));
     let refusals = BTreeMap::from_iter(try_join_all(regions).await?.into_iter().flatten());

@@ -7,7 +7,9 @@
 //! 4. Add and remove members, as [`apply`] does.
 //! 5. Check that the servers have [`accepted`] their files.
 //!
-//! The command keeps no state, so a second run finishes an interrupted one.
+//! The command keeps no state, so a second run finishes an interrupted one. To *form* a region
+//! means to create its Raft group, which `pi cluster form` does. A *removed* node is one whose id
+//! the file lists in `removed`. It may still run, and be a member until step 4.
 //!
 //! **Invariants:**
 //! - It never forms a region, and touches no machine if the file conflicts with a running region.
@@ -113,13 +115,13 @@ pub(crate) async fn run(args: &DeployArgs, cx: &Context) -> Result {
         installer.generate(&["generate"], &args.generate_options(), cx).await?;
     }
 
-    // A region is *formed* (its Raft group exists) if it has answered, or if local files say so.
+    // A region counts as formed if it has answered, or if local files say so.
     let formed = file.only(|region| running.contains_key(&region.name) || file.is_formed(region));
     let outcome = change(&installer, &install, &formed, cx).await;
 
     let mut tasks = installer.tasks();
     if outcome.is_ok() && formed.cluster.regions.len() < file.cluster.regions.len() {
-        tasks.insert(0, format!("Form the new regions: `pi cluster form -f {}`", file.word()));
+        tasks.insert(0, format!("Form the new regions: `pi cluster form -f {}`", file.quoted_path()));
     }
     installer::print_tasks(&tasks, cx);
     outcome

@@ -5,6 +5,19 @@
 //!
 //! A gateway *serves* a region if it reaches that region's leader. [`probe`] asks each gateway, and
 //! [`Round`] decides each step without I/O. This file sleeps between the steps, and reports.
+//!
+//! The *cluster file* ("the file") is the operator's list of gateways, regions and nodes. A *round*
+//! gives each of its gateways one turn, and keeps a `State` for each:
+//!
+//! - `answer` is its latest reply, or why there is none. `Unknown` means that it may still work.
+//! - `served` has every region that it was seen to serve before its turn. It must serve them
+//!   afterwards, too.
+//! - `is_changed` is set when its turn starts.
+//! - `may_stay_down` excuses its failures, as long as `served` is empty.
+//!
+//! A gateway is *idle* if it awaits its turn and is known to have served nothing. Idle gateways go
+//! first, because their change cannot hurt a client. `pi cluster restore` uses only the checks
+//! here, and takes no turns.
 
 mod probe;
 pub(super) mod trust;
@@ -41,10 +54,13 @@ impl<'a> Gateways<'a> {
     pub(super) async fn survey(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
         let probe = Probe::new(file, cx);
         let seen = join_all(file.cluster.gateways.iter().map(|gateway| probe.ask(gateway))).await;
+        // A region is *formed* once its Raft group was created. Before that, no gateway can serve
+        // it.
         let formed = file.cluster.regions.values().filter(|region| file.is_formed(region));
         let round = Round::new(seen.into_iter().map(|seen| seen.answer).collect(), formed.count());
         let mut gateways = Self { file, probe, round };
-        // `unverified` is set if `pi` knows the issuer of no gateway's public certificate. The CAs
+        // A gateway may show clients a *public* certificate, besides its own from the cluster's CA.
+        // `unverified` is set if that certificate has an unknown issuer at every gateway. The CAs
         // of `pi` are then probably outdated, so that does not count as a fault of the gateways.
         if gateways.all().any(|(_, state)| state.unverified.is_some()) {
             cx.warn_once(&format!(
@@ -54,6 +70,8 @@ impl<'a> Gateways<'a> {
             ));
         }
 
+        // During an election, healthy gateways reach no leader. They would all count as idle, and
+        // be changed without a wait in between. So ask until an election would have ended.
         let begun = Instant::now();
         while begun.elapsed() < ELECTION_MAX && gateways.round.is_outage() {
             tokio::time::sleep(POLL_EVERY).await;
@@ -61,7 +79,7 @@ impl<'a> Gateways<'a> {
         }
         // No gateway answers at its own address, but the cluster serves at another one, such as a
         // load balancer's. The direct checks then prove nothing, and must not stop the command.
-        if gateways.round.is_unanswered() && serves_operator(file, cx).await {
+        if gateways.round.is_unanswered() && serves_at_other_address(file, cx).await {
             gateways.round.allow_all_to_stay_down();
             gateways.ask_again().await;
         }
@@ -92,7 +110,8 @@ impl<'a> Gateways<'a> {
             .collect()
     }
 
-    /// The status of a region behind the file's own gateways, whatever server the operator uses.
+    /// The status of a region, read through the file's own gateways, even if `pi` is configured for
+    /// other servers. A restore learns from it which nodes these gateways really serve.
     pub(super) async fn status(&self, region: &Region, cx: &Context) -> Result<InspectRegionResponse> {
         let addresses = Vec::from_iter(self.file.cluster.gateways.iter().map(Gateway::address));
         let direct = &cx.with_server(addresses.join(","));
@@ -139,7 +158,8 @@ impl<'a> Gateways<'a> {
         Some(self.take_turn(index))
     }
 
-    /// Waits until the changed gateways serve, for at most `limit`. Returns the next one to change.
+    /// Waits until the changed gateways serve, and fails if that takes longer than `limit`. Then
+    /// starts the next gateway's turn, and returns its host. `None` when all have had their turns.
     pub(super) async fn next(&mut self, limit: Duration, cx: &Context) -> Result<Option<&'a Host>> {
         let begun = Instant::now();
         let mut wait = Wait { limit, ..Wait::default() };
@@ -164,8 +184,8 @@ impl<'a> Gateways<'a> {
     /// Fails if the gateway whose turn it is has served nothing, and its machine accepts no login.
     /// It then counts as dead, and the other gateways get their turns.
     pub(super) async fn check_alive(&mut self) -> Result {
-        let silent = self.round.last().filter(|index| self.round.states()[*index].served.is_empty());
-        let Some(index) = silent else { return Ok(()) };
+        let never_served = self.round.last().filter(|index| self.round.states()[*index].served.is_empty());
+        let Some(index) = never_served else { return Ok(()) };
 
         let login = self.file.machine(&self.file.cluster.gateways[index].host).log_in().await;
         login.inspect_err(|_| self.round.allow_last_to_stay_down())
@@ -209,6 +229,7 @@ impl<'a> Gateways<'a> {
     }
 
     /// Updates the answers. Returns whether the last changed gateway still has an old certificate.
+    /// Its answer then does not test the new one, so the round gives it time to reload.
     async fn ask_again(&mut self) -> bool {
         let ask = async |index: usize| (index, self.probe.ask(&self.file.cluster.gateways[index]).await);
 
@@ -232,14 +253,14 @@ impl<'a> Gateways<'a> {
         self.probe.check_certificate(&self.file.cluster.gateways[index], state, cx).await.map_err(|failure| {
             Failure::local(format!(
                 "{failure}\nCorrect the certificate, and run `pi cluster deploy -f {}`{}",
-                self.file.word(),
-                self.unchanged().unwrap_or_default()
+                self.file.quoted_path(),
+                self.unchanged_hint().unwrap_or_default()
             ))
         })
     }
 
     /// A line that names the machines whose turns have not come.
-    fn unchanged(&self) -> Option<String> {
+    fn unchanged_hint(&self) -> Option<String> {
         let left =
             Vec::from_iter(self.all().filter(|(_, it)| !it.is_changed).map(|(it, _)| it.host.as_str()));
         (!left.is_empty()).then(|| {
@@ -247,6 +268,7 @@ impl<'a> Gateways<'a> {
         })
     }
 
+    /// The error that ends the command, because the changed gateway `index` still has `fault`.
     fn stopped_at(&self, index: usize, fault: &Fault) -> Failure {
         let host = &self.file.cluster.gateways[index].host;
         let problem = match (self.round.states()[index].answer.cause(), fault) {
@@ -255,19 +277,19 @@ impl<'a> Gateways<'a> {
                 format!("does not serve region {region}, which its configuration lacks")
             }
             (None, Fault::Lost(region)) => {
-                format!("does not serve region {region} any more{}", self.nodes_of(Some(region)))
+                format!("does not serve region {region} any more{}", self.address_hint(Some(region)))
             }
             (None, Fault::ServesNothing | Fault::StillFails) => {
-                format!("serves no region{}", self.nodes_of(None))
+                format!("serves no region{}", self.address_hint(None))
             }
         };
 
         let mut text = format!(
             "{host}: the gateway {problem}\nFor its log: `ssh {host} sudo journalctl -u pi-gateway`. First remove \
              the cause, then repeat the command. To install a corrected file: `pi cluster deploy -f {}`",
-            self.file.word()
+            self.file.quoted_path()
         );
-        if let Some(left) = self.unchanged() {
+        if let Some(left) = self.unchanged_hint() {
             text += &format!("{left}. To change them in an emergency, take {host} out of `gateways`");
         }
         Failure::local(text)
@@ -275,7 +297,7 @@ impl<'a> Gateways<'a> {
 
     /// A sentence for an error, with the addresses at which a gateway must reach the region `name`.
     /// Without a name, it takes the first region that any gateway has served.
-    fn nodes_of(&self, name: Option<&str>) -> String {
+    fn address_hint(&self, name: Option<&str>) -> String {
         let mut regions = self.file.cluster.regions.values();
         let region = regions
             .find(|it| name.map_or(self.any_has_served(it.name.as_str()), |name| it.name.as_str() == name));
@@ -302,7 +324,7 @@ impl<'a> Gateways<'a> {
 }
 
 /// Whether the operator reaches a region at another address, such as a load balancer's.
-async fn serves_operator(file: &ClusterFile<'_>, cx: &Context) -> bool {
+async fn serves_at_other_address(file: &ClusterFile<'_>, cx: &Context) -> bool {
     let session = config::settings(Side::Operator, cx).and_then(|settings| Session::anonymous(settings, cx));
     let Ok(session) = session else { return false };
 

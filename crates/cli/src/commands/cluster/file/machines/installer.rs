@@ -126,6 +126,7 @@ impl<'a> Installer<'a> {
         let only_nodes = file.machines().into_iter().filter(|it| !file.units(it.host).contains(&GATEWAY));
         let mut outcomes = Outcomes::of(only_nodes, cx, &work).await;
 
+        // Note which regions each gateway serves now, which means that it reaches their leaders.
         let mut gateways = Gateways::survey(file, cx).await;
         // How long `gateways.next` waits for the previously changed gateway to serve again.
         let mut limit = file.wait;
@@ -143,9 +144,9 @@ impl<'a> Installer<'a> {
             }
             let outcome = work(file.machine(host)).await;
 
-            // The new file may repair this gateway only at its next restart. If it was already
-            // down, do not wait for it: the other gateways must get their files before that
-            // restart.
+            // Suppose this gateway was already down, and its new file has a setting that needs a
+            // restart. Waiting cannot help, because this command leaves restarts to the operator.
+            // So let the other gateways get their files. A gateway that has served is not excused.
             if outcome.as_ref().is_ok_and(|installed| installed.gateway_needs_restart) {
                 gateways.round.allow_last_to_stay_down();
             }
@@ -244,7 +245,7 @@ impl<'a> Installer<'a> {
     pub(super) fn tasks(&self) -> Vec<String> {
         let (keys, formed) = (self.file.beside(KEYS), self.file.beside(FORMED));
         let mut tasks = Vec::new();
-        let restart = format!("`pi cluster restart -f {}`", self.file.word());
+        let restart = format!("`pi cluster restart -f {}`", self.file.quoted_path());
         if self.drops_region.get() {
             tasks.push(format!(
                 "If the file lacks a region by mistake, deploy the latest file, and restart no gateway before \

@@ -2,6 +2,10 @@
 //! and some settings need. It restarts each region's nodes one at a time, region by region, and
 //! then the gateways. [`order`] chooses the next node, as it does for the Helm chart.
 //!
+//! The servers are those of the *cluster file*, the operator's list of gateways and nodes. A
+//! gateway *serves* a region if it reaches the leader. Gateways that serve nothing are restarted
+//! before the nodes. A node is normally *drained* first, which moves leadership away from it.
+//!
 //! The command keeps no state, so a second run restarts every server again.
 //!
 //! **Invariant:** it stops at the first server that does not return, or does not serve afterwards.
@@ -121,7 +125,7 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
                 "{}: the only gateway has refused its files, so it would not start again: {cause}\nNo server was \
                  restarted. Remove the cause, and run `pi cluster deploy -f {}`",
                 only.host,
-                file.word()
+                file.quoted_path()
             )));
         }
     }
@@ -177,6 +181,7 @@ async fn restart_regions(
     Ok(())
 }
 
+/// Restarts each node of one region once. `is_outdated` marks those that are still to come.
 async fn restart_region(
     target: &FileRegion<'_>,
     stopped: &Stopped<'_>,
@@ -252,7 +257,7 @@ async fn check_members(target: &FileRegion<'_>, cx: &Context) -> Result {
              cluster restart -f {} --gateways`. To restart nodes without asking the region: \
              /usr/share/doc/pi-secrets/reference/machines.md",
             region.name,
-            file.word()
+            file.quoted_path()
         ))
     })?;
 
@@ -262,7 +267,7 @@ async fn check_members(target: &FileRegion<'_>, cx: &Context) -> Result {
             "region {} does not have the nodes of {} yet. First run `pi cluster deploy -f {}`",
             region.name,
             file.path.display(),
-            file.word()
+            file.quoted_path()
         ))),
         Err(refusal) => Err(Failure::local(target.refused(&refusal))),
     }

@@ -123,8 +123,9 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     let old = OldNodes::find(file, region, &restore.source.backup, &file.operator_context(cx)).await?;
     let answers = ssh::on_each(restore.source.machines(), cx, pi_region::installed_node).await;
 
-    // Check the ids before reporting unreachable machines: an operator whose machines are lost
-    // still needs the new lines for the cluster file.
+    // An unreachable machine fails the command only when `installed` is called, after the ids are
+    // checked. An operator whose machines are lost thus still gets `NeedsEdit`, with the lines
+    // `nodes` and `removed` to write into the cluster file.
     let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
     let stage = restore::stage(region, &restore.source.backup, &old.ids(), &nodes);
     let installed = || -> Result<Nodes<'_>> {
@@ -133,9 +134,10 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
 
     match stage {
         Stage::NeedsEdit(edit) => Err(restore.needs_edit(&edit)),
-        // A machine has the restored data, but an old node leads the region. Either a restore drill
-        // has left that data, or the old nodes were started again. Finishing would replace a
-        // serving region without a confirmation.
+        // A machine has the restored data, but an old node leads the region. Either a full restore
+        // was practised on that machine, or the old nodes were started again. Finishing would
+        // replace a serving region without a confirmation. So ask for new ids, with which the
+        // restore starts over.
         Stage::Restored if old.still_leads() => {
             Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))))
         }
@@ -225,6 +227,8 @@ impl<'a> Restore<'a> {
         self.installer.generate(&["generate"], &self.generate_options(), cx).await
     }
 
+    /// The options of `pi-region install`. If a new node's machine still has a removed node,
+    /// `set_aside` lets the installation stop that node, and move its data to `.set-aside`.
     fn install_options(&self) -> InstallOptions<'a> {
         let removed = Vec::from_iter(self.region.removed.iter().copied());
         let set_aside = self.region.nodes.values().map(|node| (&node.host, removed.clone())).collect();
@@ -232,12 +236,14 @@ impl<'a> Restore<'a> {
         InstallOptions { flags, set_aside, expected_warnings: &EXPECTED_WARNINGS }
     }
 
-    /// Runs all checks and the rehearsal, and prints the consequences.
+    /// Step 1: runs all checks and the rehearsal, and prints the consequences. Returns what the
+    /// later steps need to know about the old region.
     async fn check(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result<Replaced> {
         let (backup, name) = (&self.source.backup, &self.region.name);
         let gateways = Gateways::survey(self.file, cx).await;
         let elsewhere = old.on_other_machines(backup, &gateways, cx).await?;
 
+        // A dry run of generating and installing, in which every machine checks its new files.
         let previewed = self.installer.preview(&self.generate_options(), &self.install_options(), cx).await;
         previewed.inspect_err(|_| gateways.advise_on_dead_machines(cx))?;
         gateways.check_certificates(cx).await?;
@@ -258,8 +264,9 @@ impl<'a> Restore<'a> {
         };
         self.source.rehearse(&replaced, cx).await?;
 
-        // The new node that gets the backup is tested before the old nodes stop, except for an old
-        // node on its own machine. Warn if the old region needs that node for its quorum.
+        // The old nodes normally run until the new node that gets the backup has shown that it
+        // starts. But an old node on the same machine must stop before that test. Warn if the old
+        // region then loses its quorum.
         let displaced = in_file.get(self.source.machines()[0].host).copied();
         if let Some(id) = displaced.filter(|id| old.has_leader() && old.needs(*id)) {
             cx.warn(&format!(

@@ -261,6 +261,7 @@ async fn output_of(mut ssh: Command, mut input: impl AsyncRead + Unpin) -> std::
     let send = async move {
         _ = tokio::io::copy(&mut input, &mut stdin).await;
         drop(stdin);
+        // Never finish, so that only the exit of `ssh` ends the `select!`.
         std::future::pending().await
     };
     tokio::select! {

@@ -34,7 +34,8 @@ pub(super) struct Pod {
     pub uid: String,
     /// Whether its StatefulSet has a newer template.
     pub is_outdated: bool,
-    /// False while the pod is pending, waits after a crash, or is paused by the chart's `hold`.
+    /// False while the pod is pending, waits after a crash, or starts no server because the Helm
+    /// value `hold` lists its node.
     pub runs_node: bool,
 }
 

@@ -76,8 +76,9 @@ impl<'a> Revision<'a> {
     }
 }
 
-/// Refuses another size or class of the volumes. The chart does that too, but cannot see the
-/// cluster under Argo CD.
+/// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot
+/// change. The chart's templates check that too, with Helm's `lookup`, but that function returns
+/// nothing when Argo CD renders them.
 pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &Context) -> Result {
     let Some(wanted_size) = cx.var("CHART_STORAGE") else { return Ok(()) };
     let wanted_class = cx.var("CHART_STORAGE_CLASS").unwrap_or_default();
@@ -98,7 +99,8 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
 }
 
 /// Refuses Helm values that undo a step in the rotation of a *seal key*, which protects the
-/// region's encryption keys. The chart does that too, but not in a rollback or under Argo CD.
+/// region's encryption keys. Older values could take a key from the nodes that they now need. The
+/// chart's templates check that too, but not in a rollback or under Argo CD.
 pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
     let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
     let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };

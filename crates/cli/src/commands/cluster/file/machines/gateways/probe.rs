@@ -5,6 +5,14 @@
 //! A gateway has its *own* certificate, from the cluster's CA. It may also have a *public* one
 //! (`tls.user_certificate`), typically from a public CA. It presents the public one, unless the
 //! client dials a DNS name that only its own has. So one check can need several handshakes.
+//!
+//! For example, the gateway on `gw1.internal` has a public certificate for `pi.example.com`. To ask
+//! it *under* one of these names means to connect to its own address, and to use that name in the
+//! TLS handshake. A check under `gw1.internal` alone would miss an expired public certificate.
+//!
+//! The *configuration of `pi`* is the operator's client configuration, whose CAs stand in for those
+//! of all clients. The *cluster file* is the operator's list of gateways and nodes. The
+//! certificates that the gateways should have are in its directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,6 +52,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Asks the gateways of one cluster file.
 pub(super) struct Probe<'a> {
     file: &'a ClusterFile<'a>,
+    /// `None` without a valid CA. No gateway can be asked then.
     trust: Option<Trust>,
     /// The names under which clients reach every gateway: `gateway_names` of the cluster file, and
     /// the servers in the configuration of `pi` that are no gateway's host.
@@ -62,17 +71,18 @@ pub(super) struct ProbeResult {
 /// Why a handshake has failed.
 enum HandshakeError {
     /// The certificate is valid, but only for other names.
-    OtherName(GatewayState),
+    WrongName(GatewayState),
     /// Any other failure.
-    Final(GatewayState),
+    Other(GatewayState),
 }
 
 impl<'a> Probe<'a> {
     /// Trusts the CAs in the configuration of `pi`. If that does not exist yet, or names no CA, it
     /// trusts the cluster's CAs from the directory `keys`.
     pub(super) fn new(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
-        let is_configured = ClusterFile::is_configured(cx) || file.cas().is_empty();
-        let settings = config::settings(Side::Operator, cx).ok().filter(|_| is_configured);
+        // Without CAs in `keys`, even the default configuration is better than none.
+        let uses_config = ClusterFile::is_configured(cx) || file.cas().is_empty();
+        let settings = config::settings(Side::Operator, cx).ok().filter(|_| uses_config);
         let pem = match settings.as_ref().and_then(|settings| settings.authority().ok()) {
             Some(Authority::File(path)) => read_pem(path),
             Some(Authority::Pem(pem)) => String::from_utf8_lossy(pem).into_owned(),
@@ -80,21 +90,25 @@ impl<'a> Probe<'a> {
         };
 
         let servers = settings.iter().flat_map(|settings| settings.endpoints().unwrap_or_default());
-        let own =
+        let configured =
             servers.filter_map(|server| without_port(server.trim_start_matches("https://")).parse().ok());
-        let own = own.filter(|name| file.cluster.gateways.iter().all(|gateway| gateway.host != *name));
-        let shared_names = file.cluster.gateway_names.iter().cloned().chain(own).collect();
+        let shared =
+            configured.filter(|name| file.cluster.gateways.iter().all(|gateway| gateway.host != *name));
+        let shared_names = file.cluster.gateway_names.iter().cloned().chain(shared).collect();
         Self { file, trust: Trust::new(pem, "h2"), shared_names }
     }
 
-    /// Refuses a `tls.user_certificate` that the gateway's present clients would not accept.
+    /// Refuses a `tls.user_certificate` that the gateway's present clients would not accept. It
+    /// checks the local file before the gateway is changed: first the chain, then the names.
+    /// `state` has what the command has seen of this gateway so far.
     pub(super) async fn check_certificate(&self, gateway: &Gateway, state: &State, cx: &Context) -> Result {
         let (pem, path) = (self.file.user_certificate(gateway), self.file.user_certificate_path(gateway));
         let Some((trust, path)) = self.trust.as_ref().zip(path).filter(|_| !pem.is_empty()) else {
             return Ok(());
         };
-        // `unverified` is the chain that the gateway presented at the start, if `pi` knew the
-        // issuer at no gateway. If the file has that same chain, nothing changes for clients.
+        // If every gateway had an unknown issuer at the start of the command, `pi` probably lacks a
+        // CA that the clients have. `unverified` then holds the chain that this gateway presented.
+        // If the file has that same chain, nothing changes for clients.
         if state.unverified == Some(trust::bytes_of(&trust::certificates(&pem))) {
             return Ok(());
         }
@@ -102,9 +116,10 @@ impl<'a> Probe<'a> {
         let refused =
             |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
 
-        // A failure is meaningful only if `pi` trusts a CA besides the cluster's, as clients do.
+        // If `pi` trusts only the cluster's CA, even a good certificate of a public CA fails here.
+        // So a failure then only warns.
         match trust.verify(&trust::certificates(&pem)) {
-            Err(error) if trust.has_other_ca() => return Err(refused(trust::explain(&error))),
+            Err(error) if trust.has_external_ca() => return Err(refused(trust::explain(&error))),
             Err(_) => cx.warn_once(&format!(
                 "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
                  certificate's CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
@@ -115,9 +130,12 @@ impl<'a> Probe<'a> {
             return Ok(());
         }
 
-        // The public certificate has none of the names that clients dial. That is harmless if they
-        // dial a DNS name and now get the gateway's own certificate, which has a `PeerIdentity`:
-        // they keep getting it. If no client can connect now, there is nothing to break.
+        // The new public certificate has none of the names that clients dial. That is harmless in
+        // two cases:
+        // - No client can connect now, so there is nothing to break.
+        // - Clients dial a DNS name and get the gateway's own certificate, recognized by its
+        //   `PeerIdentity`. They keep getting it. A client that dials an IP address sends no name
+        //   in the handshake, and would get the public one.
         let Ok((name, stream)) = self.connect_as_client(trust, gateway).await else { return Ok(()) };
         if name.ip().is_none() && PeerIdentity::from_connection(stream.get_ref().1).is_some() {
             return Ok(());
@@ -147,35 +165,39 @@ impl<'a> Probe<'a> {
         }
     }
 
+    /// The first attempt, which verifies certificates as a client does.
     async fn try_to_ask(&self, gateway: &Gateway) -> Result<ProbeResult, GatewayState> {
         let no_ca = || GatewayState::Unknown("the configuration of `pi` has no valid CA".to_owned());
         let trust = self.trust.as_ref().ok_or_else(no_ca)?;
 
-        // The public certificate needs its own handshake: for other DNS names, the gateway presents
-        // the cluster's. Until its restart, a gateway may not know that certificate's name.
+        // Test the public certificate in a separate handshake, because `connect_as_client` may use
+        // a name that gets the gateway's own. A wrong name is no fault here: the name is from the
+        // local file, which the gateway may load only at its next restart.
         let mut has_old_certificate = false;
-        if let Some(name) = self.public_name(gateway).filter(|_| trust.has_other_ca()) {
+        if let Some(name) = self.public_name(gateway).filter(|_| trust.has_external_ca()) {
             match self.handshake(trust, gateway, &name).await {
-                Ok(stream) => has_old_certificate = self.is_outdated(gateway, &stream),
-                Err(HandshakeError::OtherName(_)) => {}
-                Err(HandshakeError::Final(answer)) => return Err(answer),
+                Ok(stream) => has_old_certificate = self.presents_old_certificate(gateway, &stream),
+                Err(HandshakeError::WrongName(_)) => {}
+                Err(HandshakeError::Other(answer)) => return Err(answer),
             }
         }
 
         let (_, stream) = self.connect_as_client(trust, gateway).await?;
-        has_old_certificate |= self.is_outdated(gateway, &stream);
+        has_old_certificate |= self.presents_old_certificate(gateway, &stream);
         let (regions, version) = self.regions(stream).await?;
         Ok(ProbeResult { answer: GatewayState::Regions(regions), version, has_old_certificate })
     }
 
-    /// The second attempt after a certificate was refused with `cause`. It asks under the gateway's
-    /// host name, for which the gateway presents its own certificate. It then fetches the public
-    /// chain without verifying it, so that the caller can notice when that changes. `None` if a
-    /// step fails, or if the public certificate has another fault than an unknown issuer.
+    /// The second attempt, after a certificate was refused with `cause`. The gateway may be
+    /// healthy, and `pi` may only lack the public certificate's CA.
+    ///
+    /// So this asks under the gateway's host name, to get its own certificate. It then fetches the
+    /// public chain without verifying it, so that the caller can notice when that changes. `None`
+    /// if a step fails, or if the public certificate has another fault than an unknown issuer.
     async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<ProbeResult> {
         let trust = self.trust.as_ref()?;
         let stream = self.handshake(trust, gateway, gateway.host.as_str()).await.ok()?;
-        let has_old_own = self.is_outdated(gateway, &stream);
+        let has_old_own = self.presents_old_certificate(gateway, &stream);
         let (regions, version) = self.regions(stream).await.ok()?;
 
         let name = self.public_name(gateway).or_else(|| self.names(gateway).next().map(Host::to_string))?;
@@ -228,7 +250,8 @@ impl<'a> Probe<'a> {
         names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
     }
 
-    /// Connects under the first name that the gateway's certificate has.
+    /// Tries each of `names`, and returns the first whose certificate is accepted, with its
+    /// connection. If all are refused, it returns the first refusal.
     async fn connect_as_client(
         &self,
         trust: &Trust,
@@ -238,18 +261,22 @@ impl<'a> Probe<'a> {
         for name in self.names(gateway) {
             let answer = match self.handshake(trust, gateway, name.as_str()).await {
                 Ok(stream) => return Ok((name.clone(), stream)),
-                Err(HandshakeError::OtherName(answer)) => answer,
-                // An operator without the public CA can use only the cluster's certificate.
-                Err(HandshakeError::Final(answer @ GatewayState::Untrusted(_))) if !trust.has_other_ca() => {
+                Err(HandshakeError::WrongName(answer)) => answer,
+                // `pi` trusts no public CA. A later name may get the gateway's own certificate.
+                Err(HandshakeError::Other(answer @ GatewayState::Untrusted(_)))
+                    if !trust.has_external_ca() =>
+                {
                     answer
                 }
-                Err(HandshakeError::Final(answer)) => return Err(answer),
+                Err(HandshakeError::Other(answer)) => return Err(answer),
             };
             refusal.get_or_insert(answer);
         }
         Err(refusal.expect("a gateway has a host"))
     }
 
+    /// Opens a TLS connection under `name`. A refused connection counts as `Down`. Any other
+    /// failure to connect counts as `Unknown`, because clients may have a route that `pi` lacks.
     async fn handshake(
         &self,
         trust: &Trust,
@@ -260,7 +287,7 @@ impl<'a> Probe<'a> {
         let connection =
             dial::connect(&address, self.file.machine(&gateway.host)).await.map_err(|error| {
                 let cause = format!("cannot connect to {address} from here or from its machine: {error}");
-                HandshakeError::Final(if let dial::Error::Refused = error {
+                HandshakeError::Other(if let dial::Error::Refused = error {
                     GatewayState::Down(cause)
                 } else {
                     GatewayState::Unknown(cause)
@@ -268,17 +295,18 @@ impl<'a> Probe<'a> {
             })?;
 
         let done = timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await;
-        done.map_err(|_| HandshakeError::Final(no_response()))?.map_err(|error| {
+        done.map_err(|_| HandshakeError::Other(no_response()))?.map_err(|error| {
+            // An error that wraps no `rustls::Error` comes from the connection, not from TLS.
             let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
-                return HandshakeError::Final(GatewayState::Down(format!(
+                return HandshakeError::Other(GatewayState::Down(format!(
                     "the TLS handshake failed: {error}"
                 )));
             };
             let answer = GatewayState::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
             if trust::is_for_other_names(cause) {
-                HandshakeError::OtherName(answer)
+                HandshakeError::WrongName(answer)
             } else {
-                HandshakeError::Final(answer)
+                HandshakeError::Other(answer)
             }
         })
     }
@@ -286,7 +314,7 @@ impl<'a> Probe<'a> {
     /// Whether the gateway presents none of the certificates that the cluster's directory has for
     /// it. False if one of them cannot be read here. It compares whole chains, because a new file
     /// may differ only in an intermediate certificate.
-    fn is_outdated(&self, gateway: &Gateway, stream: &TlsStream<Connection>) -> bool {
+    fn presents_old_certificate(&self, gateway: &Gateway, stream: &TlsStream<Connection>) -> bool {
         let mut expected = vec![self.file.own_certificate(gateway)];
         expected
             .extend(self.file.user_certificate_path(gateway).map(|_| self.file.user_certificate(gateway)));
@@ -308,7 +336,7 @@ async fn list_regions(stream: TlsStream<Connection>) -> Result<ListRegionsRespon
     response.map(tonic::Response::into_inner).map_err(|status| causes::text(&status))
 }
 
-/// A channel that uses only this connection.
+/// A channel that uses only this connection. Its URI is a placeholder, and is never dialled.
 fn channel(stream: TlsStream<Connection>) -> Channel {
     let mut unused = Some(TokioIo::new(stream));
     let connect = move |_| {

@@ -61,7 +61,7 @@ impl Trust {
 
     /// Whether a CA is trusted that `pi-region` has not created, such as a public one. The
     /// cluster's own CAs have a name that starts with `pi://`.
-    pub(super) fn has_other_ca(&self) -> bool {
+    pub(super) fn has_external_ca(&self) -> bool {
         Description::all(&self.pem).any(|ca| !ca.names.iter().any(|name| name.starts_with("pi://")))
     }
 

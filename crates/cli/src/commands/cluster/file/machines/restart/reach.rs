@@ -3,8 +3,8 @@
 //! restart, and does not disturb Raft. Without this check, the command would cut off one node after
 //! the other from the clients.
 //!
-//! **Invariant:** a node counts as out of reach only if every gateway that has served its region
-//! has tried to connect.
+//! **Invariant:** the check fails only if a connection was tried, and has failed, from the machine
+//! of every gateway that was seen to serve the region. A failed `ssh` login proves nothing.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,7 @@ impl<'a> Routes<'a> {
 
         let FileRegion { file, region, .. } = self.target;
         let (host, address) = (&region.nodes[&id].host, region.nodes[&id].client_address());
-        let (name, path) = (&region.name, file.word());
+        let (name, path) = (&region.name, file.quoted_path());
         Err(Failure::local(format!(
             "{host}: no gateway can reach node {id} of {name} at {address}: {cause}\nNo further server was \
              restarted. Open that port to the gateways, or correct `client_listen` and run `pi cluster deploy -f \

@@ -2,6 +2,12 @@
 //! cluster file no longer lists. An old node that keeps running could serve as a second region of
 //! the same name, so the restore must stop it.
 //!
+//! The *cluster file* ("the file") is the operator's list of gateways and nodes. For a restore, the
+//! operator lists new node ids in it, and moves the old ids to `removed`. Suppose nodes 1 to 3 ran
+//! on the machines A, B and C, and the file now has nodes 4 to 6 on A, B and D. The restore visits
+//! A and B anyway, and `on_other_machines` finds out whether it must stop a node on C. This module
+//! itself stops nothing.
+//!
 //! **Invariant:** a working region on other machines is stopped only if the cluster file lists a
 //! gateway that serves it. An operator may practise a real restore on spare machines, with a copy
 //! of the cluster file and its keys. This file calls that a *drill*, although it does not use the
@@ -51,7 +57,8 @@ pub(super) struct OldNodes<'a> {
 pub(super) struct Elsewhere {
     /// The machines with an old node.
     pub hosts: BTreeSet<Host>,
-    /// Whether a server of another cluster or region has taken an address from the backup.
+    /// Whether a server of another cluster or region has taken an address from the backup. An old
+    /// release of `pi-region restore` would mistake that server for an old node.
     pub has_foreign: bool,
 }
 
@@ -75,7 +82,8 @@ impl<'a> OldNodes<'a> {
         backup: &Backup,
         cx: &Context,
     ) -> Result<Self> {
-        // A new Git clone has no configuration of `pi` yet, and so cannot ask the region.
+        // The configuration of `pi` is generated, so a new Git clone of the cluster file's
+        // directory lacks it, and cannot ask the region.
         let status = if ClusterFile::is_configured(cx) {
             FileRegion::brief_status(file, region, cx).await?.unwrap_or_default()
         } else {
@@ -92,7 +100,7 @@ impl<'a> OldNodes<'a> {
         self.nodes.iter().map(|(id, _)| *id).collect()
     }
 
-    /// The region's revision, if a node has answered.
+    /// The highest revision (the region's counter of changes) that a node reports, if any answers.
     pub(super) fn revision(&self) -> Option<u64> {
         self.running().map(|status| status.revision).max()
     }
@@ -102,7 +110,7 @@ impl<'a> OldNodes<'a> {
         self.status.leader_id != 0 && self.status.voters_missing == 0
     }
 
-    /// Whether the gateways serve a region whose leader is no node of the file.
+    /// Whether an old node leads: the region works, and its leader is no node of the file.
     pub(super) fn still_leads(&self) -> bool {
         self.has_leader() && !self.region.nodes.contains_key(&self.status.leader_id)
     }
@@ -139,6 +147,8 @@ impl<'a> OldNodes<'a> {
         };
         let all = Vec::from_iter(join_all(self.nodes.iter().map(&look)).await.into_iter().flatten());
 
+        // Check for a drill first. The error for `Unstoppable` below advises stopping the node by
+        // hand, which in a drill would stop production.
         let running = all
             .iter()
             .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
@@ -172,10 +182,10 @@ impl<'a> OldNodes<'a> {
     /// that does not show the old node, it connects to the address. A node that the region itself
     /// reports as running (`is_reported`) never counts as stopped, absent or foreign.
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
-        let answer = pi_region::installed_node(self.file.machine(host)).await;
+        let installed = pi_region::installed_node(self.file.machine(host)).await;
         let is_reported = self.is_running(id);
 
-        let node = answer.as_ref().ok().and_then(Option::as_ref);
+        let node = installed.as_ref().ok().and_then(Option::as_ref);
         // The machine has a node of this cluster and region, which the cluster file has removed.
         // Only a refused connection shows that it is stopped: a timeout may be due to a firewall.
         if node.is_some_and(|node| node.belongs_to(backup) && self.region.removed.contains(&node.id)) {
@@ -192,7 +202,7 @@ impl<'a> OldNodes<'a> {
                 return Found::Foreign;
             }
         } else if !is_reported {
-            if answer.is_err() {
+            if installed.is_err() {
                 cx.warn(&format!(
                     "cannot reach the old node {id} on {host}. Make sure that it never starts again"
                 ));
@@ -202,7 +212,7 @@ impl<'a> OldNodes<'a> {
         // A server runs there that may be the old node. But `ssh` has failed, or has not found the
         // old node on the machine, so the restore cannot stop that server.
         Found::Unstoppable(
-            answer.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned()),
+            installed.map_or_else(|it| it.to_string(), |_| "it is not that node any more".to_owned()),
         )
     }
 
@@ -236,6 +246,8 @@ impl<'a> OldNodes<'a> {
         let served = Vec::from_iter(status.iter().flat_map(members).map(|(_, address)| address));
         running.retain(|(address, _)| !served.contains(address));
 
+        // The remaining nodes are not known to be behind the file's gateways. If each reports that
+        // it is not ready, they are no working region, and the restore may stop them.
         let hosts = BTreeSet::from_iter(running.into_iter().map(|(_, host)| host));
         if !join_all(hosts.iter().map(|host| self.may_be_ready(host))).await.contains(&true) {
             return Ok(());
@@ -257,7 +269,7 @@ impl<'a> OldNodes<'a> {
                  and the restore, but do not deploy. Without a route to the gateways, also open a tunnel, and name it with \
                  --server. Or, to really replace the region on those machines, take a backup, run `systemctl \
                  disable --now pi-region` there, and repeat the command",
-                file.word()
+                file.quoted_path()
             )));
         }
 

@@ -42,10 +42,10 @@ impl<'a> Source<'a> {
         let cause = match self.rehearse_on(machine, &self.requests().await?).await {
             Ok(Some(Rehearsal::Restored(opened))) if opened.unreadable == 0 => {
                 let seconds = begun.elapsed().as_secs_f64();
-                cx.line(format!("region/{name} drill passed: {} in {seconds:.1} s", counted(opened)));
+                cx.line(format!("region/{name} drill passed: {} in {seconds:.1} s", describe_counts(opened)));
                 return Ok(());
             }
-            Ok(Some(Rehearsal::Restored(opened))) => counted(opened),
+            Ok(Some(Rehearsal::Restored(opened))) => describe_counts(opened),
             Ok(Some(Rehearsal::WrongKey(cause) | Rehearsal::KeyUnavailable(cause))) => cause,
             Ok(None) => ssh::too_old().to_string(),
             Err(failure) => failure.to_string(),
@@ -60,14 +60,14 @@ impl<'a> Source<'a> {
             let host = machine.host;
             match self.rehearse_on(machine, &requests).await {
                 Ok(result) => self.judge(host, result, old, cx).await?,
-                Err(cause) => obstacle(host, &cause, old, cx)?,
+                Err(cause) => refuse_if_serving(host, &cause, old, cx)?,
             }
 
             // Only the first machine runs the real restore, for which sudo must allow `runuser`.
             if host == self.machines()[0].host
                 && let Err(cause) = self.try_runuser(machine).await
             {
-                obstacle(host, &cause, old, cx)?;
+                refuse_if_serving(host, &cause, old, cx)?;
             }
             Ok(())
         };
@@ -81,10 +81,10 @@ impl<'a> Source<'a> {
     async fn judge(&self, host: &Host, result: Option<Rehearsal>, old: &Replaced, cx: &Context) -> Result {
         match result {
             Some(Rehearsal::Restored(opened)) if opened.unreadable == 0 => {
-                cx.line(format!("{host}: the rehearsal {}", counted(opened)));
+                cx.line(format!("{host}: the rehearsal {}", describe_counts(opened)));
             }
             Some(Rehearsal::Restored(opened)) => {
-                cx.warn(&format!("{host}: the rehearsal {}", counted(opened)))
+                cx.warn(&format!("{host}: the rehearsal {}", describe_counts(opened)))
             }
             Some(Rehearsal::WrongKey(cause)) => {
                 return Err(Failure::local(format!(
@@ -164,7 +164,7 @@ impl<'a> Source<'a> {
 
 /// Handles an error of the rehearsal or of the test of `runuser`: refuses the restore if the old
 /// region serves, and otherwise only warns.
-fn obstacle(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Result {
+fn refuse_if_serving(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Result {
     if old.is_serving {
         return Err(Failure::local(format!("the rehearsal failed: {cause}")));
     }
@@ -172,7 +172,7 @@ fn obstacle(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Resul
     Ok(())
 }
 
-fn counted(Opened { secrets, earlier, unreadable }: Opened) -> String {
+fn describe_counts(Opened { secrets, earlier, unreadable }: Opened) -> String {
     let rest =
         if unreadable == 0 { String::new() } else { format!(", but {unreadable} payload(s) are damaged") };
     format!("opened {secrets} secret(s) and {earlier} earlier payload(s){rest}")

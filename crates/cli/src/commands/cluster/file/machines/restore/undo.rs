@@ -33,7 +33,7 @@ pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option
                 "note: to undo this restore once it has finished, write these lines into {}, and run `pi cluster \
                  restore -f {} -r {name} {}{}`:\n{}",
                 file.path.display(),
-                file.word(),
+                file.quoted_path(),
                 shell_path(&path),
                 ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
                 Edit::with_new_ids(region, &region.removed)

@@ -3,8 +3,8 @@
 //! limit new connections: `ufw limit ssh` refuses the sixth in 30 s.
 //!
 //! **Invariant:** a connection is shared only by calls of one user with one cluster file, and with
-//! equal settings of `ssh`. Two clusters may have the same addresses, and `ssh -G` does not show
-//! where a `ProxyCommand` leads.
+//! equal settings of `ssh`, as `ssh -G` prints them. The settings alone are not enough: staging and
+//! production may both have a machine 10.0.0.1, behind a `ProxyCommand` with the same text.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -47,6 +47,8 @@ pub(super) async fn options(host: &Host, cluster_file: &Path) -> Vec<String> {
     options
 }
 
+/// Computes the result of `options`. `None` if there is no safe directory for the socket, or if the
+/// user's configuration decides about sharing.
 async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
     let mut parents =
         std::env::var("XDG_RUNTIME_DIR").into_iter().chain(["/tmp", "/dev/shm"].map(str::to_owned));
@@ -80,7 +82,8 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
 }
 
 /// What identifies a cluster: its file and its directory, because two directories may link to one
-/// file. A pipe has no canonical path, so only this process shares its connections.
+/// file. A pipe has no canonical path. The process id then takes its place, as `Err`, so that no
+/// other process shares these connections.
 fn cluster_identity(cluster_file: &Path) -> [Result<PathBuf, u32>; 2] {
     [cluster_file, files::parent_dir(cluster_file)]
         .map(|path| path.canonicalize().map_err(|_| std::process::id()))
