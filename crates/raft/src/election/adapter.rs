@@ -1,5 +1,12 @@
 //! Connects the election state machine to openraft, the clock and the transport.
 //!
+//! That state machine (`Election` in `machine.rs`) decides when this node sends heartbeats, starts
+//! an election and grants a *pre-vote*, a trial vote that raises no term. `Replica` spawns
+//! `Elections::run` to drive its timers, and `pi-transport` reports the requests of peers.
+//!
+//! A `Vote` is a term and the node voted for. It is `committed` once that node has won, and then
+//! identifies the leader. A *hand-over* is a planned transfer of leadership.
+//!
 //! Every workaround for openraft's elections is here. `docs/internals/raft-pitfalls.md` has the
 //! details, under the numbers in parentheses.
 //!
@@ -46,7 +53,8 @@ pub(crate) fn configure(timing: &Timing) -> Config {
     // An append's deadline is openraft's heartbeat interval, and a vote's its minimum election
     // timeout. The transport waits for only three quarters of each (openraft's `soft_ttl`). The
     // factor 4 / 3 makes up for that, so a candidate waits for a vote for the whole `patience_ms`.
-    // openraft's lease is its maximum election timeout.
+    // The `+ 1` makes up for the rounding. openraft's lease is its maximum election timeout. With
+    // the default settings, the three values are 3,000, 4,001 and 4,301 ms.
     let append_deadline_ms = timing.heartbeat_ms.max(timing.patience_ms);
     let vote_deadline_ms = timing.election_min_ms.max(append_deadline_ms * 4 / 3 + 1);
     let lease_ms = vote_deadline_ms + (timing.election_max_ms - timing.election_min_ms);
@@ -70,6 +78,7 @@ fn replicated(metrics: &Metrics) -> Option<LogId> {
     let of_majority = |voters: &BTreeSet<NodeId>| {
         let mut positions: Vec<_> = voters.iter().map(|id| known.get(id).copied().flatten()).collect();
         positions.sort_unstable();
+        // If three voters have the entries up to 5, 7 and 9, a majority has entry 7.
         positions.into_iter().nth_back(voters.len() / 2)?
     };
     metrics.membership_config.membership().get_joint_config().iter().map(of_majority).min()?
@@ -100,6 +109,8 @@ impl SharedElection {
         })
     }
 
+    /// Passes `event` to the state machine. The caller must carry out the returned actions, except
+    /// `ProbeLeader`, which is passed to `Elections::listen` here.
     pub(crate) fn step(&self, event: Event) -> Vec<Action> {
         let mut machine = self.machine.lock();
         let now = Instant::now();
@@ -157,7 +168,7 @@ impl Elections {
 
     /// Sends the state machine its ticks, and carries out their actions. Ends when openraft does.
     pub(crate) async fn run(self) -> OpenraftResult<()> {
-        let mut logged = None;
+        let mut last_logged_leader = None;
         loop {
             self.group.metrics().borrow_watched().running_state.clone()?;
 
@@ -170,7 +181,7 @@ impl Elections {
                     Action::Campaign { lost_leader } => {
                         // Log once per lost leader, not for every attempt.
                         if let Some(lost) = lost_leader
-                            && logged.replace(lost) != Some(lost)
+                            && last_logged_leader.replace(lost) != Some(lost)
                         {
                             let leader = lost.leader_id.voted_for;
                             tracing::info!(leader, "lost contact with the leader; starting an election");
@@ -191,8 +202,9 @@ impl Elections {
     }
 
     async fn campaign(&self, lost_leader: Option<Vote>) -> OpenraftResult<()> {
-        // openraft has no call to end the old leader's lease. A leader transfer has just that
-        // effect on a node that is not its target, so fake one to the old leader itself.
+        // openraft asks for no pre-votes during the old leader's lease, and has no call to end it.
+        // But a node ends the lease when it learns of a hand-over to another node. So pretend that
+        // the old leader has announced a hand-over to itself.
         if let Some(vote) = lost_leader {
             let transfer = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
             _ = self.group.handle_transfer_leader(transfer).await?;
@@ -245,13 +257,16 @@ impl Elections {
         self.shared.machine.lock().vote()
     }
 
-    /// See [`Election::commit_wait`].
+    /// How long this leader has had pending entries while no majority advanced in the log. Zero for
+    /// other nodes. The node's status reports it, so that a stuck leader is noticed.
     pub fn commit_wait(&self) -> Duration {
         // The last tick may be a whole heartbeat interval ago.
         self.shared.step(Event::Observed(self.observe()));
         self.shared.machine.lock().commit_wait(Instant::now())
     }
 
+    /// How long this leader accepts writes without an answer from a majority: 600 ms to 3 s by
+    /// default. This is not openraft's lease, during which followers refuse votes.
     pub(crate) fn lease(&self) -> Duration {
         self.shared.machine.lock().lease(Instant::now())
     }
@@ -274,7 +289,8 @@ impl Elections {
         metrics.state == ServerState::Leader && self.saving_vote_for_peer().is_none()
     }
 
-    /// Whether this leader had answers from a majority, but none within its lease.
+    /// Whether this leader had answers from a majority, but none within `self.lease()`. Never true
+    /// for the only voter, which is a majority by itself.
     pub(crate) fn has_lost_majority(&self, metrics: &Metrics) -> bool {
         metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() > self.lease())
             && !metrics.membership_config.voter_ids().eq([metrics.id])
@@ -284,7 +300,8 @@ impl Elections {
     ///
     /// The heartbeats of a leader that can send but not receive would keep the followers from ever
     /// electing another. So while no majority answers, it repeats a cycle of three of openraft's
-    /// leases: it sends heartbeats during the first, and none during the other two.
+    /// leases: it sends heartbeats during the first, and none during the other two. By default it
+    /// sends for 4.3 s, in case the links have recovered, and then pauses for 8.6 s.
     pub(crate) fn pauses_heartbeats(&self) -> bool {
         let metrics = self.group.metrics();
         let metrics = metrics.borrow_watched();
@@ -294,8 +311,9 @@ impl Elections {
         !leases.is_multiple_of(3) && self.has_lost_majority(&metrics)
     }
 
-    /// Called by the transport's standby thread when the node's busy runtime is late by `delay`.
-    /// Returns the vote with which that thread must send heartbeats, or `None` to send none.
+    /// Called by the transport's *standby thread*, which sends heartbeats while the node's tokio
+    /// runtime is too busy to do so. `delay` is how late the runtime is. Returns the vote to put in
+    /// those heartbeats, or `None` to send none.
     pub fn standby_vote(&self, delay: Duration) -> Option<Vote> {
         match self.observe_and_step(Event::RuntimeLate(delay))[..] {
             [Action::SendStandbyHeartbeats(vote)] => Some(vote),
@@ -326,18 +344,21 @@ impl Elections {
         }
     }
 
-    /// Notes an append stream of `from`.
+    /// Notes that `from` has opened an *append stream*, the long-lived RPC for a leader's entries
+    /// or heartbeats. When the leader's last stream closes, `listen` probes its process.
     pub fn open_stream(&self, from: NodeId) -> OpenStream {
         OpenStream { from, _open: self.shared.during(Event::StreamOpened(from), Event::StreamClosed(from)) }
     }
 
-    /// Notes an append request, with or without entries.
+    /// Notes an append request, with or without entries. One from the current leader restarts the
+    /// election timer.
     pub fn note_request(&self, leader: Vote) {
         self.shared.step(Event::LeaderRequest(leader));
     }
 
     /// Lets openraft answer a request without entries. It does not wait for later entries to be
-    /// synced, but does wait for a vote, a truncation or the installation of a snapshot.
+    /// synced, but does wait for a vote, a truncation or the installation of a snapshot. That delay
+    /// is not the leader's fault, so the election timer does not run meanwhile.
     pub async fn heartbeat(&self, request: Append) -> OpenraftResult<AppendResult<TypeConfig>> {
         let _waiting = self.shared.during(Event::HeartbeatWaits, Event::HeartbeatEnded);
         self.group.append_entries(request).await.map_err(|RaftError::Fatal(fatal)| fatal)
@@ -353,7 +374,8 @@ impl Elections {
         VoteResponse::new(vote, last_log, self.shared.step(event).contains(&Action::GrantPreVote))
     }
 
-    /// Lets openraft decide on a vote. The target of a hand-over need not wait for the lease.
+    /// Lets openraft decide on a vote. The current leader's lease is ignored if the candidate is
+    /// the target of a hand-over, or if this node has stopped waiting for that leader.
     pub async fn vote(
         &self,
         mut request: VoteRequest<TypeConfig>,

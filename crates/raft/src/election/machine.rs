@@ -4,7 +4,9 @@
 //!
 //! A *pre-vote* is a trial vote that raises no term, and a *campaign* is a series of requests for
 //! pre-votes. A `Vote` is a term and the node voted for. It is `committed` once that node has won,
-//! and then identifies the leader. A *hand-over* is a planned transfer of leadership.
+//! and then identifies the leader. Votes compare by term, and within a term a committed one is
+//! greater. A *hand-over* is a planned transfer of leadership. A node *gives up* when it stops
+//! waiting for its leader or candidate, and *supports* a candidate by granting its pre-vote.
 //!
 //! ```text
 //!                     timeout, or the leader is dead
@@ -48,7 +50,7 @@ pub struct Election {
     node_id: NodeId,
     state: State,
     timeouts: Timeouts,
-    /// The newest vote, even if it is not durable yet. No other node knows of a newer one.
+    /// This node's newest vote, even if it is not durable yet. `raft.vote` lags until it is.
     vote: Vote,
     /// openraft's state at the last `Event::Observed`.
     raft: Observation,
@@ -71,11 +73,11 @@ enum State {
     HandingOver,
 }
 
-/// A stopwatch for the time without a request from a leader. `count_silence` advances it.
+/// A stopwatch for the time without a request from a leader. `advance_timer` advances it.
 #[derive(Clone, Copy, Debug)]
 struct ElectionTimer {
     /// The time counted so far. The node gives up when this reaches the election timeout.
-    length: Duration,
+    elapsed: Duration,
     counted_until: Instant,
 }
 
@@ -113,7 +115,7 @@ struct Inbox {
     streams: BTreeMap<NodeId, usize>,
     /// The vote and the time of the leader's last request.
     last_request: Option<(Vote, Instant)>,
-    /// The vote of the last leader that has resigned.
+    /// The vote of the last leader that has *resigned*, that is, announced a hand-over.
     resigned: Option<Vote>,
     /// The number of received heartbeats that openraft has not answered yet.
     waiting_heartbeats: usize,
@@ -121,7 +123,7 @@ struct Inbox {
 
 impl ElectionTimer {
     fn begin(now: Instant) -> Self {
-        Self { length: Duration::ZERO, counted_until: now }
+        Self { elapsed: Duration::ZERO, counted_until: now }
     }
 }
 
@@ -176,9 +178,9 @@ impl Election {
     /// When the next [`Event::Tick`] is due.
     pub fn deadline(&self, now: Instant) -> Instant {
         match self.state {
-            State::Following(silence) | State::GivenUp(silence, _) => {
-                let remaining = self.timeouts.election(now).saturating_sub(silence.length);
-                silence.counted_until + remaining.min(self.tick_interval())
+            State::Following(timer) | State::GivenUp(timer, _) => {
+                let remaining = self.timeouts.election(now).saturating_sub(timer.elapsed);
+                timer.counted_until + remaining.min(self.tick_interval())
             }
             State::Campaigning(campaign, _) => campaign.next_attempt.min(campaign.ends),
             State::Leading(leadership) => leadership.next_heartbeat,
@@ -236,7 +238,7 @@ impl Election {
             return Some(Action::ElectSelf);
         }
 
-        if self.count_silence(now) >= self.timeouts.election(now) {
+        if self.advance_timer(now) >= self.timeouts.election(now) {
             self.give_up(now);
         }
 
@@ -260,9 +262,9 @@ impl Election {
     }
 
     /// Advances the election timer, and returns its value. Zero if it does not run.
-    fn count_silence(&mut self, now: Instant) -> Duration {
+    fn advance_timer(&mut self, now: Instant) -> Duration {
         let interval = self.tick_interval();
-        let (State::Following(silence) | State::GivenUp(silence, _)) = &mut self.state else {
+        let (State::Following(timer) | State::GivenUp(timer, _)) = &mut self.state else {
             return Duration::ZERO;
         };
 
@@ -270,17 +272,17 @@ impl Election {
         // listener or a blocked heartbeat resets the timer. A late tick means that this node was
         // stalled itself, so each tick counts for at most one interval.
         if self.inbox.is_open && self.inbox.waiting_heartbeats == 0 {
-            silence.length += (now - silence.counted_until).min(interval);
-            silence.counted_until = now;
+            timer.elapsed += (now - timer.counted_until).min(interval);
+            timer.counted_until = now;
         } else {
-            *silence = ElectionTimer::begin(now);
+            *timer = ElectionTimer::begin(now);
         }
-        silence.length
+        timer.elapsed
     }
 
     fn restart_timer(&mut self, now: Instant) {
-        if let State::Following(silence) | State::GivenUp(silence, _) = &mut self.state {
-            *silence = ElectionTimer::begin(now);
+        if let State::Following(timer) | State::GivenUp(timer, _) = &mut self.state {
+            *timer = ElectionTimer::begin(now);
         }
     }
 
@@ -317,8 +319,9 @@ impl Election {
         let before = std::mem::replace(&mut self.raft, raft);
         // openraft still reports its old role and vote while a newer vote is being saved.
         let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
-        // The last condition means that no entry was pending, so idle time does not count as a
-        // wait.
+        // Progress restarts the clock of `commit_wait`: an entry was committed, or a majority has
+        // stored more entries. It also restarts if no entry was pending, or the first write after
+        // an idle hour would seem to have waited for that hour.
         let has_progressed = before.committed != self.raft.committed
             || before.replicated < self.raft.replicated
             || before.last_log <= before.committed;
@@ -332,8 +335,9 @@ impl Election {
                 if has_progressed {
                     leadership.progressed_at = now;
                 }
-                // A majority has answered again. The age that its previous answer had reached shows
-                // how long the lease must be.
+                // A majority has answered again. Until now, the leader had to rely on the answer to
+                // its request of time `earlier`. Record that age, so that the lease grows to
+                // outlast such gaps, and a slow but healthy leader keeps accepting writes.
                 if let (Some(earlier), Some(later)) = (before.majority_heard_at, self.raft.majority_heard_at)
                     && earlier != later
                 {
@@ -365,6 +369,7 @@ impl Election {
         }
     }
 
+    /// Ends a campaign, because without a listener this node cannot tell whether a leader exists.
     fn close_inbox(&mut self, now: Instant) {
         self.inbox.is_open = false;
         if let State::Campaigning(_, vacancy) = self.state {
@@ -385,6 +390,8 @@ impl Election {
         (self.other_leader() == Some(from)).then_some(Action::ProbeLeader(self.vote))
     }
 
+    /// Gives up without waiting for the timeout, because a probe has found the leader of `vote`
+    /// dead. A probe takes time, so its result is ignored if this node has another vote by now.
     fn lose_leader(&mut self, vote: Vote, now: Instant) {
         // A leader that has opened a new stream is alive, even if its listener is closed.
         let has_stream = self.inbox.streams.contains_key(&vote.leader_id.voted_for);
@@ -457,7 +464,8 @@ impl Election {
         Some(Action::GrantPreVote)
     }
 
-    /// Whether this node would vote for a successor of its leader, whatever openraft's lease says.
+    /// Whether this node would vote for a successor of its leader. If so, it overrides openraft,
+    /// which refuses all candidates for several seconds after a leader's last request.
     fn wants_successor(&self, now: Instant) -> bool {
         match self.state {
             State::Following(_) | State::Voting { .. } => false,

@@ -1,8 +1,11 @@
 //! The election timeout and the leader's lease, which adapt to the delays that a node measures.
 //!
+//! The *lease* is how long a leader accepts writes without an answer from a majority.
+//!
 //! Each is `MARGIN` times the longest recent delay. It grows to at most `patience_ms`, and is never
-//! shorter than configured. So a healthy group replaces a failed leader quickly, and a group with
-//! slow disks or links keeps its leader. `machine.rs` records the delays.
+//! shorter than configured. For example, a gap of 500 ms between two heartbeats raises the default
+//! election timeout from 450 to 1,250 ms. So a healthy group replaces a failed leader quickly, and
+//! a group with slow disks or links keeps its leader. `machine.rs` records the delays.
 
 use std::time::Duration;
 
@@ -57,10 +60,11 @@ impl Timing {
         Duration::from_millis(self.patience_ms)
     }
 
-    /// How long a candidate waits for a vote: `patience_ms` with the default settings. The
-    /// transport waits for three quarters of openraft's minimum election timeout. `configure` in
-    /// `adapter.rs` sets that to the greatest of `election_min_ms` and four thirds of `patience_ms`
-    /// and of `heartbeat_ms`.
+    /// How long a candidate waits for a vote: `patience_ms` with the default settings.
+    ///
+    /// This only reports the deadline, for the health rules. The transport enforces it, as three
+    /// quarters of the minimum election timeout that `configure` in `adapter.rs` gives openraft. So
+    /// this formula must match the one there.
     pub fn vote_deadline(&self) -> Duration {
         Duration::from_millis(self.patience_ms.max(self.heartbeat_ms).max(self.election_min_ms * 3 / 4))
     }
