@@ -1,8 +1,11 @@
-//! Notifies watchers of changes. Each watched tenant has one channel, which carries the revision of
-//! its latest change; watchers read the change itself from the state.
+//! Wakes the watch RPCs of a tenant when its secrets or pods change. They subscribe through
+//! `Replica::changed`, and `machine.rs` publishes after each applied batch of log entries.
 //!
-//! A channel without watchers is removed at the tenant's next change or by a periodic sweep. So
-//! memory is proportional to the number of watchers, which the services limit.
+//! Each watched tenant has one channel. It carries only the *revision* (the region's counter of
+//! changes) after the tenant's latest change; watchers read the change itself from the state.
+//!
+//! A channel without watchers is removed at the tenant's next change or by a sweep in `subscribe`.
+//! So memory is proportional to the number of watchers, which the services limit.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -9,8 +9,9 @@
 //! - Votes and truncations wait for the disk. A purge is only queued in order.
 //!
 //! The commit index is not saved, which avoids one write per batch; the applied position is stored
-//! with the state. So after a power cut, stale reads may lack the last batches until a leader
-//! contacts the node.
+//! with the state. A power cut can lose the state's last batches, which are not synced. The node
+//! applies them again only when a leader reports them as committed. Until then,
+//! `Replica::read_stale` may show an older state than before the power cut.
 
 mod tail;
 mod writer;
@@ -142,7 +143,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogReader {
-    /// Reads `start..end` in order, and stops after the entry that exceeds `bytes_max`.
+    /// Reads `start..end` in order, and stops after the entry that exceeds `bytes_max`. The stored
+    /// and the in-memory part are limited separately, so a read of both can return twice as much.
     ///
     /// The result may lack entries at the front (purged) and at the back (truncated or not yet
     /// appended), but has no gap.
@@ -215,7 +217,7 @@ impl RaftLogReader<TypeConfig> for Arc<LogReader> {
         Ok(self.tail.lock().vote)
     }
 
-    /// For replication: an append request must stay within the message limit.
+    /// For replication. If the result exceeds `APPEND_BYTES_MAX`, the transport splits it.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end, APPEND_BYTES_MAX)
     }

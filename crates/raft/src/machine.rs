@@ -1,9 +1,10 @@
 //! Implements openraft's state machine: applies committed entries with `pi_state`, writes the
 //! result to a [`Store`], and builds and installs snapshots. Any failure here stops the node.
 //!
-//! All ready entries run in one `pi_state::Txn`, which decides their effects. The changes, the
-//! applied position and the membership are committed atomically. Then, in this order, the in-memory
-//! credentials are updated, proposers are answered and watchers are woken.
+//! The entries that are ready form a *batch*, and run in one `pi_state::Txn`, which decides their
+//! effects. `Store::commit` writes the changes, the applied position and the membership atomically.
+//! Then, in this order, the in-memory credentials are updated, proposers are answered and watchers
+//! are woken.
 //!
 //! A snapshot's view is frozen between two applies, so its content matches its position. The slow
 //! part of building it runs concurrently with apply.
@@ -65,7 +66,7 @@ type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Sna
 pub(crate) struct Progress {
     /// The index after the last applied entry.
     pub(crate) applied_end: watch::Sender<u64>,
-    /// The region's revision. Updated before `applied_end` and before proposers are answered.
+    /// The region's counter of changes. Updated before `applied_end` and before any answer.
     pub(crate) revision: AtomicU64,
     /// The immutable view that readers share. It must be expired after each change of the state.
     pub(crate) view: SharedView,
@@ -79,7 +80,8 @@ pub(crate) struct Progress {
     /// Counts changes of the encryption seeds, from which the payloads' keys are derived.
     pub(crate) seeds: watch::Sender<u64>,
     pub(crate) metrics: ReplicaMetrics,
-    /// The latest format of commands that the log may hold.
+    /// The latest *format* (version number) of commands that the log may hold. An operator raises
+    /// it after all nodes are upgraded.
     pub(crate) log_format: AtomicU32,
     pub(crate) fatal: FatalSignal,
 }
@@ -227,6 +229,7 @@ impl Machine {
         self.store.commit(&done.ops, at, &StoredMembership::new(Some(at), membership))
     }
 
+    /// Replaces the whole state by the leader's snapshot.
     async fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
         self.cache = pi_state::Cache::default();
         self.progress.credentials.begin_change();

@@ -66,8 +66,8 @@ pub enum ChangeError {
 }
 
 impl Replica {
-    /// Executes one step on the leader and waits until it is committed. Fails unless `decided_on`
-    /// is still the [`crate::Members::membership_index`].
+    /// Executes one step on the leader and waits until it is committed. `decided_on` is the log
+    /// index of the membership that the step was planned on. Fails if there is a newer one.
     pub async fn change_members(
         &self,
         change: Change,
@@ -80,6 +80,7 @@ impl Replica {
             return Err(ChangeError::Concurrent(why));
         }
 
+        // openraft repeats the check, because another change may start before it handles this one.
         let guards = [Precondition::LastMembershipLogId { last_membership_log_id: membership }];
         let group = self.raft().clone();
         // Spawned, because a change can take two entries and must survive a cancelled caller.
@@ -120,7 +121,7 @@ fn members(change: Change) -> ChangeMembers<NodeId, Member> {
         }
         Change::Demote(node) => ChangeMembers::RemoveVoters(BTreeSet::from([node])),
         // openraft warns that `SetNodes` can let two nodes share an id. That cannot happen here,
-        // because the transport checks the member's store id.
+        // because the transport also checks the id of the member's data directory.
         Change::Update(node, member) => ChangeMembers::SetNodes(BTreeMap::from([(node, member)])),
         Change::Leave(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
         // An empty change, with which openraft only completes the joint configuration.

@@ -23,12 +23,13 @@ pub struct ReplicaMetrics {
 }
 
 impl ReplicaMetrics {
-    /// The age of the pending write of the log or the vote; zero if there is none.
+    /// The age of the pending write of the log or the vote; zero if there is none. It reveals a
+    /// hanging disk, which `appends` cannot, because that counts only finished writes.
     pub fn pending_write(&self) -> Duration {
         self.writing_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Runs a write of the log writer, which is pending meanwhile.
+    /// Runs `write`, and lets `pending_write` report its age meanwhile.
     pub(crate) fn writing<T>(&self, write: impl FnOnce() -> T) -> T {
         *self.writing_since.lock() = Some(Instant::now());
         let result = write();

@@ -105,7 +105,8 @@ impl Reads {
     }
 }
 
-/// A speculative view, not yet confirmed as current. See [`crate::Replica::read_ahead`].
+/// A view of the state that `Replica::read_ahead` took without waiting for a round. The caller
+/// prepares its response while the round runs, and then checks `is_current`.
 pub struct ReadAhead {
     /// The state at the time of the call.
     pub view: Arc<dyn Read + Send + Sync>,
@@ -126,6 +127,7 @@ impl ReadAhead {
     }
 }
 
+/// Starts a round for all queued readers whenever fewer than `ROUNDS_MAX` are running.
 async fn serve(
     group: Group,
     elections: Elections,

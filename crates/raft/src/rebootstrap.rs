@@ -1,5 +1,5 @@
 //! Starts a new Raft group on an existing store, offline: after a restore from a backup, or after
-//! the permanent loss of a majority.
+//! the permanent loss of a majority. The restore and recover commands of `pi-region` call it.
 //!
 //! 1. The rest of the log is applied, committed or not, because no quorum is left to overrule it.
 //! 2. An entry with the new members is appended. It raises the revision (the counter of changes)
@@ -7,8 +7,8 @@
 //! 3. The log is purged, so that new members receive a snapshot. Replaying the old entries would
 //!    give them different revisions.
 //!
-//! The caller must first assign the store to the new group, which locks out the former nodes. No
-//! node may run on the store until this has finished.
+//! The caller must first give the store a new `GroupId`. Peers with different group ids refuse each
+//! other, so that locks out the former nodes. No node may run on the store until this has finished.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -95,7 +95,7 @@ pub fn run(
         .last
         .ok_or_else(|| io::Error::other("the data directory contains no Raft state"))?;
 
-    // The next entry holds the new membership.
+    // The next entry holds the new membership. A log id's `leader_id` is just its term.
     let at = LogId::new(last.leader_id, last.index + 1);
     let may_vote = |id: &NodeId| *id == node_id || members[id].store != StoreId::UNKNOWN;
     let voters = members.keys().copied().filter(may_vote).collect();

@@ -178,7 +178,8 @@ impl Replica {
     ) -> Result<Response, ProposeError> {
         let deadline = deadline.into();
 
-        // Older nodes would stop at a command that they cannot read. `RaiseFormat` is exempt,
+        // A command's *format* is its version number. During an upgrade, older nodes would stop at
+        // a format that they cannot read. `RaiseFormat`, which finalizes the upgrade, is exempt,
         // because it is written in the very format that it enables.
         let needed = command.kind.properties().format;
         let allowed = self.log_format();
@@ -232,11 +233,12 @@ impl Replica {
         if !idle || self.stopped() || self.leader() != Some(self.inner.node_id) {
             return None;
         }
-        // `end` is the index after the last applied entry. A *round* is one confirmation of
-        // leadership by a majority, and its `answer` is the index that a current view must have
-        // reached. `is_current` compares that with `end`, so `end` must not be newer than the view,
-        // or a stale view could pass. Entries may be applied meanwhile, so take the view last. The
-        // revision, which is for the read's audit record, is then not newer than the view either.
+        // `end` is the index after the last applied entry. `answer` will be the index that a
+        // current view must have reached, once a majority has confirmed this leader (a *round*).
+        //
+        // Entries may be applied between these lines, so the view is taken last. Otherwise it could
+        // lack entry 7 while `end` is already 8, and `is_current` would accept it. The revision,
+        // which is for the read's audit record, is then not newer than the view either.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
         let answer = self.inner.reads.join_round().ok()?.boxed();
@@ -314,8 +316,9 @@ impl Replica {
         status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.elections)
     }
 
-    /// Whether the region was just restored and still has only one voter. Unlike
-    /// [`Members::awaits_voters`] on [`Replica::members`], it is cheap enough for every write.
+    /// Whether the region was just restored from a backup and still has only one voter. `pi-node`
+    /// then refuses changes, which would be on one disk only. This is cheap enough for every write,
+    /// because it copies the members only if there is a single voter.
     pub fn awaits_voters(&self) -> bool {
         let metrics = self.inner.group.metrics();
         let metrics = metrics.borrow_watched();

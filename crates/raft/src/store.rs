@@ -11,6 +11,10 @@
 //! 4. Every error is fatal, except [`TotalsMismatch`] and where a method says so: the caller stops
 //!    the process. A failed sync is never retried.
 //! 5. One thread at a time writes the log, and another one the state. Any thread may read.
+//!
+//! The *state* is the state machine's key-value pairs, and the *applied position* is the last log
+//! entry that they reflect. A node takes a snapshot with `freeze` and `publish`, and gets it from
+//! `current` to send it. The peer stages it with `receive`, and switches to it with `install`.
 
 use std::io;
 use std::path::PathBuf;

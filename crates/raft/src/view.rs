@@ -1,5 +1,6 @@
 //! Shares one immutable view of the state between concurrent readers, because creating and
-//! releasing a view each take the database's global lock.
+//! releasing a view each take the database's global lock. A *view* is a RocksDB snapshot, which
+//! `Replica` hands to each read.
 //!
 //! **Invariant:** after each change of the state, the state machine calls [`SharedView::expire`]
 //! before it announces that change in any way. So a shared view is as current as a new one.

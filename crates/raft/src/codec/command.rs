@@ -20,6 +20,9 @@
 //! | 9 | rollbacks erase no earlier payload ([`pi_state::LOSSLESS_ROLLBACKS`]) |
 //! | 9 | credentials from manifests ([`pi_state::DECLARED_CREDENTIALS`]) |
 //! | 9 | some requests run although the request table is full ([`pi_state::REQUEST_RESERVES`]) |
+//!
+//! Payloads' keys are derived from the *encryption seeds*. A *summary* holds a payload's registries
+//! and expiry time, unencrypted. The *request table* stores answers for retries.
 
 pub(super) mod decode;
 pub(super) mod encode;
@@ -41,7 +44,7 @@ const CONDITIONS: [ConditionStatus; 3] =
 ///
 /// Upgrade tests lower it with `PI_COMMAND_FORMAT`, which only builds with debug assertions read.
 pub fn command_format() -> u32 {
-    static EARLIER: LazyLock<Option<u32>> =
+    static OVERRIDE: LazyLock<Option<u32>> =
         LazyLock::new(|| std::env::var("PI_COMMAND_FORMAT").ok()?.parse().ok());
-    if cfg!(debug_assertions) { EARLIER.unwrap_or(NEWEST_FORMAT) } else { NEWEST_FORMAT }
+    if cfg!(debug_assertions) { OVERRIDE.unwrap_or(NEWEST_FORMAT) } else { NEWEST_FORMAT }
 }

@@ -1,7 +1,9 @@
 //! The log writer: the only writer of the log and the vote. It runs operations in queue order.
 //!
+//! `LogStore` in `log.rs` queues openraft's writes here, so that no sync blocks the async runtime.
 //! All entries that queued during the last sync go into one `Store::append` (group commit). The
-//! first storage error trips the fatal signal, and every later operation fails without writing.
+//! first storage error trips `FatalSignal`, which stops the node, and every later operation fails
+//! without writing.
 
 use std::io;
 use std::sync::Arc;
@@ -79,9 +81,10 @@ struct Writer {
 impl Writer {
     /// Executes `first` and the operations that are already queued.
     fn batch(&mut self, first: Op, queue: &mut mpsc::Receiver<Op>) {
-        self.take(first);
+        self.handle(first);
+        // Bounded, so that a steady stream of appends cannot keep postponing the flush.
         for op in (1..QUEUE_OPS_MAX).map_while(|_| queue.try_recv().ok()) {
-            self.take(op);
+            self.handle(op);
         }
         self.flush();
         debug_assert!(self.records.is_empty() && self.flushed.is_empty(), "a batch is flushed completely");
@@ -89,7 +92,7 @@ impl Writer {
 
     /// Buffers an append, or runs any other operation. That first writes the buffered entries, to
     /// keep the queue's order. Results are noted in `log.tail`, the in-memory end of the log.
-    fn take(&mut self, op: Op) {
+    fn handle(&mut self, op: Op) {
         match op {
             Op::Append { entries, flushed } => self.buffer_append(&entries, flushed),
             Op::Vote { vote, done } => {

@@ -11,11 +11,13 @@ use pi_state::Command;
 pub struct EncodedCommand {
     /// A `pi.raft.v1.Command`.
     pub(crate) bytes: Bytes,
-    /// The decoded command, while this node's proposal of it is pending.
+    /// Saves the leader from decoding `bytes` again when it applies them. The pending proposal owns
+    /// the value, so an entry that stays in memory afterwards keeps only its bytes.
     pub(crate) decoded: Weak<Decoded>,
 }
 
-/// Boxed, because a [`Weak`] keeps the memory of the value that it points to allocated.
+/// A decoded command. A `Weak` keeps its `Arc`'s allocation even after the value is dropped. With
+/// the box, that allocation holds only a pointer instead of a whole `Command`.
 pub(crate) struct Decoded(pub(crate) Box<Command>);
 
 impl EncodedCommand {

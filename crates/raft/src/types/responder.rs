@@ -1,4 +1,7 @@
 //! Returns the outcome of a proposal to its proposer.
+//!
+//! `Replica::propose` passes a `Responder` to openraft with each command. Unlike a plain channel,
+//! it also owns the resources that must live for as long as openraft works on the entry.
 
 use std::sync::Arc;
 
@@ -40,10 +43,12 @@ fn start_span(name: &'static str, request: Context) -> (Context, BoxedSpan) {
 
 impl<T: Send + 'static> openraft::raft::responder::Responder<TypeConfig, T> for Responder<T> {
     fn on_commit(&mut self, _: LogId) {
+        // Dropping the span "replicate" ends it.
         self.trace = self.trace.take().map(|(request, _replicate)| start_span("apply", request));
     }
 
     fn on_complete(self, result: T) {
+        // Release the permits first, so that they are free for the proposer's next request.
         drop((self.permits, self.trace));
         // Fails if the proposer has already timed out.
         let _ = self.sender.send(result);

@@ -1,5 +1,9 @@
 //! Converts the bytes of `pi.raft.v1.Command` to a command, and validates every field.
 //!
+//! The leader decodes a command before it proposes it, and a follower when it applies it. An error
+//! in a committed entry stops the node, so commands of earlier releases must keep decoding.
+//! `encode.rs` is the inverse, and `pi_state::CommandKind` explains the fields.
+//!
 //! An optional revision or expiry time is absent if it is 0, and an optional id if it has no bytes.
 
 use pi_proto::raft::v1::command::Kind;

@@ -1,4 +1,7 @@
-//! Converts a command to the bytes of `pi.raft.v1.Command`.
+//! Converts a command to the bytes of `pi.raft.v1.Command`, when the leader proposes it.
+//!
+//! `decode.rs` is the inverse, and `pi_state::CommandKind` explains the fields. Existing logs hold
+//! these bytes, so an encoding must not change; `codec/tests/golden.rs` checks that.
 
 use bytes::Bytes;
 use pi_proto::raft::v1::command::Kind;
@@ -14,6 +17,7 @@ use super::{CONDITIONS, PHASES};
 /// Encodes a command for the log.
 pub fn encode_command(command: Command) -> Bytes {
     let mut message = pb::Command {
+        // The earliest version of the encoding that can express this command.
         format: command.kind.properties().format,
         time_ms: command.time_ms,
         tenant: command.tenant.map(String::from).unwrap_or_default(),

@@ -147,6 +147,7 @@ fn pods() -> Vec<CommandKind> {
     ]
 }
 
+/// The commands that concern a secret's earlier payloads, which are kept for rollbacks.
 fn history() -> Vec<CommandKind> {
     let mut kinds = secrets(false);
     kinds.retain_mut(|kind| match kind {
@@ -171,6 +172,7 @@ fn history() -> Vec<CommandKind> {
     kinds
 }
 
+/// The command that stores a credential declared in a manifest.
 fn declared() -> Vec<CommandKind> {
     let credential = NewCredential {
         access_key_id: AccessKeyId::from_random([1; 20]),
@@ -181,6 +183,8 @@ fn declared() -> Vec<CommandKind> {
     vec![CommandKind::ApplyCredential { credential, replace: true }]
 }
 
+/// One command for each line of `golden.txt`, in order. Add new ones at the end: the callers are
+/// assigned in turn, so an insertion would change the bytes of later commands.
 fn commands() -> impl Iterator<Item = Command> {
     let callers = [Caller::Insecure, Caller::Node, Caller::Credential(AccessKeyId::from_random([0; 20]))];
     let kinds = [secrets(false), secrets(true), security(), pods(), history(), declared()].concat();

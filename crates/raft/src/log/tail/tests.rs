@@ -1,4 +1,5 @@
-//! Checks the tail against a model: every entry is always in memory or durable.
+//! Checks `Tail`, the in-memory end of the Raft log, against a model that plays the log writer and
+//! the store. Every entry must always be readable, either from memory or from the store.
 
 use proptest::prelude::*;
 
@@ -18,6 +19,7 @@ enum Step {
     /// The writer makes all entries durable and then truncates, while openraft waits.
     Truncate(u64),
     Purge(u64),
+    /// The first index, the exclusive end, and the limit in bytes.
     Read(u64, u64, usize),
 }
 
