@@ -22,12 +22,13 @@ pub type TestStore = pi_test_support::store::TestStore<MemoryStore>;
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn options() -> Options {
-    // Without `pi-transport`, only openraft starts elections. Its timers grow with the patience.
+    // Without `pi-transport`, only openraft starts elections. Its timeouts derive from
+    // `patience_ms`, so a low value keeps failovers short.
     let timing = Timing { patience_ms: 200, ..Timing::default() };
     Options { timing, ..Options::default() }
 }
 
-/// No lease expires, however slow the machine is. For tests that need no election.
+/// Timeouts so long that the leader stays, even on a slow machine. For tests that need no election.
 pub fn steady() -> Options {
     let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
     Options { timing, ..options() }

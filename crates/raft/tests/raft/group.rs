@@ -21,6 +21,7 @@ use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
+/// The number of secrets of the tenant `owner`.
 fn used(view: &dyn Read, owner: &str) -> u32 {
     query::usage(view, &tenant(owner)).unwrap().used
 }
@@ -275,7 +276,9 @@ async fn a_leader_that_can_send_but_not_receive_is_replaced() {
         .await;
 }
 
-/// The follower lacks the leader's last entry, so it cannot be elected.
+/// The returning follower lacks the leader's last entry, so only the old leader can serve. Without
+/// a majority, that leader periodically pauses its heartbeats, but it must keep sending entries.
+/// The outages end at different points of that cycle.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_pending_entry_serves_soon_after_one_follower_returns() {
     for outage_s in [3, 6, 9, 12, 15] {
@@ -326,7 +329,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
             response.unwrap();
         }
     }
-    // The seed comes last, because unsealed secrets are refused once there is one.
+    // The encryption seed comes last: once there is one, the unencrypted test secrets are refused.
     cluster.write(&put_credential()).await;
     cluster.write(&put_seed()).await;
     let seeds = cluster.nodes[&isolated].seeds_changed();

@@ -1,4 +1,7 @@
-//! Tests when a leader may change the membership.
+//! Tests that a new leader changes no membership before it has committed an entry of its own term.
+//!
+//! Until then, an earlier leader's uncommitted change may survive on another node. Two changes from
+//! the same membership could have majorities that do not overlap.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,6 +24,7 @@ async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
     let knows = |status: &Status| status.applied_index > membership_index;
     cluster.eventually("all nodes have applied it", |it| it.statuses().values().all(knows)).await;
 
+    // Votes and heartbeats still pass, so the next node is elected but can commit nothing.
     cluster.router.drops_entries.store(true, Ordering::SeqCst);
     cluster.nodes[&old].transfer_leader(old % 3 + 1).await.unwrap();
 

@@ -1,4 +1,5 @@
-//! Checks that no source file uses lease reads. `src/reads.rs` explains why they are unsafe.
+//! Checks that no source file uses openraft's *lease reads*, in which a leader trusts a recent
+//! heartbeat instead of asking a majority again. `src/reads.rs` explains why they can be stale.
 
 use std::fs;
 use std::path::Path;

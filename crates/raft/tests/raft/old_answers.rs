@@ -1,4 +1,8 @@
-//! Tests that a response confirms no read that began after the follower sent it.
+//! Tests that a follower's delayed response cannot confirm a read that began after it was sent.
+//!
+//! Before a read, a majority must confirm that the leader still leads (ReadIndex). If openraft
+//! mistook an old response for that confirmation, a replaced leader could return stale data. The
+//! test runs one real node, and plays both followers.
 
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
@@ -84,7 +88,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let answer = answers.lock().await.recv().await?;
             Some((answer, answers))
         });
-        // The answers must end with the requests, because openraft's first stream has only one.
+        // The stream of answers must end when the requests do, because openraft's first stream has
+        // only one request. `later` stays open, so a `None` after `immediate` marks the end.
         let immediate = immediate.map(Some).chain(stream::once(ready(None)));
         let answers = stream::select(immediate, later.map(Some)).take_while(|answer| ready(answer.is_some()));
         let answers: Answers<'s> = Box::pin(answers.filter_map(ready).map(|matching| Ok(Ok(matching))));
@@ -140,6 +145,8 @@ async fn an_older_response_confirms_no_read() {
     while node.propose(create("acme", "first"), soon()).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
+    // Withhold the answers to a second write, and wait until both followers have its entry.
     auto_answer.store(false, Ordering::SeqCst);
     let writer = node.clone();
     let write = tokio::spawn(async move { writer.propose(create("acme", "second"), soon()).await });
@@ -152,16 +159,20 @@ async fn an_older_response_confirms_no_read() {
             (position, _) = (last, waiting.remove(&to));
         }
     }
+
+    // Start a read, and wait until the leader has begun to confirm its leadership.
     let (reader, rounds) = (node.clone(), node.read_rounds());
     let read = tokio::spawn(async move { reader.read(soon()).await.map(drop) });
     while node.read_rounds() == rounds {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
+    // Node 2's answer commits the write. Node 3 gets the commit index in a request without entries.
     answers[0].try_send(position).unwrap();
     write.await.unwrap().unwrap();
     while requests.recv().await.unwrap() != (3, 0, position) {}
     assert!(!read.is_finished(), "no follower has confirmed the read");
+    // Node 3's answer to the write arrives only now, and must not count for that request.
     answers[1].try_send(position).unwrap();
     assert_eq!(read.await.unwrap(), Err(ReadError::NotLeader { leader: None }));
     node.shutdown().await;

@@ -241,6 +241,7 @@ fn a_state_of_a_later_format_asks_for_an_upgrade_instead_of_reporting_corruption
     txn.skip(0).unwrap();
 
     let mut ops = txn.finish().unwrap().ops;
+    // 0x08 is the key prefix of credentials, which `Machine::open` loads. This one does not decode.
     let credential_key = [&[0x08], crate::common::access_key().as_str().as_bytes()].concat();
     ops.insert(credential_key, Some(b"a record of the later format".to_vec()));
     store.commit(&ops, LogId::new(1.into(), 0), &Default::default()).unwrap();
@@ -263,6 +264,7 @@ async fn a_read_is_retried_after_a_concurrent_purge() {
     let purged = Arc::clone(&store);
     store.before_read(move || {
         let purge = Arc::clone(&purge);
+        // The hook runs inside the runtime, where `block_on` would panic, so use another thread.
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 handle.block_on(async { purge.lock().await.purge(LogId::new(1.into(), 49)).await }).unwrap()

@@ -1,4 +1,8 @@
-//! What holds after any sequence of events.
+//! Property tests of `Election`, which decides when a node starts an election (*campaigns*) and
+//! when it grants a rival's trial vote (*pre-vote*).
+//!
+//! Each test runs a node through random events, and then makes it a follower of node 1 in term 100.
+//! No state left over from those events may break the rule under test.
 
 use std::time::Duration;
 
@@ -16,7 +20,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 enum Step {
     Event(Event),
-    /// Begin to save a vote for this node. With `true`, the node has won.
+    /// Begin to save a vote in the next term for the given node. With `true`, that node has won.
     Vote(u64, bool),
     Saved,
     Role(ServerState),
@@ -75,7 +79,7 @@ impl Node {
         }
     }
 
-    /// A follower of node 1 in a new term, whose past were `steps`. Returns the leader's vote too.
+    /// Runs `steps`, and then makes the node follow node 1. Returns the leader's vote too.
     fn follower(id: u64, steps: Vec<Step>) -> (Self, Vote) {
         let mut node = Self::start(id);
         steps.into_iter().for_each(|step| node.take(step));
@@ -88,6 +92,7 @@ impl Node {
         (node, leader)
     }
 
+    /// Whether the node grants a pre-vote to `candidate`, whose log ends at index `log`.
     fn grants(&mut self, candidate: u64, log: u64) -> bool {
         let event = Event::PreVoteRequested { vote: Vote::new(101, candidate), last_log: entry(log) };
         self.step(event).contains(&Action::GrantPreVote)

@@ -1,7 +1,10 @@
 //! Runs the golden scripts in `tests/elections`. `UPDATE_GOLDENFILES=1` rewrites their output: each
 //! action and each change of state, with the milliseconds since the start.
 //!
-//! A script begins with node 2; see [`Node::start`]. `vote TERM NODE` stands for a vote.
+//! A script sends events to one node's `Election`, the state machine that times heartbeats and
+//! elections; `src/election/event.rs` explains them. By default that is node 2 of three, with
+//! entries up to 10, whose last leader was node 1 in term 1. `TERM NODE` names a leader or
+//! candidate: `request 1 1` is a heartbeat of that leader. The commands, by subject:
 //!
 //! - The node: `start ID`, `close` (its listener), `hand_over`, `late MS` (its runtime).
 //! - Time: `wait MS` with ticks, `freeze MS` without.
