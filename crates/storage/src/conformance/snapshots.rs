@@ -49,15 +49,20 @@ fn freeze_is_quick(store: &dyn Store) {
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         commit(store, index, &puts(&keys, &value));
     }
-    // The fastest attempt counts: a busy machine delays some, but copying the state delays all.
-    let attempts = (0..20).map(|_| {
-        let begun = Instant::now();
-        (store.freeze().unwrap(), begun.elapsed())
-    });
-    let (view, took) = attempts.min_by_key(|(_, took)| *took).unwrap();
+
+    let (waited_before, begun) = (waited_for_cpu(), Instant::now());
+    let view = store.freeze().unwrap();
+    let took = begun.elapsed().saturating_sub(waited_for_cpu().saturating_sub(waited_before));
     eprintln!("conformance: froze 8,000 keys (8 MB) in {took:?}");
     assert!(took < FREEZE_MAX, "{took:?}");
     assert_eq!(view.totals().unwrap().0, 8_000);
+}
+
+/// How long this thread has waited for a CPU, which is the delay that a busy machine adds. It
+/// excludes waits for a disk or a lock. Zero if the kernel does not report it.
+fn waited_for_cpu() -> Duration {
+    let counters = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    Duration::from_nanos(counters.split(' ').nth(1).map_or(0, |ns| ns.parse().unwrap()))
 }
 
 fn totals(store: &dyn Store) {
