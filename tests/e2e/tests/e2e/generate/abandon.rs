@@ -5,11 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use pi_auth::pki::Description;
+use pi_client::admin::{InspectRegionRequest, StatusResponse};
+use pi_client::{CallOptions, Client, KeyFile};
 use pi_e2e::command::succeed;
 use pi_e2e::files::files_below;
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
 use pi_e2e::status::healthy;
-use pi_e2e::{Generated, eventually};
+use pi_e2e::{Generated, US, eventually};
+use pi_seal::kms::key_file;
 
 use super::{assert_ends, await_readable, create, generated, install, run_rotate};
 
@@ -198,14 +202,39 @@ async fn deploy(cluster: &mut Generated, options: &[&str]) {
     }
 }
 
-/// Puts a copy of `keys` back, and repeats `abandon` in it until the servers' answer gives `text`.
-async fn abandon_in_copy(cluster: &Generated, copy: &str, kind: &str, code: i32, text: &str) {
-    let gives_text = || async {
-        shell(cluster, &format!("rm -r keys; cp -a {copy} keys"));
-        let ran = run_rotate(cluster, &format!("{kind} abandon --wait 0")).await;
-        (ran.code == code && ran.printed().contains(text)).then_some(())
+/// Waits until every node reports the seal keys and the CAs of the directory `keys`.
+async fn await_loaded(cluster: &Generated) {
+    let seal_file = cluster.path("keys/regions/us-central1/seal.keys");
+    let seal_keys = key_file::parse(&seal_file, &fs::read(&seal_file).unwrap()).unwrap();
+    let key_ids = Vec::from_iter(seal_keys.iter().map(|key| key.id.clone()));
+    let cas = fs::read_to_string(cluster.path("keys/ca/ca.crt")).unwrap();
+    let signing_ca = Description::first(&cas).unwrap().ca_id();
+    let is_current = |status: StatusResponse| {
+        let loaded = status.loaded.unwrap_or_default();
+        status.seal.unwrap_or_default().key_ids.starts_with(&key_ids)
+            && loaded.trusted_cas.len() == cas.matches("BEGIN CERTIFICATE").count()
+            && loaded.signing_cas.contains(&signing_ca)
     };
-    eventually(text, gives_text).await.unwrap();
+
+    let operator = KeyFile::read(&cluster.path("keys/root.yaml")).unwrap().credential("pi".parse().unwrap());
+    let client = Client::builder().endpoints(vec![format!("{}:7100", cluster.host(GATEWAY))]);
+    let client = client.credential(operator).ca(cluster.path("keys/ca/ca.crt")).connect_lazy().unwrap();
+    let all_are_current = || async {
+        let request = InspectRegionRequest { region: US.to_owned() };
+        let nodes = client.inspect_region(request, CallOptions::default()).await.ok()?.nodes;
+        nodes.into_iter().all(|node| node.status.is_some_and(is_current)).then_some(())
+    };
+    eventually("every node has loaded the deployed keys", all_are_current).await.unwrap();
+}
+
+/// Once the nodes have loaded the deployed step, puts a copy of `keys` back and runs `abandon`.
+async fn abandon_in_copy(cluster: &Generated, copy: &str, kind: &str, code: i32, text: &str) {
+    await_loaded(cluster).await;
+    shell(cluster, &format!("rm -r keys; cp -a {copy} keys"));
+
+    // The command refuses only after the time of `--wait`.
+    let options = if code == 0 { "" } else { " --wait 0" };
+    assert_ends(&run_rotate(cluster, &format!("{kind} abandon{options}")).await, code, text);
 }
 
 #[tokio::test]
