@@ -110,7 +110,7 @@ impl Pi {
         serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("pi {args:?}: {error}: {ran:#?}"))
     }
 
-    /// Repeats a command until it succeeds.
+    /// Polls with a command that changes nothing, until it succeeds.
     pub async fn eventually_ok(&self, args: &[&str]) {
         let succeeds = || async {
             let ran = self.run(args).await.expect("pi runs");
@@ -120,10 +120,16 @@ impl Pi {
         eventually(&format!("`pi {}` succeeds", args.join(" ")), succeeds).await.unwrap();
     }
 
+    /// Waits until the dry run of a `pi cluster` command succeeds, and then runs the command once.
+    pub async fn ok_when_ready(&self, args: &[&str]) {
+        self.eventually_ok(&[args, &["--dry-run"]].concat()).await;
+        self.ok(&[args, &["--request-timeout=60s"]].concat()).await;
+    }
+
     /// Makes a node of [`US`] the leader. A node that has just started is refused until the
-    /// gateways reach it again, so this repeats the command.
+    /// gateways reach it again, so this waits first.
     pub async fn transfer_leader(&self, to: u64) {
-        self.eventually_ok(&["cluster", "transfer-leader", "--to", &to.to_string(), "-r", US]).await;
+        self.ok_when_ready(&["cluster", "transfer-leader", "--to", &to.to_string(), "-r", US]).await;
     }
 
     /// Creates a tenant's credential in [`US`], and saves it in `file`. Returns its holder's `pi`.

@@ -1,6 +1,7 @@
 //! Addresses that change under load: one node moves, all move, a new node takes the address of an
 //! old one, and a gateway's seeds become outdated.
 
+use std::net::TcpStream;
 use std::process::Command;
 
 use pi_dev::{Process, Role};
@@ -84,8 +85,11 @@ async fn a_node_does_not_move_to_a_copy_of_itself_while_it_runs() {
         .env("PI_REGION_DATA_DIR", dir.path().join("data"));
     let _copy = copy.stderr(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let address = elsewhere(&node.raft_address);
+    eventually("the copy listens", || async { TcpStream::connect(&address).ok() }).await.unwrap();
+    pi.transfer_leader(1).await;
+
+    // Every run must be refused. The cause differs until the copy answers.
     let refused = || async {
-        pi.transfer_leader(1).await;
         pi.ends(&["cluster", "move-node", "2", "--address", &address, "-r", US], 1)
             .await
             .err

@@ -25,20 +25,17 @@ async fn unfit(pi: &Pi, node: u64, why: &str) {
     eventually(why, named).await.unwrap();
 }
 
-/// Waits until another node leads, and secrets are created and read through it.
+/// Waits until another node leads, and then creates and reads a secret through it.
 async fn served_by_another(cluster: &TestCluster, node: u64, name: &str) {
     let tenant = Pi::configured(cluster.dir());
     let begun = Instant::now();
-    loop {
-        let leader = cluster.await_leader(US).await.unwrap();
-        let args =
-            ["--context", "tenant", "secret", "create", name, "--docker-username=u", "--docker-password=p"];
-        if leader != node && tenant.run(&args).await.unwrap().code == 0 {
-            break;
-        }
-        assert!(begun.elapsed() < PATIENCE, "node {leader} leads");
+    while cluster.await_leader(US).await.unwrap() == node {
+        assert!(begun.elapsed() < PATIENCE, "node {node} leads");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
+    let options = "--docker-username=u --docker-password=p --request-timeout=60s";
+    tenant.line(&format!("--context tenant secret create {name} {options}"), 0).await;
     println!("served by another node than {node} after {:.1?}", begun.elapsed());
     tenant.ok(&["--context", "tenant", "secret", "get", name, "--reveal", "-o", "json"]).await;
 }

@@ -40,5 +40,8 @@ async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
         cluster.start(Role::Region, US, node).unwrap();
     }
     pi.ok(&["config", "set-credentials", "operator", "--from-file", &rescue]).await;
-    pi.eventually_ok(&["credential", "enable", last]).await;
+
+    // The new operator is refused until a leader has stored its credential.
+    pi.eventually_ok(&["credential", "list"]).await;
+    pi.ok(&["credential", "enable", last, "--request-timeout=60s"]).await;
 }

@@ -230,8 +230,8 @@ async fn fill_quota_while_finalizing(cluster: &TestCluster) {
 /// Finalizes a region's upgrade, and waits until every node uses its newest log format.
 async fn finalize(cluster: &TestCluster, region: &str) {
     let pi = Pi::configured(cluster.dir());
-    // The command is refused while a node does not answer, which happens on a busy machine.
-    pi.eventually_ok(&["cluster", "upgrade", "finalize", "-r", region]).await;
+    // The command is refused until the leader reaches every node.
+    pi.ok_when_ready(&["cluster", "upgrade", "finalize", "-r", region]).await;
 
     for node in cluster.nodes(region) {
         let upgraded = || async {

@@ -28,7 +28,7 @@ const SCRIPT_PAUSE: Duration = Duration::from_millis(200);
 async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() {
     let (released, current) = (Build::released(), Build::current());
     let mut site = Site::start("rolling", GATEWAYS.len(), |_| &released).await;
-    shorten_the_log(&mut site, &released).await;
+    configure_raft(&mut site, &released).await;
     let stock = Stock::create(&site, &released).await;
 
     let script = Script::start(&site, &released).await;
@@ -121,13 +121,12 @@ impl Upgrade {
         self.await_recovery(node).await;
     }
 
-    /// Lets a node lead for some writes. A busy machine can cause an election, so this repeats.
+    /// Lets a node lead for some writes.
     async fn lead(&self, node: u64) {
-        let leads = || async {
-            self.operator.transfer_leader(node).await;
-            self.load.progress(WRITES).await.unwrap();
-            (self.site.cluster.leader(US).await == Some(node)).then_some(())
-        };
+        self.operator.transfer_leader(node).await;
+        self.load.progress(WRITES).await.unwrap();
+
+        let leads = || async { (self.site.cluster.leader(US).await == Some(node)).then_some(()) };
         eventually(&format!("node {node} leads"), leads).await.unwrap();
     }
 
@@ -170,14 +169,17 @@ impl Upgrade {
     }
 }
 
-/// Makes the nodes take snapshots and purge their logs after few writes.
-async fn shorten_the_log(site: &mut Site, build: &Build) {
+/// Makes the nodes take snapshots and purge their logs after few writes. Also lengthens the
+/// election timeout, so that a leader keeps its role on a busy machine.
+async fn configure_raft(site: &mut Site, build: &Build) {
     for node in NODES {
         let path = site.process(Role::Region, node).config();
         let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
         let raft = config.entry("raft").or_insert(toml::Table::new().into()).as_table_mut().unwrap();
         raft.insert("snapshot_every".to_owned(), 200.into());
         raft.insert("keep_logs".to_owned(), 50.into());
+        raft.insert("election_min_ms".to_owned(), 1_000.into());
+        raft.insert("election_max_ms".to_owned(), 2_000.into());
         std::fs::write(&path, config.to_string()).unwrap();
 
         site.replace(Role::Region, node, build).await;

@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Stdio;
 
 use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::status::status;
 use pi_e2e::{CommandOutput, Generated, Pi, eventually};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
@@ -73,11 +74,8 @@ async fn a_finished_move_does_not_count_against_the_next_one() {
     assert_refused(&cluster, &[], "finish that move before the next").await;
 
     let address = format!("{}:7102", cluster.host(12));
-    let is_accepted = || async {
-        cluster.operator().run(&["cluster", "move-node", "2", "--address", &address]).await.unwrap();
-        (cluster.generate(&[]).await.unwrap().code == 0).then_some(())
-    };
-    eventually("the second move is accepted", is_accepted).await.unwrap();
+    cluster.operator().ok_when_ready(&["cluster", "move-node", "2", "--address", &address]).await;
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "");
     assert!(fs::read_to_string(cluster.path("formed/us-central1")).unwrap().contains(&address));
 }
 
@@ -93,8 +91,12 @@ async fn new_nodes_take_the_machines_of_a_majority_only_after_a_recovery() {
     assert_ends(&cluster.pi_region(&["recover", "--config", &config, "--accept-loss"]).await.unwrap(), 0, "");
     cluster.start(3).await.unwrap();
 
-    let is_accepted = || async { (cluster.generate(&[]).await.unwrap().code == 0).then_some(()) };
-    eventually("the edit is accepted", is_accepted).await.unwrap();
+    let is_alone = || async {
+        let (region, _) = status(&cluster.operator()).await;
+        (region["nodes"].as_array()?.len() == 1).then_some(())
+    };
+    eventually("the region answers with one member", is_alone).await.unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "");
 }
 
 #[tokio::test]

@@ -9,9 +9,11 @@ use pi_test_support::preload;
 const GENERATE: &str = "pi-region generate cluster.toml";
 const APPLY: &str = "pi cluster apply -f cluster.toml";
 
+/// Waits until the node can take over, and then transfers leadership to it.
 async fn make_leader_of_eu(cluster: &Releases, id: u64) {
-    let transfer = format!("pi cluster transfer-leader --to {id} -r {EU} && echo transferred-ok");
-    cluster.await_printed(&transfer, "transferred-ok").await;
+    let transfer = format!("pi cluster transfer-leader --to {id} -r {EU}");
+    cluster.await_printed(&format!("{transfer} --dry-run"), "would become the leader").await;
+    cluster.ok(&format!("{transfer} --request-timeout=60s")).await;
 }
 
 /// Takes only the first steps of adding a node, which must have the next free id.
