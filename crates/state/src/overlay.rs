@@ -23,7 +23,7 @@ struct Slot {
     before: Before,
 }
 
-/// The key's value in the stored state.
+/// The key's value before the transaction, whose hash `finish` subtracts from the digest.
 enum Before {
     /// The key was only read.
     Same,

@@ -64,9 +64,9 @@ impl Txn<'_> {
             return self.put_credential(new);
         };
 
-        // The access key of a credential that an access manifest declares is predictable, so
-        // another caller may have registered it first. Only the same holder's credential may be
-        // changed.
+        // `new` comes from an *access manifest*, a file that lists the credentials that a tenant
+        // wants. Their access keys are predictable, so another caller may have registered this one
+        // first. That caller's credential must not receive the new roles.
         let is_same_holder = old.public_key == new.public_key
             && old.principal == new.principal
             && old.grant.tenant() == new.grant.tenant();

@@ -1,4 +1,6 @@
-//! Appends to the change feeds, which hold the last changes of each tenant's secrets and pods.
+//! Appends to the change *feeds*, from which watches read. Each tenant has one for its secrets and
+//! one for its pods. A feed holds the last 128 changes, each under its *revision*, a number that
+//! grows with the log index. Handlers call `secret_changed` or `pod_changed` for each change.
 //!
 //! Feeds are part of the state, so a watch can resume on any replica. The limit is per tenant, so
 //! one tenant's changes never evict another's history.

@@ -9,6 +9,9 @@
 //! - A request that only revokes or erases always runs. Its answer is remembered if it removed
 //!   something. That bounds the number of such answers, because each thing that it removes
 //!   was added by a request within the limits.
+//!
+//! The table is shared by all credentials of the tenant. Without these exceptions, one leaked
+//! credential could fill it, and so block the request that disables this credential.
 
 use pi_types::credential::AccessKeyId;
 use pi_types::limits::{

@@ -8,6 +8,12 @@
 //!   version must still exist at that place in the log, so a purge that comes first wins.
 //! - The state machine has no clock of its own, so the leader proposes to drop expired versions. It
 //!   also drops those from before history was turned off. Both kinds are already unusable.
+//!
+//! A version is known by two revisions. If a secret is created at revision 10 and gets a new
+//! password at 20, the old payload has `origin.revision` 10 and `end_revision` 20. A rollback at 30
+//! stores a copy of it, and erases that version. The payload of revision 20 becomes a version
+//! instead. The copy is needed because a ciphertext opens only for one *generation*, the secret's
+//! count of payloads. A *purge* erases all versions of a name.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -87,11 +93,12 @@ impl Txn<'_> {
         // A version is identified by the revision that stored its payload, as in `rollback.source`.
         let source = version.origin.revision;
 
-        // The proposer must prepare the copy again (`Reseal`) if it copied another version, or
-        // prepared an update of a secret that is gone. A copy for a create has generation 1.
-        let fits =
+        // The answer `Reseal` makes the proposer read the state again and send a new copy. That is
+        // needed if it sent none, copied another version, or prepared an update of a secret that
+        // has been deleted since. A deleted secret is created again, which needs generation 1.
+        let is_usable =
             |copy: &&SealedPayload| rollback.source == source && (current.is_some() || copy.generation == 1);
-        let Some(copy) = payload.as_ref().filter(fits) else {
+        let Some(copy) = payload.as_ref().filter(is_usable) else {
             let last = current.as_ref().map_or(&version.secret, |it| &it.secret);
             return Ok(Outcome::Reseal { uid: last.uid, generation: last.generation });
         };
@@ -101,7 +108,8 @@ impl Txn<'_> {
         let copy_of = Some((source, version.secret.revision));
         let origin = self.new_origin(author).map(|origin| Origin { copy_of, ..origin });
         let outcome = if let Some(Current { secret, .. }) = &current {
-            // Below this log format, the region may have older nodes, which keep the annotations.
+            // `None` leaves the annotations unchanged. Older releases always do that, and all nodes
+            // must act alike until the log format (the region's feature level) is raised.
             let annotations = &if self.header.log_format >= LOSSLESS_ROLLBACKS {
                 with_personal_logins(&secret.annotations, &version.secret.annotations)?
             } else {

@@ -34,8 +34,10 @@ impl Txn<'_> {
 
     /// Applies the first membership entry of a new Raft group that takes over this state.
     ///
-    /// This follows a restore or a recovery. Revisions jump above any that the old group may have
-    /// issued. The heads (last hashes) of the audit logs are deleted, as new nodes start new logs.
+    /// This follows a restore or a recovery. The old group may have made changes that this state
+    /// lacks, and clients may still hold their *revisions* (`revision_base` plus the log index). So
+    /// the base jumps ahead, and no revision names two different changes. The heads (last hashes)
+    /// of the audit logs are deleted, because new nodes start new logs.
     pub fn start_new_group(
         &mut self,
         index: u64,

@@ -17,8 +17,9 @@
 //!   request id and their proposer time come from the same clock, so they would pass the check
 //!   even if that clock were wrong.
 //!
-//! Until the log format (feature level) is [`CLOCKS_MAY_GO_BACK`], every command's time is checked,
-//! the log time never moves back, and requests before the window count as evicted.
+//! These rules hold from the log format (the region's feature level) [`CLOCKS_MAY_GO_BACK`] on.
+//! Below it, every command's time is checked, the log time never moves back, and every request
+//! before the window counts as evicted.
 //!
 //! Each tenant may have [`REQUESTS_PER_TENANT_MAX`] remembered requests. At that limit its table is
 //! *full*, and new requests are refused, with the exceptions in `full_table.rs`.
@@ -92,13 +93,16 @@ pub(super) enum Allowance {
 }
 
 impl Txn<'_> {
-    /// Decides whether a request may run, and sets the entry's time.
+    /// Decides whether an authorized command runs, gets its stored answer, or is refused.
+    /// `Txn::apply` calls it before the command's handler. It also sets `now_ms`, the timestamp of
+    /// the handler's changes.
     pub(super) fn admit(&mut self, command: &Command) -> Result<Admitted, Stop> {
         let target = request::target(command);
-        // A command without a target is safe to repeat, and skips the time check from the format
-        // `CLOCKS_MAY_GO_BACK` on. The command that raises the format that far skips it too: it
-        // resets a log time that fast clocks had advanced (`start_tracking_forgotten`), and would
-        // otherwise be refused because of that very log time.
+        // The *target* is the method and the object that the request id is used for. A command that
+        // is safe to repeat has none, and skips the time check from the format `CLOCKS_MAY_GO_BACK`
+        // on. So does the command that raises the format that far. It repairs a log time that is in
+        // the future (`start_tracking_forgotten`), and the check against that wrong time would
+        // refuse it.
         if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
             self.now_ms = command.time_ms;
             return Ok(Admitted::New(Allowance::Table));
@@ -126,11 +130,13 @@ impl Txn<'_> {
         if self.tenant(tenant)?.requests >= REQUESTS_PER_TENANT_MAX {
             self.evict_old(0)?;
             let more_in_future = self.clocks_may_go_back() && self.evict_future()?;
-            // `header.requests_from` is a lower bound of the stored ids. If it has expired, more
-            // requests may await eviction.
-            let is_shrinking = more_in_future || self.is_too_old(&self.header.requests_from);
+            // Eviction takes the oldest requests of all tenants, a few per entry, so this tenant
+            // may be full only because its turn has not come. Its request therefore runs while more
+            // may await eviction: future ones, or old ones if `requests_from`, the lower bound of
+            // the stored ids, has expired.
+            let has_backlog = more_in_future || self.is_too_old(&self.header.requests_from);
             let has_room = self.tenant(tenant)?.requests < REQUESTS_PER_TENANT_MAX;
-            if !has_room && !is_shrinking {
+            if !has_room && !has_backlog {
                 return self.allowance_beyond_limit(command).map(Admitted::New);
             }
         }
@@ -198,9 +204,11 @@ impl Txn<'_> {
     /// Initializes `header.forgotten`, the time spans whose requests may have been evicted. Older
     /// log formats did not record them, so every time before the window is included.
     ///
-    /// If fast clocks had advanced the log time, it is reset, and every request up to the end of
-    /// the current window counts as forgotten. Requests made by the fast clocks may have been
-    /// evicted too; they are refused as too far ahead until their time arrives.
+    /// If fast clocks had advanced the log time, it is reset. Suppose it is 15:20, and the
+    /// proposer's clock shows 12:30. The log time becomes 12:30. Every id up to 12:31, the end of
+    /// the new window, counts as forgotten, because the wrong time may have evicted it. Later ids,
+    /// from the fast clocks, may have been evicted too. They are refused as too far ahead until
+    /// their time arrives.
     pub(super) fn start_tracking_forgotten(&mut self) {
         let header = &mut self.header;
         let is_ahead = header.log_time_ms.saturating_sub(self.now_ms) > REQUEST_AHEAD_MS_MAX;

@@ -1,4 +1,6 @@
-//! Keeps a tenant's changes of its own credentials within the rights of the caller.
+//! Prevents privilege escalation when a tenant's user, and not an operator, changes the tenant's
+//! API credentials (*self-service*). For example, a user with the roles `read` and `manage` cannot
+//! create a credential with `write`. `Txn::execute` runs the check before the command's handler.
 //!
 //! Such a command names the tenant, so its answer counts against that tenant's limit of answers
 //! stored for retries, not against the operators'. `authorize` has already checked the role

@@ -18,19 +18,18 @@ use crate::{Fatal, Read, codec};
 /// The cache is cleared when it has more than this many records. They take about 1 MB, plus up to 8
 /// MB for [`CachedTenant::oldest`].
 ///
-/// Clearing has a cost. A tenant's list of changes for watches (its *feed*) drops its oldest change
-/// when it is full, and `oldest` holds the next ones to drop, read in one scan. If more tenants
-/// than this are active, the cache is cleared before most of those are used, and the scans are
-/// repeated.
+/// With more active tenants than this, writes get slower: clearing also discards what `feed.rs` has
+/// read ahead into `oldest`, so it must repeat those scans.
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct CachedTenant {
     /// The current record, to be changed in place.
     pub record: Tenant,
-    /// The revision and hash of the oldest changes in each `Feed` (the tenant's limited history of
-    /// secrets or of pods). They are read ahead, so that most evictions need no scan. They
-    /// stay valid, because changes are never rewritten and are evicted in this order.
+    /// A tenant has two *feeds*, which keep the last changes of its secrets and of its pods for
+    /// watches. A full feed evicts its oldest change. These are the revisions and hashes of the
+    /// next changes to evict, which `feed.rs` reads ahead so that most evictions need no scan. They
+    /// stay valid, because changes are never rewritten.
     pub oldest: [VecDeque<(u64, PairHash)>; 2],
     key: Vec<u8>,
     /// The encoded record in the stored state; `None` if there is none. `flush` needs it to update

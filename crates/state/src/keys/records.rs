@@ -49,6 +49,7 @@ pub(crate) struct FeedEntry<'a, T: Clone> {
     pub meta: Cow<'a, T>,
 }
 
+/// The random value from which payload keys derive, *wrapped* (encrypted) by a KMS.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) struct StoredSeed {
     #[n(0)]
@@ -96,10 +97,11 @@ pub(crate) struct Share {
     pub last: u64,
 }
 
-/// The requests that a credential made while its tenant was at its limit of remembered requests.
+/// A tenant may have only a limited number of answers stored for retries. Beyond that limit, each
+/// credential has a small *reserve* of requests per ten minutes. This record counts their use.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Reserve {
-    /// The log's time at the first of them.
+    /// The start of the ten minutes: the region's time at the first such request.
     #[n(0)]
     pub since_ms: i64,
     #[n(1)]

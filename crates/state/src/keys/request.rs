@@ -87,13 +87,10 @@ pub(crate) enum Method {
 /// Commands of nodes and kubelets need no stored answer: they are safe to repeat, or name the state
 /// that they expect. A key rotation also sends one for each secret, which could fill the table.
 ///
-/// A `RaiseFormat` to log format 6 or later (`lets_clocks_go_back`) is safe to repeat too, and must
-/// not be remembered. The id of a remembered request must be at most 10 minutes older than the *log
-/// time*, the latest time of any accepted command. Below format 6, that time can only increase. So
-/// after clocks have run far ahead and were corrected, every new id is refused as too old. Raising
-/// the format to 6 repairs this: it also sets such a log time back to the command's own time
-/// (`start_tracking_forgotten` in `apply/requests.rs`). The command's id must therefore not be
-/// checked, or the repair would be refused too.
+/// A `RaiseFormat` to log format 6 or later (`lets_clocks_go_back`) has no target either, which
+/// exempts its request id from the check of its age. Suppose that clocks ran a day ahead and were
+/// corrected. Below format 6, the region's time cannot move back, so every new id is refused as a
+/// day old. Raising the format resets that time, so this command must not be refused too.
 pub(crate) fn target(command: &Command) -> Option<RequestTarget<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {

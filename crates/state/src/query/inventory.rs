@@ -1,4 +1,6 @@
-//! Describes a state that is only available as a stream of key-value pairs, such as a backup.
+//! Summarizes what a backup contains, for `pi-region`, without restoring it. A backup is a stream
+//! of the state's key-value pairs. The builder copies the tables that it needs into a state in
+//! memory, and runs the ordinary queries on that.
 
 use pi_types::TenantId;
 use pi_types::credential::CredentialRecord;
