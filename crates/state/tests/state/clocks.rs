@@ -1,5 +1,9 @@
 //! Tests with wrong clocks: no request runs twice, and refusals last no longer than the clocks were
 //! wrong.
+//!
+//! A request id contains the client's time. The region accepts it in a *window* from 10 minutes
+//! before to 1 minute after its own *log time*, which follows the leader's clock. Older answers are
+//! evicted ("forgotten"). From log format (feature level) 6 on, the log time can move back.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +42,8 @@ impl Region {
         response
     }
 
-    /// Applies a request made at `made_ms` and proposed at `now_ms`. Each run reserves a new node
-    /// id.
+    /// Applies a request whose id consists of `made_ms` and `number`, so equal values make a retry.
+    /// `now_ms` is the leader's clock. The request reserves a node id each time that it runs.
     fn request(&mut self, now_ms: i64, made_ms: i64, number: u64) -> Response {
         let kind = CommandKind::ReserveNode { above: 0 };
         let command = command(now_ms, "acme", "olga", request_id(made_ms, number), kind);
@@ -47,7 +51,7 @@ impl Region {
     }
 
     /// Applies a node's own command, which takes both times from the node's clock.
-    fn anchor(&mut self, now_ms: i64) -> Response {
+    fn node_command(&mut self, now_ms: i64) -> Response {
         let kind = CommandKind::AuditHead { node_id: 1, sequence: self.index + 1, hash: [1; 32] };
         let command = command(now_ms, "acme", "node-1", request_id(now_ms, self.index), kind);
         self.apply(&Command { tenant: None, caller: Caller::Node, ..command })
@@ -78,11 +82,11 @@ fn was_late(response: &Response) -> bool {
 fn fast_node_clocks_refuse_clients_only_until_corrected() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
     assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
-    // Most nodes are a day ahead for 100 s, clients are not. Meanwhile the region anchors its audit
-    // trail.
+    // The leader's clock is a day ahead for 100 s, and the clients' are not. The leader's own
+    // commands must not move the log time there, which would evict the first answer.
     for now_ms in (EPOCH_MS..EPOCH_MS + 100 * SECOND).step_by(8_000) {
         assert!(was_late(&region.request(now_ms + DAY, now_ms, 2)));
-        assert_eq!(region.anchor(now_ms + DAY).outcome, Outcome::AuditHeadSet);
+        assert_eq!(region.node_command(now_ms + DAY).outcome, Outcome::AuditHeadSet);
     }
     assert!(ran(&region.request(EPOCH_MS + 101 * SECOND, EPOCH_MS + 101 * SECOND, 3)));
     let again = region.request(EPOCH_MS + 102 * SECOND, EPOCH_MS, 1);
@@ -102,6 +106,7 @@ fn requests_run_after_all_clocks_are_set_back_a_day() {
     let right = EPOCH_MS + 30 * MINUTE;
     assert!(ran(&region.request(right, right, 1_000)));
     assert!(was_too_old(&region.request(right, EPOCH_MS, 1)), "it is older than the window");
+    // Request 91 was the last of the loop above. Request 92 was never sent.
     let last = wrong + 30 * MINUTE - 20_000;
     assert!(region.request(right, last, 91).replayed, "the stored answer is returned");
     let never = region.request(right, last, 92).outcome;
@@ -130,7 +135,7 @@ fn a_request_evicted_by_fast_clocks_does_not_run_again() {
 fn raising_the_format_resets_a_log_time_in_the_future() {
     let mut region = Region::new(5);
     assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
-    assert_eq!(region.anchor(EPOCH_MS + DAY).outcome, Outcome::AuditHeadSet);
+    assert_eq!(region.node_command(EPOCH_MS + DAY).outcome, Outcome::AuditHeadSet);
     let now_ms = EPOCH_MS + 5 * MINUTE;
     assert!(was_too_old(&region.request(now_ms, now_ms, 2)));
     assert_eq!(region.raise_format(now_ms).outcome, Outcome::FormatRaised { format: CLOCKS_MAY_GO_BACK });

@@ -1,5 +1,8 @@
 //! Tests with corrupt storage, invalid log indexes and absurd commands. The first two must stop the
 //! node with a reason. Any command must get an answer.
+//!
+//! A key's first byte is its table (`src/keys.rs`). The key 0x01 is the *header*, with the checksum
+//! (*digest*) of all other pairs. A *feed* holds a tenant's last changes for watches.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -162,7 +165,8 @@ fn assert_faults_are_detected(state: MemoryState) {
             changed[at].1[byte] ^= 0x01;
             let changed: MemoryState = changed.into_iter().collect();
             let found = check::check(&changed).is_err();
-            // A flipped bit in the header may only loosen a bound, which is still consistent.
+            // The digest does not cover the header. A flip there, such as in its time, can leave a
+            // valid state.
             let header = pairs[at].0 == [0x01];
             assert!(found || header, "byte {byte} of {:02x?}", pairs[at].0);
         }

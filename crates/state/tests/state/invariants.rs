@@ -1,4 +1,5 @@
-//! Tests that the check of a state finds each broken invariant, although the digest matches.
+//! Tests that `check::check` finds each broken invariant. A case edits one record of a healthy
+//! state. It then corrects the state's checksum (digest), which would otherwise fail first.
 
 use minicbor::{Decode, Decoder, Encode};
 use pi_state::memory::MemoryState;
@@ -7,6 +8,7 @@ use pi_state::{CommandKind, Fatal, Header, MachineMeta, PodMeta, SecretMeta, Ver
 use crate::region::{Region, bind, create, pod, update};
 use crate::support::parse;
 
+// Raw keys: the table's byte from `src/keys.rs`, then names that each end with 0x00.
 const HEADER: &[u8] = b"\x01";
 const SECRET: &[u8] = b"\x03acme\0default\0s1\0";
 const POD: &[u8] = b"\x0facme\0default\0p1\0";

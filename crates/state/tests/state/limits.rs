@@ -94,7 +94,8 @@ fn a_tenant_keeps_four_earlier_payloads_for_each_secret_of_its_quota() {
         Header::read(&region.state).unwrap().revision
     });
 
-    // Replicas compare the namespace's record: its count, and the bounds of its revisions.
+    // The namespace's record in `VERSION_SHARES`: 4 payloads remain, the search for the oldest
+    // starts after the first deletion, whose payload was evicted, and the fifth added the newest.
     let record = region.state.get(b"\x25acme\0default\0").unwrap().unwrap();
     assert_eq!(minicbor::decode::<(u32, u64, u64)>(&record).unwrap(), (4, deletions[0] + 1, deletions[4]));
 }
@@ -114,6 +115,7 @@ fn a_region_takes_its_last_credential_and_no_further_one() {
 fn raising_the_format_resets_the_log_time_only_if_it_is_more_than_a_minute_ahead() {
     for (ahead_ms, kept_ms) in [(60_000, 60_000), (60_001, 0)] {
         let mut region = Region::new();
+        // An empty state has log format 0, in which the region's time never moves back.
         (region.state, region.now_ms) = (MemoryState::new(), EPOCH_MS + ahead_ms);
         region.run("acme", create(1));
 

@@ -1,4 +1,5 @@
-//! Compares the state machine with a naive model over random histories, in every log format.
+//! Compares the state machine with a naive model over random *histories* (sequences of commands),
+//! in every *log format* (the region's feature level, which an operator raises after an upgrade).
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,6 @@
-//! Tests the log format that each command needs, and what a full disk does to it.
+//! Tests the *log format* that each command needs, and whether it is allowed while disks are full.
+//! The log format is the region's feature level. `src/properties.rs` and `src/command.rs` list what
+//! each one added.
 
 use pi_state::OnFullDisk::{Allowed, Refused};
 use pi_state::{CommandKind, NEWEST_FORMAT, PodReport, SealedPayload};

@@ -1,4 +1,4 @@
-//! Tests of the queries that the model does not compare.
+//! Tests of the queries that the randomized test in `model.rs` does not cover.
 
 use pi_state::query::{self, Holding, InventoryBuilder, NodePods, Totals, Usage, VersionCount};
 use pi_state::{CommandKind, DigestCheck, Header, Outcome, Reject, SealedPayload, WrappedSeed, dry_run};
@@ -180,6 +180,7 @@ fn a_kubelets_lookup_finds_only_bound_pods_and_reports_a_corrupt_one() {
     assert!(is_bound(&pods, 1) && !is_bound(&pods, 2));
     assert!(pods.finish().is_ok());
 
+    // Delete the record of the pod `p1`, but leave it in its machine's index.
     region.state.absorb([(b"\x0facme\0default\0p1\0".to_vec(), None)].into());
     let pods = NodePods::new(&region.state);
     assert!(!is_bound(&pods, 1));

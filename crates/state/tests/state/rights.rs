@@ -110,6 +110,7 @@ fn callers_that_take_turns_are_read_once_for_all_transactions() {
 
 #[test]
 fn a_tenant_creates_credentials_only_within_its_own_rights() {
+    // A tenant may register only access keys that are marked with a hash of its name.
     let marked = access_key(2).marked_for(&parse("acme"));
     for (access_key_id, grant, refused_for) in [
         (marked, expiring("pull", EXPIRY_MS), None),
@@ -160,7 +161,8 @@ fn a_declared_credential_gets_new_roles_and_only_on_request_new_restrictions() {
     let with_grant = |grant| NewCredential { grant, ..stored.clone() };
     let later = with_grant(expiring("pull", EXPIRY_MS + 1));
 
-    // The age of the credential afterwards, or `None` if the change is refused.
+    // The change comes 5 ms after the creation. `age_ms` is the credential's age afterwards, which
+    // new restrictions reset to 0. It is `None` if the change is refused.
     for (new, replace, disabled, age_ms) in [
         (stored.clone(), false, false, Some(5)),
         (with_grant(expiring("read", EXPIRY_MS)), false, true, Some(5)),

@@ -1,4 +1,5 @@
-//! Compares the result of every query with the model, and checks the state's invariants.
+//! Compares the queries of the real state with the naive reference model, and checks the state's
+//! invariants. `replicas.rs` calls `everything` after both have applied the same random commands.
 
 use std::collections::BTreeMap;
 
@@ -56,9 +57,10 @@ fn secrets(state: &MemoryState, model: &Model, id: &TenantId, tenant: &Tenant) -
     let usage = query::usage(state, id)?;
     prop_assert_eq!((usage.used, usage.quota), (tenant.used(), tenant.quota()));
 
-    for after in [0, tenant.forgotten, tenant.forgotten + 1, model.revision / 2, model.revision] {
-        let expected = if after < tenant.forgotten {
-            Err(TooOld { oldest: tenant.forgotten })
+    // The `feed` keeps only the last changes. A watch that needs an evicted one gets `TooOld`.
+    for after in [0, tenant.last_evicted, tenant.last_evicted + 1, model.revision / 2, model.revision] {
+        let expected = if after < tenant.last_evicted {
+            Err(TooOld { oldest: tenant.last_evicted })
         } else {
             Ok(tenant.feed.iter().filter(|change| change.revision > after).cloned().collect())
         };
@@ -67,10 +69,13 @@ fn secrets(state: &MemoryState, model: &Model, id: &TenantId, tenant: &Tenant) -
     Ok(())
 }
 
+/// Compares the earlier payloads that are kept for rollbacks (*versions*), and the two scans over
+/// them. One finds those to encrypt again, because their encryption seed is not the active one. The
+/// other finds those to erase: replaced by `cutoff_ms`, or before history was turned off.
 fn history(state: &MemoryState, model: &Model) -> TestCaseResult {
     prop_assert_eq!(Header::read(state)?.keeps_history, model.keeps_history);
-    let (active, middle_ms) = (model.active_seed_or_none(), model.now_ms - 600_000);
-    let (mut all, mut ended, mut outdated) = (0, Vec::new(), 0);
+    let (active, cutoff_ms) = (model.active_seed_or_none(), model.now_ms - 600_000);
+    let (mut all, mut to_drop, mut to_reseal) = (0, Vec::new(), 0);
     for (id, tenant) in &model.tenants {
         for (secret, _) in tenant.secrets.values() {
             let found = query::origin(state, &parse(id), &secret.namespace, &secret.name)?;
@@ -86,24 +91,24 @@ fn history(state: &MemoryState, model: &Model) -> TestCaseResult {
             prop_assert_eq!(found.payload().seed_id, kept.payload.seed_id);
 
             all += 1;
-            outdated += usize::from(kept.payload.seed_id != active);
-            if kept.end_ms <= middle_ms || kept.is_cleared {
-                ended.push((kept.secret.uid, kept.secret.generation));
+            to_reseal += usize::from(kept.payload.seed_id != active);
+            if kept.end_ms <= cutoff_ms || kept.is_cleared {
+                to_drop.push((kept.secret.uid, kept.secret.generation));
             }
         }
     }
 
     prop_assert_eq!(query::versions_to_drop(state, i64::MAX, None, ALL)?.found.len(), all);
-    prop_assert_eq!(query::versions_to_reseal(state, &active, None, ALL)?.found.len(), outdated);
+    prop_assert_eq!(query::versions_to_reseal(state, &active, None, ALL)?.found.len(), to_reseal);
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let batch = query::versions_to_drop(state, middle_ms, after.as_ref(), 7)?;
+        let batch = query::versions_to_drop(state, cutoff_ms, after.as_ref(), 7)?;
         found.extend(batch.found.iter().map(|it| (it.uid, it.generation)));
         after = batch.next;
         if after.is_none() {
             found.sort_unstable();
-            ended.sort_unstable();
-            prop_assert_eq!(found, ended);
+            to_drop.sort_unstable();
+            prop_assert_eq!(found, to_drop);
             return Ok(());
         }
     }
@@ -120,9 +125,9 @@ fn pods(state: &MemoryState, model: &Model, id: &TenantId, tenant: &Tenant) -> T
         prop_assert_eq!(query::pod_manifest(state, id, pod)?.len(), pod.manifest_bytes as usize);
     }
 
-    for after in [0, pods.forgotten, model.revision / 2, model.revision] {
-        let expected = if after < pods.forgotten {
-            Err(TooOld { oldest: pods.forgotten })
+    for after in [0, pods.last_evicted, model.revision / 2, model.revision] {
+        let expected = if after < pods.last_evicted {
+            Err(TooOld { oldest: pods.last_evicted })
         } else {
             Ok(pods.feed.iter().filter(|change| change.revision > after).cloned().collect())
         };

@@ -1,5 +1,7 @@
-//! Counts what the histories exercised, so that the generator cannot silently miss a command, a log
-//! format or a role. A new command or role does not compile until it is listed here.
+//! The model test applies random commands to the state machine and to a reference model. This file
+//! counts which cases occurred, and the test fails if a required one never did. So the generator
+//! cannot silently miss a command, a role or a *log format* (the region's feature level). A new
+//! command or role does not compile until it is listed here.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,11 +63,15 @@ const OLDEST_RULES: u32 = CLOCKS_MAY_GO_BACK - 1;
 /// A name, and whether an entry is an example of it.
 type Situation = (Name, fn(&Seen<'_>) -> bool);
 
-/// Situations that must occur, and that a command's name and answer do not show.
+/// Situations that must occur, and that a command's name and answer do not show. A *feed* holds a
+/// tenant's last changes, and a *version* is an earlier payload. The *window* is the range of
+/// request id times that the region accepts, around its own *log time* (`src/apply/requests.rs`).
 const SITUATIONS: &[Situation] = &[
     ("a retry gets the stored answer", |seen| seen.answer.replayed),
-    ("a feed of secrets overflows", |seen| seen.after.tenants.values().any(|tenant| tenant.forgotten > 0)),
-    ("a feed of pods overflows", |seen| seen.after.tenants.values().any(|tenant| tenant.pods.forgotten > 0)),
+    ("a feed of secrets overflows", |seen| seen.after.tenants.values().any(|tenant| tenant.last_evicted > 0)),
+    ("a feed of pods overflows", |seen| {
+        seen.after.tenants.values().any(|tenant| tenant.pods.last_evicted > 0)
+    }),
     ("a pod has the maximum number of events", |seen| match (&seen.answer.outcome, &seen.command.tenant) {
         (Outcome::PodSet { pod, .. }, Some(id)) => {
             seen.after.tenants[id.as_str()].pods.events(pod).len() == EVENTS_MAX

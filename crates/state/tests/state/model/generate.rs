@@ -1,5 +1,7 @@
-//! Generates random histories. Names come from small sets, so that steps collide. The weights make
-//! most commands succeed, and `coverage.rs` fails if they make a required case unreachable.
+//! Generates the random sequences of steps (*histories*) on which the model test compares the state
+//! machine with a reference model. `step.rs` explains the steps. Names come from small sets, so
+//! that steps collide. The weights make most commands succeed, and `coverage.rs` fails if they make
+//! a required case unreachable.
 
 use pi_state::CLOCKS_MAY_GO_BACK;
 use pi_types::credential::{Role, Roles};
@@ -27,7 +29,8 @@ const ANNOTATIONS: &[Pairs] = &[
 ];
 const MESSAGES: &[Name] = &["a", "b"];
 
-/// What varies between histories: the first log format, and the weights.
+/// The relative weights of the kinds of steps and of callers in one run. In the fields, `history`
+/// means the feature that keeps earlier payloads for rollbacks.
 #[derive(Clone, Copy, Debug)]
 struct Mix {
     starts_with_history: bool,
@@ -38,7 +41,7 @@ struct Mix {
     credentials: u32,
     seeds: u32,
     machines: u32,
-    /// The senders without a field here weigh 7 together.
+    /// The weight of callers of the right kind for their command. Arbitrary callers weigh 7.
     intended_senders: u32,
     restricted_senders: u32,
 }
@@ -55,7 +58,8 @@ const BALANCED: Mix = Mix {
     intended_senders: 10,
     restricted_senders: 0,
 };
-/// A feed overflows only in a history that consists mostly of its changes.
+/// A tenant's *feed* keeps its last 128 changes of secrets or of pods for watches. It overflows
+/// only if most steps are such changes.
 const MOSTLY_SECRETS: Mix = Mix { secrets: 500, history: 100, intended_senders: 70, ..BALANCED };
 const MOSTLY_PODS: Mix = Mix { secrets: 10, pods: 120, placements: 80, intended_senders: 70, ..BALANCED };
 /// With few secrets, seeds become unused and can be retired.
@@ -329,6 +333,8 @@ fn sender(mix: Mix) -> impl Strategy<Value = Sender> {
 }
 
 fn request() -> impl Strategy<Value = Request> {
+    // The region accepts request ids in a *window* from 10 minutes before to 1 minute after its
+    // time.
     let window_edges = &[-10 * MINUTE_MS - 1, -10 * MINUTE_MS, MINUTE_MS, MINUTE_MS + 1];
     let new = |ahead_ms| Request::New { ahead_ms };
     // The window covers about 70 entries, so some of these requests are already evicted.

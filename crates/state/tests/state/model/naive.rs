@@ -1,5 +1,6 @@
 //! A naive reference implementation of the state machine, with plain maps and no indexes or caches.
-//! It shares types with the real one, but no logic and no limits.
+//! `replicas.rs` gives both the same random commands, and expects equal answers. The model shares
+//! types with the real one, but has its own logic and its own copy of each limit.
 
 mod authorize;
 mod history;
@@ -30,9 +31,10 @@ pub struct Tenant {
     pub secrets: BTreeMap<(Namespace, SecretName), (SecretMeta, SealedPayload)>,
     quota: Option<u32>,
     pods_quota: Option<u32>,
+    /// The last changes of the tenant's secrets, which watches read.
     pub feed: VecDeque<Change>,
     /// The revision of the last change that fell out of the feed.
-    pub forgotten: u64,
+    pub last_evicted: u64,
     pub pods: pods::Pods,
     pub history: history::History,
 }

@@ -1,5 +1,8 @@
-//! Turns steps into commands, as a proposer would. It reads uids, generations and the log format
-//! from the model, and never sends what the current log format cannot express.
+//! Turns the model test's random steps into commands, as a leader (the *proposer*) would.
+//!
+//! A step has no concrete uid or revision, only a `Guess`. For `Right`, the command gets the
+//! current value from the reference model. For `Wrong` it gets another, as if a concurrent change
+//! had come first. Features that the region's *log format* (its feature level) lacks are left out.
 
 use pi_state::{
     Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, NewCredential, NewKubelet, NewPod,
@@ -102,11 +105,13 @@ impl ObservedSecret {
 
 impl View<'_> {
     fn command(&self, entry: &Entry, client_ahead_ms: i64) -> Command {
+        // This log format has no such command, so an unrelated one takes its place.
         if needs_history(&entry.step) && self.model.log_format < PAYLOAD_HISTORY {
             let step = Step::ReserveNode { above: 0 };
             return self.command(&Entry { step, ..entry.clone() }, client_ahead_ms);
         }
         let (caller, principal) = self.caller(entry.sender, &entry.step);
+        // A change of a credential names a tenant only if one of that tenant's users makes it.
         let own_tenant = match caller {
             Caller::Credential(id) if changes_credential(&entry.step) => {
                 self.model.credentials.get(&id).and_then(|it| it.grant.tenant().cloned())
@@ -142,6 +147,8 @@ impl View<'_> {
                 Step::SetPodStatus { pod, .. } => {
                     credential(Holder::Kubelet(self.machine_of(*pod, Guess::Right)))
                 }
+                // The random principal serves as a coin: half of these come from a tenant's
+                // manager.
                 _ if changes_credential(step) && principal == PRINCIPALS[1] => {
                     self.manager().map_or((Caller::Insecure, principal), credential)
                 }
@@ -204,10 +211,12 @@ impl View<'_> {
             }
             Step::RollbackSecret { secret, back, expect_revision, source, generation, seed } => {
                 let (current, version) = (self.secret(secret), self.version(secret, back.unwrap_or(1)));
+                // Generation 0 means that the secret does not exist, so it gets a new uid.
                 let target = if current.generation == 0 { uid(self.index) } else { current.uid };
                 let generation = generation.pick(current.generation + 1, current.generation + 2);
                 let payload = Payload { bytes: version.bytes, seed, summary: None };
-                // A rollback to a current payload that is a copy repeats the one that copied it.
+                // If a rollback stored the current payload, ask for its source again, as a user
+                // does who repeats that rollback.
                 let repeated = if back == Some(0) { self.copied_revision(secret) } else { None };
                 CommandKind::RollbackSecret(Box::new(Rollback {
                     namespace: parse(secret.namespace),
@@ -520,7 +529,8 @@ fn changes_credential(step: &Step) -> bool {
     )
 }
 
-/// All keys but one have the mark that `acme` needs to create them.
+/// A tenant may register only access keys that contain a hash of its name (`marked_for`). One
+/// holder's key lacks the hash of `acme`, so that the refusal is tested too.
 fn access_key_of(holder: Holder) -> AccessKeyId {
     let number = Holder::all().iter().position(|known| *known == holder).expect("listed in Holder::all");
     let key = AccessKeyId::from_random([number as u8; 20]);

@@ -1,5 +1,6 @@
-//! Applies one history to the model and to three replicas, which group the entries differently.
-//! Answers and bytes must not depend on the grouping or on the cache.
+//! Applies one random sequence of commands (a *history*) to the naive reference model and to three
+//! real state machines. These use one transaction per entry, per random batch, and for the whole
+//! log. Answers and bytes must not depend on that grouping or on the cache.
 
 use pi_state::memory::MemoryState;
 use pi_state::{Applied, Cache, Command, Outcome, Response, Txn};

@@ -1,5 +1,6 @@
-//! The steps of a history. A step is relative to the state ("the current uid", "the active seed"),
-//! so it stays meaningful when shrinking removes earlier steps.
+//! The input of the model test. A *history* is a random sequence of steps from `generate.rs`, and
+//! `propose.rs` turns each step into a command. A step is relative to the state ("the current
+//! uid"), so it stays meaningful when proptest shrinks a failure by removing earlier steps.
 
 use std::fmt;
 
@@ -36,7 +37,8 @@ pub struct Entry {
     pub clock: Clock,
 }
 
-/// One variant per variant of [`pi_state::CommandKind`].
+/// One variant per variant of [`pi_state::CommandKind`], which documents the fields. `back` counts
+/// payloads backwards from the current one. `force` allows revoking the last enabled operator.
 #[derive(Clone, Debug)]
 pub enum Step {
     CreateSecret {

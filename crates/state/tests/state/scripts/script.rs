@@ -1,4 +1,5 @@
-//! The interpreter for `tests/scripts`. It checks all invariants after every transaction.
+//! The interpreter for `tests/scripts`. A script lists commands for the state machine and, after
+//! `---`, their expected output. All invariants are checked after every transaction.
 //!
 //! Each change is its own transaction, except between `begin` and `commit`:
 //! - Secrets: `create NAME`, `update NAME`, `delete NAME`, `quota [N] [pods=N]`.
@@ -193,6 +194,8 @@ impl Script {
         })
     }
 
+    /// Parses a create, update, delete or reseal (a re-encryption). Encryption adds 28 bytes by
+    /// default.
     fn kind(&self, method: &str, place: Place, args: &mut ArgumentConsumer<'_>) -> Result<CommandKind> {
         let present = query::get(&self.state, &place.tenant, &place.namespace, &place.name)?;
         let Place { namespace, name, .. } = place;

@@ -1,4 +1,5 @@
-//! Every variant of `Outcome` and `Reject`, with the domain types inside them.
+//! Compares encoded samples of `Outcome` and `Reject` with `answers.txt`. Answers are stored for
+//! retries, so all releases must encode them alike. `versions.rs` has the answers about rollbacks.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //!
 //! To find the first entry that differs, run the test with `PRINT_ENTRIES=1` and `--nocapture` in
 //! both versions, and compare the outputs.
+//!
+//! The region stores each answer for retries, in a *table* of limited size per tenant. It accepts
+//! only request ids whose time is in a *window* around its own (`src/apply/requests.rs`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! One log that writes every kind of key, with each optional field both absent and present.
+//! A fixed log that writes to the tables 0x01 to 0x16, with optional fields both absent and
+//! present. `stored_bytes.rs` compares its writes (`lines`) with `history.txt`, because all
+//! releases must store equal bytes. `ordinals` collects the keys' first bytes, which identify the
+//! tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +163,8 @@ impl History {
         self.apply(Kind::AuditHead { node_id: 1, sequence: 2, hash: [3; 32] });
         self.apply(Kind::RaiseFormat { format: 5 });
         self.apply(Kind::RaiseFormat { format: 7 });
-        // Requests are evicted, and the header gets several spans of forgotten time.
+        // A day passes before each request, so stored answers are evicted. The state's header then
+        // records several separate time spans of evicted request ids.
         for _ in 0..4 {
             self.elapsed_ms += 86_400_000;
             self.apply(Kind::ReserveNode { above: 3 });

@@ -1,4 +1,5 @@
-//! The bytes of earlier payloads, of their index, and of the answers about them.
+//! Compares the bytes of earlier payloads (kept for rollbacks), of their index, and of the answers
+//! about them with `versions.txt`. Nodes of different releases must store equal bytes.
 
 use pi_state::memory::MemoryState;
 use pi_state::{Caller, Command, CommandKind, PAYLOAD_HISTORY, Read, Rollback, Txn};
@@ -38,7 +39,7 @@ fn kinds() -> Vec<CommandKind> {
         // Revision 6 restores the deleted secret, under a new uid.
         roll_back(Some(4), 4, Some(payload(uid(3), 1, 2, 3))),
         // The next three rollbacks change nothing, and only store their answers: for the current
-        // revision, for a payload without a sealed copy, and while the history is off.
+        // revision, for an earlier payload that is no longer kept, and while the history is off.
         roll_back(Some(6), 0, None),
         roll_back(Some(1), 0, None),
         CommandKind::SetHistory { enabled: false },

@@ -1,4 +1,6 @@
-//! The model's permissions: which caller may send which command.
+//! The reference model's permissions: which caller may send which command. A test compares its
+//! answers with the state machine's. A caller has a credential, is a node that acts by itself, or
+//! is `Insecure`: it has an unsigned token, which the proposing node has already authorized.
 
 use pi_state::{Caller, Command, CommandKind, Reject};
 use pi_types::TenantId;
@@ -110,6 +112,7 @@ fn is_in_scope(scope: &Scope, kind: &CommandKind) -> bool {
     match scope {
         Scope::All => true,
         Scope::Only(namespaces) => namespaces.as_slice().contains(namespace),
+        // The namespace is in the caller's OIDC token, which the state machine never sees.
         Scope::OfToken => false,
     }
 }

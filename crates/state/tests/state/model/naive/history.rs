@@ -1,4 +1,8 @@
-//! The model's earlier payloads: one list for each tenant, oldest first.
+//! The reference model's copy of `src/apply/history.rs`; a test compares the answers of the two.
+//!
+//! While history is on, an update or a delete keeps the old payload as a *version*, which a
+//! rollback can restore. A payload's *origin* is the change that stored it. Each tenant has one
+//! list of versions, oldest first. The counters in `History` only show `coverage.rs` what occurred.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -48,6 +52,7 @@ impl History {
     }
 }
 
+/// A version. `end_revision`, `end_ms` and `deleted` describe the change that replaced its payload.
 #[derive(Clone)]
 pub struct Kept {
     pub secret: SecretMeta,
@@ -110,6 +115,7 @@ impl Model {
             self.move_revision();
         }
 
+        // The generation counts a secret's payloads. If it is unchanged, no payload was replaced.
         let generation = self.secret(path).map(|(secret, _)| secret.generation);
         if generation == before.as_ref().map(|it| it.secret.generation) {
             return Ok(outcome);
@@ -130,6 +136,8 @@ impl Model {
         Ok(outcome)
     }
 
+    /// Adds a version. Evicts one if its name has too many, and up to `evicted_max` if the tenant
+    /// has.
     fn keep(&mut self, path: Path<'_>, version: Kept, evicted_max: usize) {
         let tenant = self.tenant(path.0);
         let limit = tenant.quota() as usize * PER_QUOTA_MAX;
@@ -167,6 +175,8 @@ impl Model {
             self.check_preconditions(path, None, rollback.expect_revision)?;
         }
 
+        // Nothing changes if the secret had its current payload at the wanted revision, or if an
+        // earlier rollback has copied that payload from there.
         let wanted = rollback.to_revision;
         let had = |origin: &Origin, secret: &SecretMeta| {
             wanted.is_some_and(|it| origin.revision <= it && it <= secret.revision)
@@ -198,6 +208,8 @@ impl Model {
             return Err(Reject::VersionNotFound { revision: wanted });
         }
 
+        // The command must carry a copy of this version, encrypted for the next generation.
+        // Otherwise `Reseal` asks the proposing node for a new copy.
         let source = version.origin.revision;
         let last = current.as_ref().unwrap_or(&version.secret);
         let next = current.as_ref().map_or(1, |secret| secret.generation + 1);
@@ -273,7 +285,8 @@ impl Model {
     }
 }
 
-/// The annotations of `current` with the personal logins of `earlier`, if it lacks any of them.
+/// The annotation `PERSONAL_LOGINS` marks the registries whose logins are chosen last for a pull.
+/// Returns the annotations of `current` plus the marks of `earlier`, or `None` if that adds none.
 fn marked_again(current: &SecretMeta, earlier: &SecretMeta) -> Option<Annotations> {
     let mut annotations = current.annotations.as_map().clone();
     for registry in earlier.annotations.get(PERSONAL_LOGINS)?.split(',') {

@@ -1,4 +1,6 @@
-//! The model's pods and machines. It scans instead of keeping indexes and counts.
+//! The reference model's pods and machines; a test compares its answers with the state machine's.
+//! It scans instead of keeping indexes and counts. A `node` is a machine, as in Kubernetes, and a
+//! `feed` holds a tenant's last changes for watches.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +27,7 @@ pub struct Pods {
     pods: BTreeMap<(Namespace, PodName), (PodMeta, Vec<Event>)>,
     pub feed: VecDeque<PodChange>,
     /// The revision of the last change that fell out of the feed.
-    pub forgotten: u64,
+    pub last_evicted: u64,
 }
 
 /// A machine without its pod count, which is computed on demand.
@@ -112,6 +114,7 @@ impl Model {
         Ok(Outcome::MachineSet { machine, changed })
     }
 
+    /// A machine has one active kubelet process (`instance`). Another must name it in `instead_of`.
     fn replace_kubelet(&self, active: Option<&KubeletMeta>, new: &NewKubelet) -> Result<KubeletMeta, Reject> {
         if active.is_some_and(|active| ![Some(new.instance), new.instead_of].contains(&Some(active.instance)))
         {
@@ -131,13 +134,13 @@ impl Model {
         if before.deleted_ms.is_none() {
             self.machines.get_mut(name).expect("the machine exists").deleted_ms = Some(self.now_ms);
             self.move_revision();
-            self.forget_machines();
+            self.remove_deleted_machines();
         }
         Ok(Outcome::MachineDeleted { machine: before })
     }
 
     /// Removes deleted machines that have no pods.
-    fn forget_machines(&mut self) {
+    fn remove_deleted_machines(&mut self) {
         let is_gone = |machine: &MachineMeta| machine.deleted_ms.is_some() && machine.pods == 0;
         let gone: Vec<MachineMeta> = self.machines().filter(is_gone).collect();
         for machine in gone {
@@ -288,13 +291,13 @@ impl Model {
 
     fn pod_changed(&mut self, tenant: &str, kind: ChangeKind, pod: &PodMeta) {
         self.move_revision();
-        self.forget_machines();
+        self.remove_deleted_machines();
         let change = PodChange { revision: self.revision, kind, pod: pod.clone() };
 
         let pods = &mut self.tenant(tenant).pods;
         pods.feed.push_back(change);
         if pods.feed.len() > FEED_MAX {
-            pods.forgotten = pods.feed.pop_front().expect("a full feed").revision;
+            pods.last_evicted = pods.feed.pop_front().expect("a full feed").revision;
         }
     }
 

@@ -1,4 +1,6 @@
-//! The model's region-wide records: credentials, seeds, audit heads, node ids and the log format.
+//! The reference model's region-wide records; a test compares its answers with the state machine's.
+//! They are API credentials, *seeds* (from which encryption keys derive), *audit heads* (the last
+//! hash of each node's audit log), node ids and the *log format* (the region's feature level).
 
 use pi_state::query::AuditHead;
 use pi_state::{CLOCKS_MAY_GO_BACK, NewCredential, Outcome, Reject, WrappedSeed};
@@ -28,12 +30,14 @@ impl Model {
         Ok(self.store_credential(credential))
     }
 
+    /// Adds a credential, or changes the roles of a tenant's credential that has the same holder.
+    /// Its restrictions change only if it is enabled and `replace` is set.
     pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Decided {
         let Some(present) = self.credentials.get(&new.access_key_id).cloned() else {
             return self.put_credential(new);
         };
-        let is_users = new.grant.tenant().is_some() && present.grant.tenant() == new.grant.tenant();
-        if !is_users || (&present.principal, present.public_key) != (&new.principal, new.public_key) {
+        let is_same_tenant = new.grant.tenant().is_some() && present.grant.tenant() == new.grant.tenant();
+        if !is_same_tenant || (&present.principal, present.public_key) != (&new.principal, new.public_key) {
             return self.put_credential(new);
         }
 

@@ -1,5 +1,12 @@
-//! The model's idempotency: the log time, remembered requests and their eviction, before and from
-//! log format 6. Histories are too short to fill a table; scripts test that.
+//! The reference model's copy of `src/apply/requests.rs`, which keeps a retry from running twice.
+//!
+//! A request id contains the time at which the client generated it (`made_ms`). That time must be
+//! in a *window* around the *log time*, the latest accepted clock reading of a proposing node. The
+//! answer is *remembered* for retries, and evicted when the id has left the window.
+//!
+//! From log format (feature level) 6 on, the log time moves back when fast clocks are corrected. An
+//! evicted id could then be in the window again, so the times of evicted ids are recorded as
+//! *forgotten*, and refused. The limit on a tenant's answers is left out: no random run reaches it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,9 +64,12 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// Decides whether the command runs, gets its stored answer, or is refused.
     pub fn admit(&mut self, command: &Command, log_format: u32) -> Result<Admission, Reject> {
         let may_go_back = log_format >= CLOCKS_MAY_GO_BACK;
         let is_remembered = target(command).is_some();
+        // From format 6 on, commands that are safe to repeat skip the window. So does the raise to
+        // that format, because it must be able to repair a log time that is in the future.
         if !is_remembered && (may_go_back || lets_clocks_go_back(&command.kind)) {
             return Ok(Admission::Run { now_ms: command.time_ms });
         }
@@ -70,11 +80,13 @@ impl Requests {
             Ok(()) => latest_ms,
             Err(reject) if !may_go_back => return Err(reject),
             Err(reject) => {
-                // A proposer that is far behind the log time is judged by its own clock.
+                // If the proposer's clock is far behind the log time, it may have been corrected.
+                // The id is then checked against that clock, which becomes the log time on success.
                 let was_set_back = self.log_time_ms - command.time_ms > AHEAD_MS_MAX;
                 let verdict = if was_set_back { check_window(made_ms, command.time_ms) } else { Err(reject) };
-                if let Err(reject) = verdict.and_then(|()| self.check_known(made_ms, command.time_ms)) {
-                    return self.replay(command).ok_or_else(|| self.explain(reject, made_ms));
+                if let Err(reject) = verdict.and_then(|()| self.check_not_forgotten(made_ms, command.time_ms))
+                {
+                    return self.replay(command).ok_or_else(|| self.choose_refusal(reject, made_ms));
                 }
                 command.time_ms
             }
@@ -85,7 +97,7 @@ impl Requests {
             if self.remembered.contains_key(&Key::of(command)) {
                 return self.replay(command).ok_or(Reject::RequestReused);
             }
-            self.check_known(made_ms, self.log_time_ms)?;
+            self.check_not_forgotten(made_ms, self.log_time_ms)?;
         }
         Ok(Admission::Run { now_ms: self.log_time_ms })
     }
@@ -118,8 +130,9 @@ impl Requests {
         (Some(&first.target) == target(command).as_ref()).then(|| Admission::Replay(Box::new(answer)))
     }
 
-    /// From log format 6, `RequestTooOld` means exactly that the request may have run.
-    fn explain(&self, reject: Reject, made_ms: i64) -> Reject {
+    /// Chooses the refusal for an id outside the window. From log format 6 on, it is
+    /// `RequestTooOld` exactly if the request may have run, which is if its time is forgotten.
+    fn choose_refusal(&self, reject: Reject, made_ms: i64) -> Reject {
         match (reject, self.is_forgotten(made_ms)) {
             (Reject::RequestTooOld { age_ms }, false) => Reject::RequestLate { age_ms },
             (Reject::RequestFromFuture { .. }, true) => Reject::RequestTooOld { age_ms: 0 },
@@ -127,7 +140,7 @@ impl Requests {
         }
     }
 
-    fn check_known(&self, made_ms: i64, now_ms: i64) -> Result<(), Reject> {
+    fn check_not_forgotten(&self, made_ms: i64, now_ms: i64) -> Result<(), Reject> {
         if self.is_forgotten(made_ms) {
             Err(Reject::RequestTooOld { age_ms: now_ms - made_ms })
         } else {

@@ -1,4 +1,8 @@
-//! The model's secrets and quotas.
+//! The reference model's secrets and quotas; a test compares its answers with the state machine's.
+//!
+//! A payload is sealed for its secret's uid and *generation* (its count of payloads), with a key
+//! that derives from a *seed*. The answers `Reseal` (wrong uid or generation) and `SealAgain`
+//! (unusable seed) change nothing, and ask the proposing node to encrypt the payload again.
 
 use pi_state::query::{Change, ChangeKind};
 use pi_state::{Outcome, Reject, SealedPayload, SecretMeta};
@@ -118,7 +122,8 @@ impl Model {
         Outcome::Deleted { secret, used: tenant.used(), quota: tenant.quota() }
     }
 
-    /// Replaces the payload. An existing summary stays, even if the command has another.
+    /// Stores the same plaintext under another seed. A secret without a *summary* (its registries
+    /// and expiry time) may get the command's. An existing summary stays.
     pub(super) fn reseal(&mut self, path: Path<'_>, expect_seed: SeedId, new: &SealedPayload) -> Decided {
         let (tenant, ..) = path;
         let (mut secret, old) = self.secret(path).ok_or(Reject::ResealMissed)?.clone();
@@ -172,7 +177,7 @@ impl Model {
         let tenant = self.tenant(id);
         tenant.feed.push_back(change);
         if tenant.feed.len() > FEED_MAX {
-            tenant.forgotten = tenant.feed.pop_front().expect("a full feed").revision;
+            tenant.last_evicted = tenant.feed.pop_front().expect("a full feed").revision;
         }
     }
 

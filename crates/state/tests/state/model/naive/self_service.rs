@@ -1,4 +1,6 @@
-//! The model's rules for a tenant that changes its own credentials.
+//! The reference model's copy of `src/apply/self_service.rs`. A user who manages a tenant's
+//! credentials cannot give one more roles or a later expiry than the user's `own` credential has. A
+//! new access key must contain a hash of the tenant's name (`marked_for`).
 
 use pi_state::{Caller, Command, CommandKind, Reject};
 use pi_types::credential::{AccessKeyId, Grant, Role, Roles};
