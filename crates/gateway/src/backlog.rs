@@ -202,7 +202,9 @@ fn excess(held: impl Iterator<Item = (SourceAddress, usize)>, max: usize) -> Vec
 
     // A connection's rank is its backlog plus the smaller backlogs from the same address. So the
     // highest rank always belongs to the largest connection of the address that holds the most,
-    // even after some connections were removed.
+    // even after some connections were removed. For example, address A has the backlogs 3, 4 and 5,
+    // with the ranks 3, 7 and 12. Address B has one of 6. So A loses its 5 and its 4 before B loses
+    // its connection.
     let mut by_address = BTreeMap::<SourceAddress, usize>::new();
     let mut ranked = Vec::new();
     for (at, (source, amount)) in held {

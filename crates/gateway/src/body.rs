@@ -32,6 +32,7 @@ impl Body {
     /// Keeps `permit` until the last frame has been taken from `rest`.
     pub(crate) fn holding(self, permit: impl Send + 'static) -> Self {
         let rest = self.rest.map_frame(move |frame| {
+            // This makes the closure own the permit, which is then dropped with `rest`.
             let _held = &permit;
             frame
         });

@@ -3,7 +3,8 @@
 //! hyper drops a request's future when the client cancels or disconnects. A node cannot withdraw a
 //! change that it has proposed, or a request on a stream that many share. If the drop freed the
 //! request's place in the limits, a client that cancels early could have any number of requests at
-//! the node. So the current attempt ends in the background.
+//! the node. So `server.rs` wraps each request in a `Cancellable`, which lets the current attempt
+//! finish in the background. `forward/` records in `Progress` whether an attempt is under way.
 
 use std::pin::Pin;
 use std::sync::Arc;

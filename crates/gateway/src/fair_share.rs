@@ -1,8 +1,11 @@
 //! The rule that gives each client a fair share of a concurrency limit: it gets a further permit
 //! only while it holds fewer than are free.
 //!
-//! One client can therefore take half of a limit. As their requests end, `n` busy clients settle at
-//! equal shares, and one more such share stays free for the others.
+//! With a limit of 90, one busy client gets 45 permits. If a second one becomes busy, they settle
+//! at 30 each as their requests end, and 30 stay free for other clients.
+//!
+//! The limit itself is a semaphore elsewhere. `service.rs` takes its permit first, and then asks
+//! here whether the request may keep it. `spare` therefore already excludes that permit.
 //!
 //! The *holder* is what identifies a client: its address while a request arrives, its token while
 //! the request is queued, and its connection while the request is at a node.

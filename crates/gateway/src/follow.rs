@@ -23,8 +23,9 @@ use crate::view::{POLL_TIMEOUT, PollAnswer, View};
 
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
-/// After the leader is lost, the polling interval is `Schedule::fast / SPEEDUP` for a period of
-/// `Schedule::fast * SPEEDUP`. A crashed leader is usually replaced within milliseconds.
+/// Polls are faster just after the leader is lost, because a crashed one is usually replaced within
+/// milliseconds. The interval is `Schedule::fast / SPEEDUP` for a period of
+/// `Schedule::fast * SPEEDUP`: by default, 10 ms for the first second, and then 100 ms.
 const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
@@ -35,7 +36,7 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
     loop {
         let overdue_at = view.next_overdue();
         // Keep polling often while a request waits for a new leader.
-        schedule.woken |= region.has_waiters();
+        schedule.wants_early_poll |= region.has_waiters();
         let refresh_at = schedule.next_refresh(region.route().leader.is_available());
         tokio::select! {
             biased;
@@ -48,7 +49,7 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
             () = tokio::time::sleep_until(overdue_at.unwrap_or_else(Instant::now)), if overdue_at.is_some() => {
                 view.mark_overdue(&region);
             }
-            () = region.refresh.notified() => schedule.woken = true,
+            () = region.refresh.notified() => schedule.wants_early_poll = true,
         }
     }
 }
@@ -63,7 +64,7 @@ struct Schedule {
     last: Option<Instant>,
     without_leader_since: Option<Instant>,
     /// A failed or slow request has asked for an early poll.
-    woken: bool,
+    wants_early_poll: bool,
 }
 
 impl Schedule {
@@ -83,13 +84,13 @@ impl Schedule {
             self.fast
         };
         // A minimum pause remains, however many requests ask for a poll.
-        let pause = if self.woken { pause.min(self.fast / 2) } else { pause };
+        let pause = if self.wants_early_poll { pause.min(self.fast / 2) } else { pause };
         self.last.map_or(now, |last| last + pause)
     }
 
     fn refreshed(&mut self) {
         self.last = Some(Instant::now());
-        self.woken = false;
+        self.wants_early_poll = false;
     }
 }
 

@@ -64,14 +64,14 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
         call.progress.end_attempt();
         match outcome {
             Ok(Attempt::Answered(answer)) => return answer,
-            // `call.lost` builds the error for a request that a node may have executed. For a
+            // `call.unanswered` builds the error for a request that a node may have executed. For a
             // change, that is OUTCOME_UNKNOWN.
             Ok(Attempt::Late) => {
-                return call.lost(Code::DeadlineExceeded, "timed out waiting for a response");
+                return call.unanswered(Code::DeadlineExceeded, "timed out waiting for a response");
             }
             // A bootstrap was refused because the node cannot reach all members. It is not retried.
             Ok(Attempt::MembersAbsent(answer)) => {
-                return failures.broken.map_or(answer, |cause| call.lost(Code::Unavailable, &cause));
+                return failures.broken.map_or(answer, |cause| call.unanswered(Code::Unavailable, &cause));
             }
             // A refusal that is not retried, such as that of a disabled credential. It is passed
             // on, unless an earlier attempt may have changed something.
@@ -81,7 +81,7 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
                 }
                 let Some(cause) = failures.broken else { return answer };
                 let cause = format!("{cause}. The retry was refused with gRPC status {code:?}");
-                return call.lost(Code::Unavailable, &cause);
+                return call.unanswered(Code::Unavailable, &cause);
             }
             // The node did not propose the request, usually because it is not the leader. Retry at
             // the `leader` that it names, or at another node.
@@ -142,7 +142,7 @@ impl Failures {
         // For a read, a node's answer explains more than a lost attempt.
         let is_answered_read = call.only_reads() && self.not_proposed.is_some();
         if !is_answered_read && let Some(cause) = self.broken {
-            return call.lost(Code::Unavailable, &cause);
+            return call.unanswered(Code::Unavailable, &cause);
         }
         let region = call.region;
         status_response(&match self.not_proposed {

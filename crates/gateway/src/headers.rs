@@ -1,4 +1,8 @@
 //! Which headers go from a client to a node, and which of a node's never reach a client.
+//!
+//! `service.rs` copies only known headers of a request, and measures them, because large requests
+//! have an additional concurrency limit. In the other direction, a node adds *markers* to a
+//! refusal: trailers that let the gateway retry, and name the leader. The gateway removes them.
 
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -24,8 +28,9 @@ pub(crate) enum Size {
 
 /// Classifies the result of [`for_node`]. The error is the rule that the headers break.
 ///
-/// Only a JWT may make them large. HPACK encodes other bytes with up to 30 bits each, and a node
-/// closes the connection of all callers if one request's headers take too many frames.
+/// Only a JWT may make them large. All clients share the connections to a node, and the node closes
+/// one if a request's headers take too many frames. HPACK (HTTP/2's header compression) does not
+/// enlarge a JWT's characters, but expands other bytes to up to 30 bits each.
 pub(crate) fn size(headers: &HeaderMap) -> Result<Size, String> {
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes <= SMALL_BYTES_MAX {
@@ -43,7 +48,8 @@ pub(crate) fn size(headers: &HeaderMap) -> Result<Size, String> {
     ))
 }
 
-/// Adds the headers that gRPC requires of an HTTP/2 stream. A request on a shared stream has none.
+/// Adds the headers that gRPC requires of an HTTP/2 stream. A request that is sent within the
+/// shared stream of `relay.rs` does not need them.
 pub(crate) fn for_stream(mut headers: HeaderMap) -> HeaderMap {
     headers.insert(CONTENT_TYPE, APPLICATION_GRPC);
     headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -59,6 +65,7 @@ pub(crate) fn for_node(mut client: HeaderMap, request_id: Option<HeaderValue>) -
         headers.insert(AUTHORIZATION, authorization);
     }
     headers.insert(REQUEST_ID, request_id.unwrap_or_else(new_request_id));
+    // `server.rs` puts the client's IP address into these headers.
     for name in [CLIENT_ADDRESS, AUDITED_ADDRESS] {
         if let Some(address) = client.remove(name) {
             headers.insert(name, address);

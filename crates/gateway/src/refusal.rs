@@ -45,13 +45,13 @@ pub(crate) fn gateway_overloaded(resource: &str, limit: usize) -> Status {
     overloaded("", resource, limit)
 }
 
-/// One source sends too many requests that need no credential.
+/// One client address sends too many requests that need no credential.
 pub(crate) fn rate_limited(source: SourceAddress, exceeded: Exceeded) -> Status {
     let wait_ns = exceeded.retry_after.as_nanos() as u64;
     Kind::RateLimited(Rate { source: Some(source.to_string()), per_s: exceeded.per_s, wait_ns }).into()
 }
 
-/// One source has too many health and reflection streams open.
+/// One client address has too many health and reflection streams open.
 pub(crate) fn too_many_streams(source: SourceAddress, limit: usize) -> Status {
     Kind::SourceStreamsFull(Streams { source: source.to_string(), limit: limit as u64 }).into()
 }
@@ -79,8 +79,10 @@ pub(crate) fn outcome_unknown(code: Code, region: &str, request_id: &str, cause:
     Details { code, ..problem.into_details() }.build()
 }
 
-/// A library's retry of a change was refused. The code stays, because the retry policy names codes.
-/// The refusal's text and problem are dropped, because they may claim that nothing changed.
+/// Turns the refusal of a change into OUTCOME_UNKNOWN, because the request was an automatic retry
+/// by the client's gRPC library (`repeated.rs`). The status code stays, because the library decides
+/// by it whether to retry again. The text and the structured `problem` are dropped, because they
+/// may claim that nothing changed.
 pub(crate) fn retry_refused(refused: Details) -> Status {
     let message = format!(
         "a retry was refused with {}, but an earlier attempt may have applied the change. Retry with the \

@@ -19,7 +19,7 @@ use crate::refusal;
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
 /// Whether a request is a library's retry of a change.
-pub(crate) fn is_change<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_retried_change<B>(request: &Request<B>) -> bool {
     let is_retry = request.headers().get(PREVIOUS_ATTEMPTS).is_some_and(|count| count != "0");
     let path = request.uri().path();
     is_retry && !methods::only_reads(path) && !methods::may_stream(path)

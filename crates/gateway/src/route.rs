@@ -1,7 +1,8 @@
 //! What the gateway knows about a region's nodes at one moment, and the choice of the next node.
 //!
-//! `view.rs` derives it from polls, and `region.rs` publishes it. Between polls, the answers to
-//! requests correct its leader.
+//! The gateway regularly *polls* each node for the members and the leader. `view.rs` derives the
+//! `Route` from the answers, and `forward.rs` uses it for each attempt of a request. Between polls,
+//! failed and refused attempts correct its leader (`Leader::after_failure`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,8 +113,8 @@ impl Route {
     }
 
     /// Chooses the leader, or else the next node by the counter `round_robin`. Skips the addresses
-    /// in `avoid`. Also skips nodes that do not answer polls, unless none does: the request would
-    /// wait instead of reporting the cause.
+    /// in `avoid`. Also skips nodes that do not answer polls, unless none does. A request could
+    /// hang at such a node, while one that answers can report the cause, such as a missing leader.
     pub(crate) fn pick(&self, avoid: &[String], round_robin: impl FnOnce() -> usize) -> Option<&Arc<Node>> {
         let Self { nodes, leader, silent, .. } = self;
         let usable = |node: &&Arc<Node>| !avoid.contains(&node.address);
@@ -122,7 +123,8 @@ impl Route {
             return presumed;
         }
 
-        // A leader that only a redirect has named may be dead, so it must not be silent either.
+        // Otherwise take the first candidate that answers polls. The candidates are the `Named`
+        // leader, which may be dead, and then all nodes, starting at the counter's position.
         let others =
             nodes.iter().cycle().skip(round_robin() % nodes.len().max(1)).take(nodes.len()).filter(usable);
         let any_answers = nodes.iter().any(|node| !silent.contains_key(&node.id));

@@ -10,7 +10,8 @@ use crate::config;
 #[derive(Clone)]
 pub(crate) struct Seeds {
     pub(crate) configured: Vec<String>,
-    /// See [`config::Region::domain`].
+    /// Set for a region in another Kubernetes cluster, whose members' own names do not resolve
+    /// here.
     domain: Option<String>,
     /// The configured seeds at which no member answers.
     pub(crate) outdated: Vec<String>,
@@ -18,7 +19,9 @@ pub(crate) struct Seeds {
     pub(crate) reload: Option<Reload>,
 }
 
-/// What a reload of the configuration did to a region's seeds. Of several, `OtherSeeds` wins.
+/// What a reload of the configuration did to a region's seeds. Only changed seeds let a reload move
+/// the gateway to a Raft group that may have older data. If several reloads are pending, `max`
+/// keeps `OtherSeeds`, so the order of the variants matters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reload {
     SameSeeds,
@@ -41,7 +44,8 @@ impl Seeds {
         self.outdated.retain(|seed| seeds.contains(seed));
     }
 
-    /// The `host:port` at which this gateway dials a member with this client address.
+    /// The `host:port` at which this gateway dials a member with this client address. With the
+    /// domain `eu.example.com`, `pi-node-1.pi.svc:7101` becomes `pi-node-1.eu.example.com:7101`.
     pub(crate) fn translate(&self, address: &str) -> String {
         let has_name = address.parse::<SocketAddr>().is_err();
         match (&self.domain, address.rsplit_once(':')) {

@@ -155,7 +155,8 @@ async fn refuse(
         let service = service_fn(move |request: Request<Incoming>| {
             on_request.trigger();
             let answer = status_response(&status);
-            let answer = if repeated::is_change(&request) { repeated::correct(answer) } else { answer };
+            let answer =
+                if repeated::is_retried_change(&request) { repeated::correct(answer) } else { answer };
             std::future::ready(Ok::<_, Infallible>(answer))
         });
 
@@ -186,7 +187,8 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
     // `backlog.rs` triggers this to drop a connection that has too many unread responses.
     let closing = client.closing.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        // This replaces every value that the client has sent.
+        // Nodes write this address into their audit records. `insert` replaces any value that the
+        // client has sent, so a client cannot forge it.
         request.headers_mut().insert(AUDITED_ADDRESS, audited.clone());
         if let Some(address) = &outside {
             request.headers_mut().insert(CLIENT_ADDRESS, address.clone());
@@ -198,7 +200,7 @@ async fn connection(socket: Socket, acceptor: Acceptor, gateway: Arc<Gateway>, _
             // If the client's gRPC library is retrying a change, an earlier attempt may have
             // applied it. `correct` then turns a refusal that leaves this open into
             // OUTCOME_UNKNOWN.
-            let is_repeated = repeated::is_change(&request);
+            let is_repeated = repeated::is_retried_change(&request);
             let answer = gateway.answer(request, &client, &progress).await;
             let answer = answer.unwrap_or_else(|status| status_response(&status));
             let answer = if is_repeated { repeated::correct(answer) } else { answer };

@@ -1,6 +1,8 @@
-//! Admits a client's request: its package, its size, its deadline, its region, and the limits.
+//! Admits a client's request: its protobuf package, its size, its deadline, its region, and the
+//! limits.
 //!
-//! Health, reflection and ListRegions are answered here. `forward/` passes on everything else.
+//! `server.rs` calls `Gateway::answer` for each request. Health, reflection and ListRegions are
+//! answered here. `forward/` passes on everything else.
 //!
 //! A request is *large* if its headers or its body exceed 16 KiB. Large requests have an additional
 //! limit. Limits are shared fairly: a client gets another permit only while it holds no more than
@@ -98,7 +100,9 @@ impl Gateway {
             self.limit_public(source)?;
         }
         let answer = self.forward(request, client, progress).await;
-        // No node saw this invalid request's credential, so it counts as unauthenticated.
+        // `Err` is the gateway's own refusal, so no node has checked this invalid request's
+        // credential. Count it as unauthenticated, or any `authorization` header would avoid that
+        // rate limit. A request without the header was already counted above.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
             && has_credential
@@ -145,7 +149,9 @@ impl Gateway {
         let (http::request::Parts { uri, mut headers, .. }, body) = request.into_parts();
         let timeout = headers.get(GRPC_TIMEOUT).map(parse_timeout).transpose()?;
         let timeout = timeout.map(|timeout| timeout - (timeout / 10).min(DEADLINE_LEAD));
-        // Only our own wait is bounded. A stream may last as long as its client wants.
+        // `deadline` bounds the gateway's wait for the first message, and the settings cap it. The
+        // node gets `client_deadline`, without that cap, so a stream may last as long as its client
+        // wants.
         let wait = timeout.unwrap_or(Duration::from_millis(limits.deadline_default_ms));
         let now = Instant::now();
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
@@ -264,7 +270,8 @@ impl Gateway {
 
         let (mut first, mut all) = (Bytes::new(), BytesMut::new());
         loop {
-            // Most requests arrive whole, and never count as incomplete.
+            // A request counts as incomplete from the first time that the gateway must wait for a
+            // frame of its body. Most requests arrive whole, and need no permit for that.
             let frame = if let Some(arrived) = body.frame().now_or_never() {
                 arrived
             } else {

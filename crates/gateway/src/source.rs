@@ -109,8 +109,9 @@ impl Sources {
             refusals.get_or_create(&[("limit", setting)]).inc_by(0);
         }
 
-        // Behind a proxy, one address stands for all clients. So the setting 0 also turns off the
-        // limits of streams and of incomplete requests.
+        // Behind a proxy, one address stands for all clients. An operator then sets
+        // `connections_per_address_max` to 0, which means no limit. That also turns off the limits
+        // of streams and of incomplete requests.
         let streams_max = if limits.connections_per_address_max == 0 { 0 } else { LOCAL_STREAMS_MAX };
 
         Self {

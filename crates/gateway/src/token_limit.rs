@@ -5,6 +5,10 @@
 //! queue, and are refused if the queue is too long or too slow. The limit is adaptive: it grows
 //! with the distance to the region, and shrinks when the region's answers slow down.
 //!
+//! For example, a token starts with 32 permits by default. If its fastest answer took 20 ms, it
+//! needs 40 requests in flight to reach 2,000 per second. So while it has a queue, each success
+//! adds a permit, up to 32 + 40. Each success that takes over 40 ms removes one, down to 32.
+//!
 //! The limit is per token, and not per tenant, because the gateway cannot verify the tenant that a
 //! token names. A forged name would let an attacker fill another tenant's queue. A token's reads
 //! and its writes have separate limits, so that reads do not wait for slow disks.
@@ -107,7 +111,8 @@ impl TokenLimits {
         if let Grant::Queued(queue) = grant {
             // Wait only half of the time, so that a node gets no request that is about to expire.
             let give_up_at = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-            // Boxed, because it is rare and would enlarge every request's future.
+            // Boxed, because it is rare and would enlarge every request's future. The semaphore's
+            // own guard is forgotten, because `TokenPermit` decides whether to return the permit.
             Box::pin(timeout_at(give_up_at, queue.acquire())).await.ok()?.ok()?.forget();
         }
         permit.sent_at = Some(Instant::now());
@@ -124,6 +129,7 @@ impl TokenLimits {
             if !fair_share::allows(token.requests, spare) {
                 return None;
             }
+            // The queue starts without free permits, because the earlier requests hold them all.
             token.queue.get_or_insert_with(|| Arc::new(Semaphore::new(0)));
         }
 

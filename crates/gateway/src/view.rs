@@ -3,11 +3,17 @@
 //! chooses: after a restore, nodes of the old group may still answer.
 //!
 //! A *poll* asks one node for the members and the leader. A node is *silent* if its last poll
-//! failed or is overdue.
+//! failed or is overdue. The followed group is *lost* once none of its nodes has answered for the
+//! setting `silent_after_ms`.
 //!
 //! Seeds are the node addresses in the gateway's configuration. They are polled until the members
 //! are known, when no member answers, and after a *reload* of the configuration until they lead to
 //! a working region.
+//!
+//! For example, node 1 leads and then freezes. Its poll becomes overdue, so it is silent. Nodes 2
+//! and 3 still name it, but a leader counts only if it names itself, so the region is `Leaderless`.
+//! Once node 2 answers that it leads in a later term, the region is `Open` again, and requests go
+//! there. A second later node 1 counts as *deposed*, and its watches are ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +52,7 @@ pub(crate) struct View {
     /// By id and address. A seed has the id 0, and may have the address of a member.
     reports: BTreeMap<(u64, String), Report>,
     groups: Groups,
-    /// A reload whose seeds have not led to a leader yet.
+    /// A reload whose seeds have not led to a leader yet. The value shows whether it changed them.
     reload: Option<Reload>,
     /// When the last node of the followed group stopped answering.
     silent_since: Option<Instant>,
@@ -114,7 +120,8 @@ impl View {
     pub(crate) fn start_polls(&mut self, region: &Region) -> Vec<Arc<Node>> {
         let is_lost = self.is_lost(region);
         if is_lost {
-            // Update the region here, because all polls may be pending and then no result would.
+            // Normally a poll's result updates the region. But if all nodes hang, none arrives
+            // until `POLL_TIMEOUT`, and the region would be marked as unreachable too late.
             self.conclude(region);
         }
 
@@ -127,12 +134,13 @@ impl View {
 
         let mut nodes = region.route().nodes.clone();
         if is_lost || self.reload.is_some() {
-            // Poll the seeds too. A seed with a member's address is normally skipped. But without a
-            // leader, the members may have been replaced by nodes with other ids at the same
-            // addresses. A member's connection accepts only its own id, and a seed's accepts any.
-            let mut known = nodes.clone();
-            known.retain(|node| node.id == 0 || region.route().leader.is_available());
-            nodes.extend(region.other_seeds(&known));
+            // Also poll the seeds whose addresses are not in `covered`. While there is a leader, a
+            // member's poll covers its address. Without one it does not: a node with another id may
+            // now run there. TLS accepts only the member's id on a member's connection, but any
+            // node of the region on a seed's.
+            let mut covered = nodes.clone();
+            covered.retain(|node| node.id == 0 || region.route().leader.is_available());
+            nodes.extend(region.other_seeds(&covered));
         }
         self.reports.retain(|key, _| nodes.iter().any(|node| key_of(node) == *key));
 
@@ -282,8 +290,9 @@ impl View {
             return region.route().leader.is_available().then_some(AtSeeds::Followed);
         }
 
-        // Another group may have old data, so switch to it only if the seeds have changed, and not
-        // just because one poll of a member has failed.
+        // No seed has answered for the followed group. Another group may have old data, so switch
+        // only if the operator has changed the seeds. If a seed is a current member's address, also
+        // wait until the followed group is lost: that member may have missed just one poll.
         let awaits_member = seeds.any(|report| report.node.id != 0) && !self.is_lost(region);
         if reload == Reload::SameSeeds || awaits_member {
             return None;

@@ -1,4 +1,5 @@
-//! Passes a node's answer on to the client, from its first message.
+//! Passes a node's answer on to the client, once `attempt.rs` has received its first data. From
+//! then on the request cannot be retried.
 //!
 //! A short answer is passed on whole. A stream or a long answer is read from the node only as fast
 //! as the client reads, so flow control works end to end.
@@ -34,6 +35,7 @@ pub(super) fn pass_on(call: &Call<'_>, node: &Node, first: Frame<Bytes>, mut fra
     let second = frames.next().now_or_never();
     match second.map(|frame| frame.unwrap_or_else(|cause| broken_off(&cause, call.only_reads()))) {
         Some(mut trailers) if trailers.is_trailers() => {
+            // Remove the trailers that are meant only for the gateway, such as `pi-leader`.
             trailers.trailers_mut().and_then(take_markers);
             Body::complete(Some(first), trailers)
         }
@@ -43,6 +45,7 @@ pub(super) fn pass_on(call: &Call<'_>, node: &Node, first: Frame<Bytes>, mut fra
 
 /// The frames that the gateway has not read yet.
 fn rest(call: &Call<'_>, node: &Node, frames: NodeFrames) -> tonic::body::Body {
+    // Count what the client leaves unread, so that `backlog.rs` can limit it.
     let frames = call.client.track_stream(frames, call.answer_kind());
     let only_reads = call.only_reads();
     let mut ending = Box::pin(until_ended(call, node));
@@ -65,7 +68,8 @@ fn until_ended(call: &Call<'_>, node: &Node) -> impl Future<Output = &'static st
     // resumes at the new leader. A backup continues: it cannot resume elsewhere, and its data stays
     // valid.
     let deposed = (call.only_reads() && call.path != BACKUP).then(|| Arc::clone(&node.deposed));
-    // Only a change keeps its deadline: its answer is short, so no slow client can delay it.
+    // The deadline still applies to a unary change, whose answer is short. The answer to a read may
+    // be long and moves at the client's pace, so a deadline would cut off a slow client.
     let deadline = (!is_stream && !call.only_reads()).then_some(call.deadline);
 
     async move {

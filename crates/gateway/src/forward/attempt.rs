@@ -57,7 +57,7 @@ pub(super) enum Attempt {
     Late,
 }
 
-/// Stops waiting for `node` when another node leads or the region is unreachable.
+/// Sends the request to `node`. Stops waiting when another node leads or the region is unreachable.
 pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     let mut answering = std::pin::pin!(send(call, node));
     if let Ok(result) = timeout_at(call.deadline.min(Instant::now() + SLOW_AFTER), &mut answering).await {

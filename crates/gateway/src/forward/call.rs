@@ -1,4 +1,8 @@
-//! The data that all attempts to forward one request share.
+//! The data that all attempts to forward one request share, and the errors with which `forward.rs`
+//! gives up.
+//!
+//! The errors distinguish two cases. After `unavailable` and `timed_out`, nothing has changed.
+//! `unanswered` is for a request that a node may have executed.
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -19,6 +23,7 @@ use crate::route::State;
 /// A client's request that has arrived whole. `service.rs` builds it, and `forward.rs` sends it.
 pub(crate) struct Call<'a> {
     pub(crate) client: &'a Client,
+    /// Whether a node has the request now, and whether the client has cancelled it.
     pub(crate) progress: &'a Progress,
     pub(crate) region: &'a Region,
     pub(crate) path: PathAndQuery,
@@ -56,7 +61,7 @@ impl Call<'_> {
     }
 
     /// The answer when a node may have executed the request. A read never has an unknown outcome.
-    pub(super) fn lost(&self, code: Code, cause: &str) -> Response<Body> {
+    pub(super) fn unanswered(&self, code: Code, cause: &str) -> Response<Body> {
         let region = self.region;
         let id = self.headers.get(REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
         let status = match (self.only_reads(), code) {

@@ -1,4 +1,5 @@
-//! Reaches the default limits, which the other tests scale down.
+//! Tests the gateway's concurrency limits at their default sizes, which the other tests reduce.
+//! Each test keeps that many requests open at fake nodes, and expects the next one to be refused.
 
 use pi_gateway::config::Limits;
 use pi_proto::reason;
@@ -33,7 +34,8 @@ where
 {
     node.script(std::iter::repeat_n(act, count));
 
-    // Each connection stays within its share.
+    // The gateway lets a connection take only half of what a limit has free. So each round opens a
+    // new connection, which sends a quarter of the missing requests (1 to 128).
     let mut open = JoinSet::new();
     while open.len() < count {
         let raw = gateway.raw().await;

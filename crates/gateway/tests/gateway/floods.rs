@@ -1,4 +1,8 @@
 //! Tests that a flood leaves a part of the gateway's limits to other callers.
+//!
+//! A token or a connection gets another request only while it holds fewer than the limit has free,
+//! so it takes at most half. `requests_per_token` of a token's requests go to the node, and its
+//! others queue at the gateway. `Act::Hang` makes the fake node keep a request open.
 
 use std::time::Duration;
 
@@ -96,7 +100,8 @@ async fn floods_with_new_tokens_over_many_connections_leave_a_part_of_each_limit
             |token: &str| with_token(CreateRequest { payload: vec![0; bytes], ..create("eu", "a") }, token);
         node.script(std::iter::repeat_n(Act::Hang, 16));
 
-        // Each of eight connections gets two of its three requests.
+        // Eight connections hold two requests each, which leaves 2 of the 18 free. So the third
+        // request of each is refused, while a new connection is still served.
         let connections = futures::future::join_all((0..8).map(|_| gateway.raw())).await;
         let mut pending = JoinSet::new();
         for (number, mut raw) in connections.iter().cloned().cycle().take(16).enumerate() {

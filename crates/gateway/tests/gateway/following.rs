@@ -1,4 +1,8 @@
 //! Tests how a gateway follows a region that is far away, hangs, has no leader or is restored.
+//!
+//! The gateway *follows* a region by polling its nodes. A test sets what a `Fake` node answers:
+//! `lead` sets the members and the leader (0 for none), `join` sets the id of its Raft group, and
+//! `wipe` clears all three. `script` queues its reactions to the next requests of clients.
 
 use std::time::Duration;
 
@@ -81,10 +85,12 @@ async fn a_region_that_is_wiped_and_formed_again_is_followed_but_not_back() {
     sleep(Duration::from_millis(300)).await;
     until("requests reach a new disk", async || gateway.raw().await.get(get()).await.is_ok()).await;
 
+    // The new group has a smaller id, but is followed because it runs at the old one's address.
     node.join(4);
     node.lead(&[&node], 1);
     gateway.until_available("eu").await;
 
+    // The first group returns, with data that is now outdated.
     node.join(9);
     let is_ignored = async || {
         let problem = gateway.raw().await.get(get()).await.err().and_then(|error| decode(&error).problem);

@@ -1,17 +1,24 @@
-//! Tests that a reload finds a region wherever a restart would, and does not lose a working one.
+//! Tests that a reload of the configuration finds a region wherever a restart would, and does not
+//! lose a working one.
+//!
+//! `Gateway::reload` sets the *seeds*, the configured node addresses. A restore gives a region a
+//! new Raft *group*, usually with a greater id, while nodes of the old group may still answer. On a
+//! `Fake` node, `join` sets the group's id, `lead` sets the members and the leader (0 for none),
+//! and `wipe` clears all three. `seen` lists the requests that it got from clients.
 
 use pi_test_support::node::Fake;
 use pi_test_support::until;
 
 use crate::support::{Gateway, QUICK_SILENCE, get};
 
-/// The only member of a group.
+/// Starts a node that is the only member and the leader of the Raft group with the id `group`.
 async fn leader(id: u64, group: u8) -> Fake {
     let node = Fake::start(id, "eu").await;
     node.join(group);
     node
 }
 
+/// Starts a node that belongs to no group, like one with a new disk.
 async fn empty(id: u64) -> Fake {
     let node = Fake::start(id, "eu").await;
     node.wipe();
@@ -58,7 +65,8 @@ async fn a_reload_finds_the_region_although_a_removed_member_answers() {
     let (removed, current) = (leader(1, 5).await, leader(2, 5).await);
     let gateway = Gateway::for_nodes(&[&removed]).await;
     removed.lead(&[&removed], 0);
-    // Each call raises the index of the membership.
+    // The gateway believes the member list with the highest index, and each `lead` raises a node's
+    // index by one. Two calls put `current` ahead of `removed`.
     (0..2).for_each(|_| current.lead(&[&current], 2));
 
     gateway.reload(&[&removed, &current]);

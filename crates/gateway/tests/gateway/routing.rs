@@ -1,4 +1,8 @@
 //! Tests the gateway with real clients, and fake nodes that fail on demand.
+//!
+//! On a `Fake` node, `script` queues one reaction for each of the next requests, and `seen` lists
+//! the requests that it got. `Gateway::raw` is a client that never retries, so any retry is the
+//! gateway's. `ignore_pauses` keeps a stall of the test machine from using up a short timeout.
 
 use std::time::Duration;
 
@@ -210,7 +214,8 @@ async fn a_region_is_served_without_any_wait_while_others_are_dead_or_hang() {
 
     for when in ["before the gateway notices the faults", "afterwards"] {
         gateway.until_available("us").await;
-        // The paused clock stands still until the blocking task ends.
+        // Tokio does not advance a paused clock while a blocking task runs. So the clock moves only
+        // if a request for `us` waits for a timer, and thereby outlasts this task.
         tokio::time::pause();
         let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
         tokio::task::spawn_blocking(move || released.recv_timeout(HANG_GUARD));

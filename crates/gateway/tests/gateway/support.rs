@@ -15,8 +15,10 @@ use pi_test_support::until;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// Exceeds `HANG_GUARD`, so a request that ends within the guard did not wait for it.
+/// A deadline longer than `HANG_GUARD` (30 s), the time limit of a test's waits. A request that
+/// ends within that limit was therefore not ended by its deadline.
 pub const LONG_DEADLINE: (&str, &str) = ("limits.deadline_default_ms", "60000");
+/// Makes a region count as unreachable after 100 ms without an answer from its nodes.
 pub const QUICK_SILENCE: (&str, &str) = ("nodes.silent_after_ms", "100");
 
 /// A gateway on a free port. `toml` is part of its file, and `settings` are like `--set`.

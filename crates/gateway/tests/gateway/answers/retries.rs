@@ -1,4 +1,10 @@
-//! Tests the refusals that a retry would hide or falsify.
+//! Tests two refusals that need care because of retries:
+//!
+//! - A client's gRPC library retries a change, and that retry is refused. The first attempt may
+//!   have succeeded, so the gateway must report an unknown outcome. The exception is a refusal that
+//!   *settles* it: one that the first attempt would have got too, such as invalid content.
+//! - A node refuses a bootstrap and names the members that it cannot reach. The client must get
+//!   that message, so the gateway must not retry at another node.
 
 use pi_proto::problem::{Kind, Problem, Unreached};
 use pi_proto::reason;

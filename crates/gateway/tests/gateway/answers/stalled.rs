@@ -1,4 +1,7 @@
 //! Clients that stop in the middle of a request, or of its answer, must not block other clients.
+//!
+//! The gateway closes connections once unread answers exceed 256 MiB together, or occupy more than
+//! half of a region's streams. The mock `Node` and its scripted `Part`s are in `answers.rs`.
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -133,6 +136,8 @@ async fn incomplete_requests_of_one_address_take_half_of_a_limit() {
         let (address, mut other) = gateway_and_address(&[node], &[(setting, "4")]).await;
 
         let (mut answers, mut requests) = (FuturesUnordered::new(), Vec::new());
+        // An address may hold half of what is free. Each sends four requests: the first address
+        // gets two of the four permits, and the second gets one. The last is left for `other`.
         for (source, refused) in [("127.0.0.2", 2), ("127.0.0.3", 3)] {
             let slow = SlowClient::connect_from(source, address).await;
             for _ in 0..4 {
