@@ -69,9 +69,11 @@ pub(crate) use serve;
 
 /// A node's replica, and the checks between a request and that replica.
 pub(crate) struct Core {
+    /// This node's own cluster, region and id.
     identity: Identity,
     replica: Replica,
     clock: Clock,
+    /// Authenticates callers, and checks their permissions.
     identities: Identities,
     issuers: Issuers,
     audit: Recorder,

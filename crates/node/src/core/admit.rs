@@ -1,5 +1,12 @@
-//! The first and last steps of every request. Admission checks the deadline, the region, the
-//! credential, the permission and the namespace, in that order. The reply audits the outcome.
+//! The first and last steps of every request: `serve!` calls `admit` before the handler, and
+//! `reply`, which audits the outcome, after it. `admit` has four steps:
+//!
+//! 1. If the token is new to this node, wait for a turn to verify its signature.
+//! 2. Check the timeout header, the region, the token, the credential's rate limit, the permission
+//!    and the namespace, in that order. This uses the credentials that this node has applied.
+//! 3. If the refusal could come from an outdated copy of the credential, confirm that this node
+//!    leads, and repeat step 2. A credential that was created a moment ago must not be refused.
+//! 4. Audit a refusal, or return the `Call`, which is the handler's context.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -61,7 +68,8 @@ impl Core {
         // Handlers read that field themselves, so only the extension is copied into the `Call`
         // below.
         let is_dry_run = request.extensions().get::<DryRun>().is_some();
-        // The extensions hold the request's permit of the listener's limit (`server::limit`).
+        // `server::limit` bounds the concurrent requests of all callers together, and has put this
+        // request's permit into the extensions. Dropping them releases it.
         let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
         let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -70,7 +78,8 @@ impl Core {
             region: self.region().to_string(),
             leader: self.replica.leader(),
             peer,
-            // An older gateway sends no address, and that of the connection would be its own.
+            // The address of the gateway's client, for the audit record. An older gateway does not
+            // send it. The connection's address is no substitute, because it is the gateway's.
             client: header(metadata::AUDITED_ADDRESS)
                 .and_then(|it| it.parse().ok())
                 .map(|it: IpAddr| it.to_canonical()),
@@ -86,7 +95,7 @@ impl Core {
         let cached = token.and_then(|token| self.identities.identify_cached(token, now_ms));
         let may_verify = async {
             if cached.is_none()
-                && let Some(named) = token.and_then(|token| self.identities.named_by(token))
+                && let Some(named) = token.and_then(|token| self.identities.claimed_holder(token))
             {
                 self.wait_to_verify(named, action, self.deadline(arrived, timeout_of(headers)?)).await?;
             }
@@ -104,8 +113,8 @@ impl Core {
         // credential. So before it refuses one, it waits until a majority has confirmed that it
         // leads, and checks again. The exception is a *pristine* node, which belongs to no Raft
         // group yet: during bootstrap, the configured operator is the only credential.
-        let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
-        if !forming
+        let is_bootstrapping = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
+        if !is_bootstrapping
             && let Err(refused) = &admitted
             && refused.failure.is_by_credential()
         {
@@ -240,7 +249,8 @@ impl Core {
 }
 
 /// The request's source address, if known. This is the connection's address, unless a gateway on
-/// loopback reports its client's address.
+/// loopback reports its client's address. It decides whether an unsigned token, which a node may
+/// accept only from loopback, is allowed.
 fn peer<T>(request: &Request<T>) -> Option<IpAddr> {
     let connection = request.extensions().get::<ConnectInfo>()?.remote?.ip();
     match request.metadata().get(metadata::CLIENT_ADDRESS) {

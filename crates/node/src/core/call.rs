@@ -1,5 +1,9 @@
 //! An admitted request: its caller, its deadline, and the details for its audit record and errors.
 //!
+//! `admit.rs` creates the `Call`, and the handler notes in it what the request is about. It ends
+//! with `record` after a success, with `refuse` after a failure, or with `drop` alone if the client
+//! disconnects. A *change* begins when the handler calls `carry_out`, usually to propose a command.
+//!
 //! **Invariant:** a call that has begun a change gets an audit record, wherever its handler fails
 //! or is dropped.
 
@@ -34,7 +38,9 @@ pub(crate) struct Call {
     pub skip_audit: bool,
     /// The region's revision, for the audit record of a success.
     pub revision: Option<u64>,
+    /// Facts for the audit record, such as which payload was read.
     pub notes: Notes,
+    /// Facts for both error messages and the audit record, such as the secret's name.
     pub info: RequestInfo,
     /// The caller's request id, or a generated one.
     pub(super) request_id: RequestId,
@@ -131,9 +137,9 @@ impl Call {
         recorded
     }
 
-    /// Audits a success while `may_send` still decides whether the response may be sent, so that
-    /// the record is synced while a majority confirms the leader (`Core::confirm_ahead`). Returns
-    /// the result of `may_send` and that of the audit.
+    /// Audits the read of a payload as a success *ahead* of the decision to send it. `may_send` is
+    /// that decision: it waits until a majority confirms this leader (`Core::confirm_ahead`).
+    /// Syncing the record meanwhile saves time. Returns the results of `may_send` and of the audit.
     ///
     /// If `may_send` fails or returns false, or this future is dropped, the response is not sent,
     /// and a second record with the outcome `WITHHELD` corrects the first.

@@ -3,7 +3,8 @@
 //! The leader's clock decides which tokens have expired and timestamps its proposals, so one wrong
 //! clock could lock out all callers. Each node therefore polls the other voters' clocks, and uses
 //! their median if its own clock is more than [`TOLERATED_MS`] from it. All members then agree,
-//! regardless of which one leads.
+//! regardless of which one leads. For example, if both other voters are an hour ahead, this node
+//! adds an hour to its time.
 //!
 //! The majority may be wrong, and no node can detect that. Reports therefore show only which clocks
 //! differ and by how much ([`Clock::ahead_ms`], the alarm `CLOCKS_DIFFER`), not which one to set.
@@ -91,7 +92,9 @@ impl Clock {
     }
 
     /// The time for commands that the node proposes by itself, and for the request ids that it
-    /// generates: the corrected time, or that of the earliest clock if no majority agrees.
+    /// generates: the corrected time, or that of the earliest clock if no majority agrees. The
+    /// earliest is the cautious choice, because a time in the future could expire stored data too
+    /// early.
     pub(crate) fn cautious_ms(&self) -> i64 {
         self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
@@ -135,9 +138,9 @@ impl Clock {
         let before = self.correction_ms.swap(correction_ms, Ordering::Relaxed);
         let started_ms = (self.system)().saturating_sub(self.uptime_ms());
         let earliest_ms = all.iter().copied().min().unwrap_or_default();
-        let caution_ms = if no_majority { earliest_ms } else { correction_ms };
+        let cautious_offset_ms = if no_majority { earliest_ms } else { correction_ms };
         self.started_ms.store(started_ms.saturating_add(correction_ms), Ordering::Relaxed);
-        self.cautious_ms.store(started_ms.saturating_add(caution_ms), Ordering::Relaxed);
+        self.cautious_ms.store(started_ms.saturating_add(cautious_offset_ms), Ordering::Relaxed);
 
         // `members` is the number of voters. The comparison counts once it includes most of their
         // clocks.
@@ -178,7 +181,8 @@ fn median(all: &[i64]) -> i64 {
 pub(crate) async fn run(core: Arc<Core>, network: Network) -> anyhow::Result<()> {
     let network = &network;
     let uptime_ms = || core.clock.uptime_ms();
-    // Each peer's clock, extrapolated back to this node's start.
+    // What each peer's clock showed when this node started: its last reading minus this node's
+    // uptime at that reading. In this form, readings of different ages can be compared.
     let mut peers_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
     loop {
         let known = core.replica.members();

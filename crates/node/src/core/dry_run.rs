@@ -1,5 +1,8 @@
 //! Dry runs. A request takes the path of the real change, but the state machine applies its command
 //! to a transaction that is discarded. So it passes the same checks, and nothing reaches the log.
+//!
+//! A client asks for one with the field `validate_only`. For requests without that field, such as a
+//! delete, it calls the service `DryRuns`, which adds the `DryRun` mark and calls the real method.
 
 use std::any::Any;
 
@@ -24,8 +27,8 @@ impl DryRun {
     }
 }
 
-/// Whether a request has `validate_only` set. Admission needs that for the record of a refusal. The
-/// request's handler reads the field itself, so a type that is missing here still changes nothing.
+/// Whether a request has `validate_only` set. Admission uses this only for auditing. The handler
+/// reads the field itself, so a dry run whose type is missing here is still not executed.
 pub(super) fn only_validates(request: &dyn Any) -> bool {
     macro_rules! any_of {
         ($($request:ty),*) => {

@@ -1,7 +1,8 @@
 //! Drives *duties*, the leader's periodic tasks: pauses, wake-ups, retries and the log of failures.
 //!
-//! A duty derives its work from the replicated state. So shutdown may cancel it at any await point,
-//! and the next leader continues it.
+//! Examples are scheduling pods and erasing expired versions of secrets. A duty derives its work
+//! from the replicated state. So shutdown may cancel it at any await point, and the next leader
+//! continues it.
 
 use std::future::pending;
 use std::sync::Arc;

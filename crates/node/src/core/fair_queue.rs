@@ -6,6 +6,10 @@
 //! wait for a flood. Other requests wait, and start round-robin by tenant and caller. If the queue
 //! is full, a new request displaces a waiting one of the caller that has the most.
 //!
+//! For example, with 90 permits, a tenant's only caller runs 30 requests: 30 for the tenant plus 30
+//! for the caller equal the 60 free permits. A second caller of that tenant counts 30 + 0, and
+//! another tenant counts 0, so both still start immediately.
+//!
 //! **Invariant:** only a request that has not started is refused, so a refusal changes nothing.
 
 use std::collections::HashMap;
@@ -18,6 +22,7 @@ use tokio::sync::oneshot;
 
 /// A request is part of a *burst* if the running requests of its tenant, plus those of its caller,
 /// reach this number. A tenant's only caller counts twice, so it reaches this with 64 requests.
+/// This queue only marks such a request. `fairness.rs` then makes it yield between its steps.
 const BURST_FROM: usize = 128;
 
 /// One limit with its queue. `fairness.rs` has one for each resource of the node.
@@ -29,7 +34,8 @@ pub(super) struct FairQueue {
 
 struct State {
     running: Running,
-    /// A request starts when it gets the message, and is refused if its sender is dropped.
+    /// The waiting requests by group and member, each identified by a `Ticket`. A request starts
+    /// when it gets the message, and is refused if its sender is dropped.
     waiting: Shares<oneshot::Sender<()>>,
 }
 

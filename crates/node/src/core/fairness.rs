@@ -33,8 +33,9 @@ const LARGE_CHANGES_MAX: usize = 128;
 const SIGNATURES_MAX: usize = 16;
 /// The most steps of bursts that run before the runtime polls its sockets and timers again.
 const BURST_STEPS_MAX: usize = 32;
-/// The most searches of the audit trail that run or wait. It is below the limit on the streams of a
-/// peer's connection, so that one tenant's waiting searches cannot take all of those.
+/// The most searches of the audit trail that run or wait. Other nodes send their searches over
+/// connections with a limited number of streams. This is below that limit, so that one tenant's
+/// waiting searches cannot take all those streams.
 const SEARCHES_OPEN_MAX: usize = 32;
 
 pub(super) struct FairQueues {
@@ -70,8 +71,9 @@ impl FairQueues {
 impl Core {
     /// Waits until the signature of a new token may be checked, which costs as much as a read.
     ///
-    /// `named` is the credential that the token names. A forged name delays only the new tokens of
-    /// that credential's tenant, and only while the forger keeps the node busy.
+    /// `named` is the caller that the unverified token claims to be, and the request waits in that
+    /// caller's share. A forged claim therefore delays only the new tokens of that caller's tenant,
+    /// and only while the forger keeps the node busy.
     pub(super) async fn wait_to_verify(
         &self,
         named: Holder,
@@ -92,6 +94,7 @@ impl Core {
     ) -> Result<()> {
         let permit = self.enter(&self.queues.requests, Holder::of(caller), action, deadline).await?;
         self.read(deadline).await?;
+        // One confirmation wakes all waiting requests of a flood, so they take turns again.
         if permit.is_in_burst {
             self.yield_with_permit(&self.queues.bursts, Holder::of(caller), action, deadline).await?;
         }

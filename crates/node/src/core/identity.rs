@@ -1,11 +1,16 @@
 //! Authenticates callers from the `authorization` header, and checks their permissions.
 //!
+//! A *credential* is a replicated record of a caller's identity and rights, not a registry's login.
+//! Its id is the *access key*. The caller sends a token (JWT) that it has signed with the
+//! credential's *secret key*, or one from an OIDC issuer. `admit.rs` and `read.rs` call this file.
+//!
 //! A signed token is verified against the replicated credentials that this node has applied: by the
 //! credential's key, or by the keys of the OIDC issuer that it names. An unsigned token is accepted
 //! only if the configuration allows it. The permission table, [`pi_types::authorize`], is consulted
 //! more than once:
 //! - at admission, before any work is done;
-//! - for a read, with the credential as stored in the view that serves the read;
+//! - for a read, with the credential as stored in the view (snapshot of the state) that serves the
+//!   read;
 //! - for a write, by the state machine, at the command's position in the log;
 //! - for a watch, every half second.
 //!
@@ -133,7 +138,7 @@ impl Identities {
     /// The caller that a token claims to be, for choosing its share of a fair queue before the
     /// token is verified. All tokens that name no known credential count as one caller. `None` if
     /// the token has no signature to check.
-    pub(super) fn named_by(&self, header: &str) -> Option<Holder> {
+    pub(super) fn claimed_holder(&self, header: &str) -> Option<Holder> {
         if pi_auth::is_insecure_token(header) {
             return None;
         }
@@ -171,8 +176,10 @@ impl Identities {
         identified.credentials_version.is_some_and(|version| credentials.unchanged_since(version))
     }
 
-    /// Checks that the caller may perform this action at all. The permission table gives a tenant
-    /// the same answer for each of its secrets, and an operator the same for each tenant.
+    /// Checks that the caller may perform this action at all. Admission runs before the request's
+    /// fields are validated, so it asks about a placeholder resource. That is enough, because the
+    /// permission table gives a tenant the same answer for each of its secrets, and an operator the
+    /// same for each tenant.
     pub(super) fn authorize(&self, caller: &Caller, action: Action) -> Result<()> {
         let decision = match (caller, action) {
             // These depend on the machine's pods, which `Core::authorize_by_pods` checks later.
@@ -212,7 +219,8 @@ impl Identities {
             return Ok(());
         }
         let caller = Caller::from(now);
-        // If the access key has a different holder, the earlier verification proves nothing.
+        // The record has changed. If it differs in its key, restrictions or owner, treat it as
+        // another credential with the same access key: the token was never verified against it.
         let same_holder = now.public_key == verified.public_key
             && now.grant.restrictions() == verified.grant.restrictions()
             && now.principal == verified.principal
@@ -232,6 +240,7 @@ impl Identified {
     /// `version` is that of this node's credentials before the proof's record was read.
     fn new((record, oidc_token): Proof, version: Option<CredentialsVersion>) -> Self {
         // An operator's credential may come from the configuration and not be in the state yet.
+        // Without a version, each read looks it up in the state.
         let credentials_version = if record.grant == Grant::Operator { None } else { version };
 
         let mut caller = Caller::from(&*record);
@@ -415,9 +424,9 @@ mod tests {
         assert_eq!(identities.identify_cached(token, 0).unwrap().caller, caller);
         assert!(identities.identify_cached(token, i64::MAX).is_none(), "the token has expired");
 
-        assert_eq!(identities.named_by(token), Some(Holder::of(&caller)));
-        assert_eq!(identities.named_by("Bearer insecure:acme"), None);
-        assert_eq!(identities.named_by("Bearer x.y.z"), Some(Holder::of(&Caller::Anonymous)));
+        assert_eq!(identities.claimed_holder(token), Some(Holder::of(&caller)));
+        assert_eq!(identities.claimed_holder("Bearer insecure:acme"), None);
+        assert_eq!(identities.claimed_holder("Bearer x.y.z"), Some(Holder::of(&Caller::Anonymous)));
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //!
 //! A handler supplies only the `CommandKind`. This file adds the time, the caller's credential and
 //! the request id, so that every node applies the command with the same values.
+//!
+//! The *log format* is the region's feature level. It rises when an operator finalizes an upgrade.
 
 use std::time::Instant;
 
@@ -32,7 +34,9 @@ impl Core {
         let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
         let time_left = call.deadline.saturating_duration_since(Instant::now());
 
-        // Whether no earlier proposal of this call can have changed anything.
+        // A handler may propose several times, for example after a conflict. `carry_out` marks the
+        // call as having begun a change, which must then be audited however the call ends. Only the
+        // proposal that set this mark may remove it, because an earlier one may be in the log.
         let is_first = !call.change.has_begun();
         let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
             Err(error) => {

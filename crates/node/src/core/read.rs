@@ -87,6 +87,7 @@ impl Core {
     pub(crate) fn authorize_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
         let pods = query::NodePods::new(&**view);
         let decision = decide(&call.identified.caller, call.action, resource, self.region(), &pods);
+        // `decide` cannot return a storage error, so `pods` has kept it until here.
         pods.finish()?;
         match (decision, resource) {
             (Decision::Allow, _) => Ok(()),
@@ -103,7 +104,7 @@ impl Core {
 
     /// Checks the request against its credential as it is stored in `view`.
     fn authorize_in(&self, call: &Call, view: &View) -> Result<()> {
-        // The request may have waited for its view.
+        // The credential or its OIDC token may have expired while the request waited for its view.
         call.identified.check_times(self.clock.now_ms())?;
         if let Some(credential) = &call.identified.credential
             && !self.identities.is_unchanged(&call.identified)

@@ -5,6 +5,10 @@
 //! secret, reader and method. A full table drops the oldest row of the largest tenant's largest
 //! namespace.
 //!
+//! Reads can therefore be missing, and each list reports from when on it is complete. That time
+//! begins as the node's start. If a namespace loses a row of 10:00, its time moves to just after
+//! 10:00.
+//!
 //! **Invariant:** a list reflects every read that this node served since its `complete_since_ms`.
 
 use std::collections::{BTreeSet, HashMap};
@@ -42,7 +46,9 @@ struct Table {
 }
 
 /// The times, in milliseconds, since which no read was dropped from the table. When a namespace
-/// loses its last row, its time is merged into its tenant's, and a tenant's into the table's.
+/// loses its last row, its time is merged into its tenant's, and a tenant's into the table's. That
+/// keeps these maps no larger than the table. A list reports the latest of its three times, which
+/// may understate how complete it is, but never overstates it.
 #[derive(Default)]
 struct CompleteSince {
     namespaces: HashMap<Holder, i64>,

@@ -1,5 +1,6 @@
 //! Tracks writes that fail through the region's own fault, for the alarm `CHANGES_REFUSED`. Full
-//! disks and encryption failures have separate alarms.
+//! disks and encryption failures have separate alarms. `propose.rs` reports the result of each
+//! caller's proposal here, and the node's status shows `cause`.
 //!
 //! **Invariant:** a caller's mistake, such as an old request id, never raises the alarm.
 

@@ -76,8 +76,9 @@ namespaced!(|_| Ok(None) =>
     admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::UndrainNodeRequest, admin::MoveNodeRequest,
     admin::FinalizeUpgradeRequest, admin::ListTenantsRequest, admin::ApplyCredentialRequest);
 
-/// The manifest may name the namespace. Validating it takes too long for admission, so this reads
-/// only that field. The handler checks the namespace again, also if this could not read it.
+/// A pod's manifest may name the namespace. Validating the whole manifest takes too long for
+/// admission, so this reads only that field. The handler checks the namespace again, also if this
+/// could not read it.
 impl Namespaced for pods::CreateRequest {
     fn namespace(&self) -> Result<Option<Namespace>> {
         #[derive(Deserialize)]

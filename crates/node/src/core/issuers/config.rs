@@ -1,6 +1,11 @@
 //! The settings of an issuer of OIDC tokens.
 //!
-//! Issuers are settings of a node, so no caller can make a node fetch a URL.
+//! An issuer, such as GitHub Actions, signs tokens with which jobs log in. A token's audience
+//! (`aud`) selects one of Pi's credentials, and that credential lists the claims that the token
+//! must have. One must be an *owner claim*, or any other user of the issuer could log in too.
+//!
+//! Issuers are set in a node's configuration and not through the API, so no caller can make a node
+//! fetch a URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -154,6 +159,8 @@ impl Issuer {
         problems.within("issuers.lifetime_max_s", self.lifetime_max_s.into(), 60..=LIFETIME_S_MAX.into());
     }
 
+    /// The settings that the token verifier needs, with defaults applied and names of credentials
+    /// converted to their ids (access keys).
     pub(super) fn trust(&self) -> Trust {
         let owner_claims = match self.owner_claims.as_slice() {
             [] => self.kind.owner_claims().iter().map(|claim| (*claim).to_owned()).collect(),

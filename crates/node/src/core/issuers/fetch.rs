@@ -1,4 +1,5 @@
-//! Gets an OIDC issuer's keys once: from a file, from a configured URL, or through discovery.
+//! Gets an OIDC issuer's keys once: from a file, from a configured URL, or through discovery. These
+//! public keys verify the issuer's tokens. `issuers.rs` decides when to fetch them, and keeps them.
 
 use std::path::Path;
 use std::time::Duration;
