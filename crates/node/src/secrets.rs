@@ -72,6 +72,8 @@ impl SecretService {
     /// is stored encrypted by the key management service (KMS). A seed counts as lost if the KMS
     /// cannot decrypt it, although it works and has decrypted the active seed.
     fn is_lost(&self, seed_id: SeedId) -> bool {
+        // The keyring holds the seeds that this node has decrypted. If its active seed is not the
+        // state's, it is merely behind a rotation, and the missing seed may still arrive.
         let keyring = self.sealing.keyring();
         let has_active_seed = || {
             let stored = query::seeds(&*self.core.replica().read_stale());

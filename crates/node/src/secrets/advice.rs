@@ -21,7 +21,9 @@
 //!
 //! **Invariant:** a warning reveals only what the caller's roles show anyway. Other secrets' names
 //! and addresses need `read`, the result of a pull needs `read` or `pull`, and every comparison of
-//! passwords needs `access`. Every writer learns that it has removed a date, but not the date.
+//! passwords needs `access`. Every writer learns that it has removed a date, but not the date. In
+//! the code, `read` is `may_list_secrets`, `pull` is `Role::Puller`, and `access` is
+//! `Role::Accessor`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -78,9 +80,8 @@ impl SecretService {
         self.ask_catalog(call, namespace, created, find).await
     }
 
-    /// Returns the warnings of all four kinds for an update or a rollback. Most are about new
-    /// logins that some pulls will not use, hence the name.
-    pub(super) async fn unused_logins(&self, call: &Call, written: Written<'_>) -> Vec<String> {
+    /// Returns the warnings of all four kinds for an update or a rollback.
+    pub(super) async fn update_warnings(&self, call: &Call, written: Written<'_>) -> Vec<String> {
         let secret = written.secret;
         // Only a caller with the role `access` may learn how the passwords compare. Without
         // `previous`, every login of the payload counts as new.
@@ -100,8 +101,8 @@ impl SecretService {
             warnings.push(self.outranked_warning(call, secret, address, other));
         }
 
-        // Where a newly added registry does get the new login, pulls may stop using another
-        // secret's login. Warn of that too.
+        // The opposite case is an overlap: the new login for an added registry wins, so pulls may
+        // stop using another secret's login. The outranked addresses were handled above.
         let is_chosen = |address: Address| {
             change.addresses().any(|it| *it == address) && outranked.iter().all(|(it, _)| *it != address)
         };
@@ -111,9 +112,9 @@ impl SecretService {
         warnings
     }
 
-    /// Like [`Self::unused_logins`], for the payload that a rollback has given to `secret`.
+    /// Like [`Self::update_warnings`], for the payload that a rollback has given to `secret`.
     /// `previous` is the secret before the rollback.
-    pub(super) async fn unused_after_rollback(
+    pub(super) async fn rollback_warnings(
         &self,
         call: &Call,
         secret: &SecretMeta,
@@ -130,7 +131,7 @@ impl SecretService {
         };
         let previous = previous.as_deref().map(Vec::as_slice);
         let written = Written { secret, payload: &payload, previous, added: Vec::new(), is_purge: false };
-        Some(self.unused_logins(call, written).await)
+        Some(self.update_warnings(call, written).await)
     }
 
     /// The addresses for which pulls get another secret's login instead of the new one, each with
@@ -147,8 +148,9 @@ impl SecretService {
 
         let changed = BTreeSet::from_iter(change.addresses().take(LOOKUPS_MAX).cloned());
 
-        // Also look for logins for a path below a changed address. They matter only if they still
-        // have the old password, and only a caller with the role `access` may learn that.
+        // Also check the narrower addresses in the namespace. After a new password for `ghcr.io`,
+        // another secret's login for `ghcr.io/team` still wins for that team's images. It matters
+        // only if it has the old password, and only a caller with the role `access` may learn that.
         let mut narrower = Vec::new();
         if call.may_list_secrets() && call.has_role(Role::Accessor) {
             let find = |catalog: &Catalog| catalog.narrower_than(&changed, LOOKUPS_MAX - changed.len());

@@ -1,8 +1,10 @@
 //! Keeps an index of each tenant's registries in memory, so that a pull does not read the metadata
-//! of every secret.
+//! of every secret. `image.rs` asks it which secrets may match an image, and `advice.rs` which
+//! secrets overlap.
 //!
 //! An index holds no credentials, and is never stale: each use first compares it with the caller's
-//! view of the state, and applies the tenant's change feed (its latest changes) up to that view.
+//! view (snapshot) of the state, and applies the missing changes. They come from the tenant's
+//! *change feed*, a bounded list of its latest changes in the state, ordered by revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,6 +61,8 @@ impl Catalogs {
             return Ok(earlier.read(namespace, read));
         }
 
+        // Shortcut: the caller's write is the feed's last change, and the index is one change
+        // behind.
         let only_change = written.filter(|it| it.revision == end.revision() && end.is_next_after(index.end));
         if let Some(secret) = only_change {
             index.insert(secret);

@@ -2,12 +2,15 @@
 //! present), and rolls back to one. Purges, which erase the earlier versions, are in `write`.
 //!
 //! A payload is sealed (encrypted) for one uid and generation (the count of a secret's payloads),
-//! so a rollback decrypts the earlier one and seals it again. The rollback is proposed even if no
-//! version was found: the state machine decides, and a retry must get the first answer even if the
-//! first attempt has removed the version.
+//! so a rollback decrypts the earlier one and seals a *copy* for the next generation. A rollback
+//! removes its version from the history, so a client's retry may not find it. The command is
+//! therefore proposed even without a version: the state machine then repeats its first answer, or
+//! decides itself.
 //!
 //! A *revision* numbers the region's changes. A version's `origin` is the change that stored its
-//! payload, and its `end_revision` is the change that replaced or deleted it.
+//! payload, and its `end_revision` is the change that replaced or deleted it. For example, a secret
+//! gets password A at revision 10, a label at 14, and password B at 20. Version A then has the
+//! origin 10 and the end 20, and any `to_revision` from 10 to 14 selects it.
 
 use std::time::Instant;
 
@@ -27,7 +30,7 @@ use pi_types::docker_config::Summary;
 use serde_json::json;
 use tonic::Request;
 
-use super::write::new_version;
+use super::write::for_new_secret;
 use super::{SealedSecret, SecretService, named};
 use crate::core::{Call, Reply, View, check_retry, serve};
 use crate::listing::{List, Listed, Object as _};
@@ -127,8 +130,9 @@ impl SecretService {
 
         loop {
             let (tenant, view) = (call.tenant()?, self.core.view(call).await?);
-            // A region whose log format is too old has no versions to return to. Report that,
-            // because the usual advice to finalize the upgrade would not help.
+            // Until its log format (feature level) reaches `PAYLOAD_HISTORY`, a region keeps no
+            // versions. A proposal would fail with the advice to finalize the upgrade, but there
+            // would still be nothing to return to.
             if Header::read(&*view)?.log_format < PAYLOAD_HISTORY {
                 return Err(Failure::Rejected(Reject::HistoryOff));
             }
@@ -142,7 +146,7 @@ impl SecretService {
             // both cases the command has no payload. The error is returned only if the state
             // machine asks for the payload: see `Outcome::Reseal` below.
             let copy = match version {
-                Some(version) => Some(self.copy(call, &target, version, current.as_ref()).await),
+                Some(version) => Some(self.seal_copy(call, &target, version, current.as_ref()).await),
                 None => None,
             };
 
@@ -160,15 +164,14 @@ impl SecretService {
             match response.outcome {
                 Outcome::RolledBack { secret, source, how } => {
                     // A `replayed` answer is the stored one of an earlier request with this id.
-                    // Refuse it if this request asks for another payload. `source` is the revision
-                    // that stored the payload to which the earlier request returned. `to_revision`
-                    // need not equal it, because a secret keeps a payload over a range of revisions
-                    // that starts at `source`. It names another payload if it is before that range,
-                    // or selects a version with another origin. A missing `version` proves nothing,
-                    // because a rollback removes its version from the history.
-                    let is_other = to_revision.is_some_and(|it| it < source)
+                    // That request returned to the version whose origin is `source`. Refuse this
+                    // one if it asks for another version. In the example at the top, `source` is
+                    // 10: a `to_revision` of 14 is a true retry, but 9 is not, nor is one that
+                    // selects a version with another origin. A missing `version` proves nothing,
+                    // because the first attempt has removed it.
+                    let wants_other_version = to_revision.is_some_and(|it| it < source)
                         || version.is_some_and(|it| to_revision.is_some() && it.origin.revision != source);
-                    check_retry(!(response.replayed && is_other))?;
+                    check_retry(!(response.replayed && wants_other_version))?;
 
                     call.revision = Some(secret.revision);
                     call.notes.generation = Some(secret.generation);
@@ -178,7 +181,7 @@ impl SecretService {
                     // will not use because another login takes precedence. They compare the payload
                     // with the previous one. In a retry, `current` may already be the new one.
                     let previous = current.filter(|_| !response.replayed);
-                    let warnings = Box::pin(self.unused_after_rollback(call, &secret, previous)).await;
+                    let warnings = Box::pin(self.rollback_warnings(call, &secret, previous)).await;
                     return Ok(RollbackResponse {
                         secret: Some(secret.into_wire(self.core.region())),
                         source_revision: source,
@@ -206,7 +209,7 @@ impl SecretService {
     }
 
     /// Seals a version's plaintext as the successor of `current`, or as a new secret.
-    async fn copy(
+    async fn seal_copy(
         &self,
         call: &Call,
         target: &Target,
@@ -215,7 +218,7 @@ impl SecretService {
     ) -> Result<SealedPayload> {
         let stored = (version.secret.clone(), version.payload());
         let plaintext = self.open(call, call.tenant()?, &stored).await?;
-        let next = current.map_or_else(new_version, |(it, _)| (it.uid, it.generation.saturating_add(1)));
+        let next = current.map_or_else(for_new_secret, |(it, _)| (it.uid, it.generation.saturating_add(1)));
         self.seal(call, target, next, &plaintext, Summary::of(&plaintext)).await
     }
 

@@ -6,7 +6,9 @@
 //! of the older secret. An `Offer` is one secret's best login, with its `Rank`.
 //!
 //! The secrets' metadata shows which payloads can match. These are opened (decrypted) best first,
-//! until no other can be better. No payload is cached.
+//! until no other can be better. No payload is cached. For example, for `ghcr.io/team/app`, a
+//! secret that lists `ghcr.io/team` is opened before one that lists `ghcr.io`. If its login has an
+//! unexpired password and is not personal, the second is never opened.
 
 use pi_proto::secrets::v1::{AccessImageRequest, AccessImageResponse};
 use pi_seal::OpenError;
@@ -165,7 +167,9 @@ impl SecretService {
             match self.open(call, &tenant, &stored).await {
                 Ok(payload) => {
                     if let Some(offer) = Offer::of(&payload, &age_of(&stored.0), image, now_ms) {
-                        // A user's personal login ranks last, unless the request names secrets.
+                        // A user's personal login ranks last, unless the request names secrets. The
+                        // annotation lists the personal addresses, and `deferring` lowers the rank
+                        // of an offer for one of them.
                         let personal =
                             if secrets.is_empty() { stored.0.annotations.get(PERSONAL_LOGINS) } else { None };
                         search.add(offer.deferring(personal.unwrap_or_default()), stored.0);

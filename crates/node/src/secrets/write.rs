@@ -11,8 +11,9 @@
 //!
 //! - An update compares its payload with the stored one. An equal payload is left out of the
 //!   command, so that the generation changes only with the payload.
-//! - An update is proposed even if nothing differs. That costs a log entry, but `changed = false`
-//!   then holds at its place in the log and is stored for retries. `validate_only` costs no entry.
+//! - An update is proposed even if nothing differs. Only the state machine can confirm that no
+//!   other write came in between, and store the answer `changed = false` for retries. A dry run
+//!   (`validate_only`) takes the same path, but writes no log entry.
 //!
 //! Two outcomes mean "nothing changed, prepare the command again". The state machine stores
 //! neither, and the handler proposes again with the same request id until the deadline:
@@ -74,7 +75,8 @@ impl SecretService {
         let Create { target, labels, annotations, payload, mut warnings } = create;
         let tenant = call.tenant()?;
         loop {
-            let sealed = self.seal(call, &target, new_version(), payload.expose(), payload.summary()).await?;
+            let sealed =
+                self.seal(call, &target, for_new_secret(), payload.expose(), payload.summary()).await?;
             let seed_id = sealed.seed_id;
             let kind = CommandKind::CreateSecret {
                 namespace: target.namespace.clone(),
@@ -147,8 +149,10 @@ impl SecretService {
 
         // Each attempt seals the payload for the secret's next generation. If a concurrent update
         // takes that generation, the state machine answers `Reseal`, and the loop tries again. Only
-        // one of the concurrent updates succeeds each time, so a retry takes a permit of the limit
-        // on large changes, which bounds the futile proposals.
+        // one of the concurrent updates succeeds each time, so many of them would fill the log with
+        // futile proposals. After its first conflict, an update therefore waits for a permit, and
+        // keeps it until it ends. It borrows the node's concurrency limit for large changes,
+        // whatever its own size is.
         let mut permit = None;
         loop {
             let Prepared { sealed: payload, equal_to, previous, added } = self.prepare(call, &update).await?;
@@ -193,7 +197,7 @@ impl SecretService {
                             added,
                             is_purge: update.purge,
                         };
-                        update.warnings.extend(Box::pin(self.unused_logins(call, written)).await);
+                        update.warnings.extend(Box::pin(self.update_warnings(call, written)).await);
                     }
                     let secret = Some(secret.into_wire(self.core.region()));
                     return Ok(UpdateResponse { secret, changed, warnings: update.warnings });
@@ -233,7 +237,7 @@ impl SecretService {
     }
 
     /// Removes the annotations that reveal a credential of `payload`, and returns a warning for
-    /// each.
+    /// each. Annotations are not encrypted, and callers that may not read the payload can see them.
     async fn drop_credentials(
         &self,
         call: &Call,
@@ -260,7 +264,7 @@ impl SecretService {
         let version = match query::payload(&*view, call.tenant()?, &target.namespace, &target.name)? {
             // The secret is absent. Propose anyway, because a retry must get its first answer after
             // a deletion. If the secret appears meanwhile, the random uid causes `Reseal`.
-            None => new_version(),
+            None => for_new_secret(),
             Some(stored) => {
                 prepared.previous = self.open_previous(call, &stored).await?;
                 let SecretMeta { uid, generation, summary, .. } = stored.0;
@@ -418,6 +422,6 @@ fn bytes_of(payload: &Payload) -> u32 {
 }
 
 /// A random uid and the first generation, for a secret that does not exist yet.
-pub(super) fn new_version() -> UidAndGeneration {
+pub(super) fn for_new_secret() -> UidAndGeneration {
     (Uid::from_bytes(*Uuid::new_v4().as_bytes()), FIRST_GENERATION)
 }
