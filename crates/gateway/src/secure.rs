@@ -70,10 +70,13 @@ impl Certificates {
     /// The gateway's CAs and the result of its last reload, which it reports to the nodes.
     pub(crate) fn loaded(&self) -> Loaded {
         let (unapplied, cas) = (pi_runtime::reload::unapplied(), self.nodes.cas());
+        // Report one failure: that of the settings, else of `nodes`, else of `users`.
         let failure = unapplied.failure.or_else(|| self.nodes.failure());
         Loaded {
             reload_failure: failure.or_else(|| self.users.as_ref()?.failure()).unwrap_or_default(),
             needs_restart: unapplied.needs_restart,
+            // The CAs that the gateway accepts from nodes, and those that signed its own
+            // certificate. A node must trust one of the latter.
             trusted_cas: cas.trusted,
             signing_cas: cas.signing,
         }

@@ -83,6 +83,8 @@ struct Received<'a> {
 }
 
 impl Gateway {
+    /// Answers one request. `progress` records whether a node has it and whether the client has
+    /// cancelled it, so that a cancelled request keeps its permits until that attempt ends.
     pub(crate) async fn answer(
         &self,
         request: Request,
@@ -156,6 +158,8 @@ impl Gateway {
         let now = Instant::now();
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
 
+        // `for_node` generates a request id if the client sent none. That client's retry would get
+        // another id and could run twice, so `Call::maybe_executed` must know who chose the id.
         let request_id = headers.remove(headers::REQUEST_ID);
         let has_clients_id = request_id.is_some();
         let headers = headers::for_node(headers, request_id);
@@ -198,7 +202,8 @@ impl Gateway {
         let spare = || region.requests.available_permits().min(self.spare(size));
 
         let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
-        // A token's reads and its changes have separate limits.
+        // A token has one limit on concurrent reads and another on concurrent changes, so that its
+        // reads do not queue behind changes that wait for a slow disk.
         let token = (token, call.only_reads());
         // Queues the request if its auth token already has many at the nodes. `None` is a refusal.
         let Some(token_permit) = region.token_limits.acquire(token, spare(), call.deadline).await else {

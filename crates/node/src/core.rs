@@ -144,8 +144,10 @@ impl Core {
         self.identity.node_id
     }
 
-    /// Only for membership, notifications and background work. A request instead reads through
-    /// [`Self::view`] and writes through [`Self::propose`], which check its credential.
+    /// Direct access, which checks no credential. A request normally reads through [`Self::view`]
+    /// and writes through [`Self::propose`], which do. Handlers use `replica().read_stale()` where
+    /// this node's own state is enough, for example to compare a retry with the stored payload, or
+    /// to continue a watch. Membership, notifications and background work use the replica too.
     pub(crate) fn replica(&self) -> &Replica {
         &self.replica
     }

@@ -16,8 +16,9 @@ pub(crate) const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
 /// Maximum bytes of all pending proposals; more are refused as overload.
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-// openraft has no byte limit and retries a refused message forever. So the entries read for one
-// append request, which may exceed their limit by one entry, must fit into a peer message.
+// openraft has no byte limit and retries a refused message forever, so every append request must
+// fit into a peer message. A read for replication can return about twice `APPEND_BYTES_MAX`
+// (`log.rs`), but the transport splits it into requests within that limit.
 const _: () = {
     let entry = COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX;
     assert!(entry <= APPEND_BYTES_MAX, "the largest entry must fit in an append request");

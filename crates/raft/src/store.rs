@@ -145,7 +145,9 @@ pub struct Stats {
 
 /// One node's storage: vote, log, replicated state and snapshots.
 pub trait Store: Send + Sync + 'static {
-    /// The permanent id chosen when the store was formatted. May be [`StoreId::UNKNOWN`] in memory.
+    /// The random id chosen when the data directory was *formatted* (initialized empty). A member
+    /// that returns with another id has lost its log and its vote, and must not count towards a
+    /// majority. The in-memory store may return [`StoreId::UNKNOWN`].
     fn id(&self) -> StoreId;
     /// A handle to the store's group id. It also reflects a later [`Store::join_group`].
     fn group(&self) -> JoinedGroup;
@@ -187,7 +189,9 @@ pub trait Store: Send + Sync + 'static {
 
     // Snapshots.
 
-    /// Freezes the current state. Called between two commits; must return within 50 ms.
+    /// Returns a view of the current state that later commits do not affect. It must show no
+    /// partial `commit`, although a backup calls this at any time. It must return within 50 ms,
+    /// because the node applies no entries meanwhile.
     fn freeze(&self) -> io::Result<Box<dyn StateView>>;
     /// *Durable.* Makes a frozen view this node's current snapshot, unless that one is newer.
     fn publish(&self, view: Box<dyn StateView>) -> io::Result<()>;

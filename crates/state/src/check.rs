@@ -1,6 +1,8 @@
-//! Checks a state against its invariants, for tests, the simulation and suspect disks.
+//! Checks a state against its invariants. Tests and the simulation call it, but no server does.
 //!
-//! It scans each table and looks up the records that must agree. Only counts stay in memory.
+//! The state stores some facts twice: a tenant's record, for example, counts the tenant's secrets.
+//! The check scans each *table* (the keys of one kind of record), and compares it with such counts
+//! and with its indexes. It keeps only counts in memory, not the records.
 
 mod history;
 mod pods;

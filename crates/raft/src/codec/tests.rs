@@ -91,6 +91,7 @@ fn access_key() -> impl Strategy<Value = AccessKeyId> {
 }
 
 fn roles() -> impl Strategy<Value = Roles> {
+    // Every set of roles. Each role is one of the low bits, and `Roles::ALL` lacks `Manager`.
     (0..=Roles::ALL.with(Role::Manager).bits()).prop_map(|bits| Roles::from_bits(bits).unwrap())
 }
 
@@ -488,6 +489,8 @@ fn an_invalid_membership_is_refused() {
     }
 }
 
+/// An operator sets a quota. So the log has the tenant inside `SetQuota`, as the target, and the
+/// command's own field `tenant` must be empty.
 #[test]
 fn set_quota_does_not_name_the_tenant_as_its_author() {
     let command = command_of(CommandKind::SetQuota { secrets_max: Some(9), pods_max: None });
@@ -507,6 +510,7 @@ fn an_expected_revision_of_zero_stays_a_precondition() {
         purge: false,
     };
     let decoded = decode_command(&encoded(&command_of(kind))).unwrap();
+    // In the log, 0 means no precondition. So it becomes `u64::MAX`, which no secret has either.
     assert!(matches!(decoded.kind, CommandKind::DeleteSecret { expect_revision: Some(u64::MAX), .. }));
 }
 
@@ -538,6 +542,7 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
         },
     };
     let bytes = encoded(&command).len();
+    // A command may be as large as a client's message. The quarter is only this test's margin.
     assert!(bytes < CLIENT_MESSAGE_BYTES_MAX / 4, "{bytes} bytes");
     let around = encode_entry(&Entry {
         log_id: LogId::new(u64::MAX.into(), u64::MAX),

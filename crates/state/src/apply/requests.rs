@@ -19,15 +19,17 @@
 //!
 //! These rules hold from the log format (the region's feature level) [`CLOCKS_MAY_GO_BACK`] on.
 //! Below it, every command's time is checked, the log time never moves back, and every request
-//! before the window counts as evicted.
+//! before the window counts as evicted. Raising the format has the one case in which a request can
+//! run twice: see `start_tracking_forgotten`.
 //!
 //! Each tenant may have [`REQUESTS_PER_TENANT_MAX`] remembered requests. At that limit its table is
 //! *full*, and new requests are refused, with the exceptions in `full_table.rs`.
 //!
-//! A log entry adds at most one request and evicts up to [`EVICTED_PER_ENTRY`], oldest first across
-//! all tenants, so idle tenants are cleaned up too. A full table refuses nothing while expired
-//! requests, or those dated by clocks that ran ahead, await eviction: they may be what fills it,
-//! and the total shrinks with each entry.
+//! A log entry adds at most one request and evicts up to [`EVICTED_PER_ENTRY`] (8), oldest first
+//! across all tenants, so idle tenants are cleaned up too. If its tenant's table is full, it evicts
+//! up to 8 more expired requests and 8 dated by clocks that ran ahead, so at most 24. A full table
+//! refuses nothing while either kind awaits eviction: they may be what fills it, and the total
+//! shrinks with each entry.
 //!
 //! # Example
 //!
@@ -61,7 +63,7 @@ use crate::keys::{REQUESTS, Range, TENANTS};
 use crate::overlay::Pair;
 use crate::{CLOCKS_MAY_GO_BACK, Command, Fatal, Reject, Response};
 
-/// The maximum number of requests that one eviction removes. It bounds the work per entry.
+/// The most requests that one eviction removes. An entry runs one, or three for a full table.
 const EVICTED_PER_ENTRY: usize = 8;
 
 /// How long the oldest request must have been expired before eviction starts. The delay lets a busy
@@ -207,8 +209,9 @@ impl Txn<'_> {
     /// If fast clocks had advanced the log time, it is reset. Suppose it is 15:20, and the
     /// proposer's clock shows 12:30. The log time becomes 12:30. Every id up to 12:31, the end of
     /// the new window, counts as forgotten, because the wrong time may have evicted it. Later ids,
-    /// from the fast clocks, may have been evicted too. They are refused as too far ahead until
-    /// their time arrives.
+    /// from the fast clocks, may have been evicted too, but do not count as forgotten: that would
+    /// refuse every new request until 15:10. So an evicted request dated 15:00 is refused as too
+    /// far ahead until 14:59, and a retry in the 11 minutes after that runs a second time.
     pub(super) fn start_tracking_forgotten(&mut self) {
         let header = &mut self.header;
         let is_ahead = header.log_time_ms.saturating_sub(self.now_ms) > REQUEST_AHEAD_MS_MAX;

@@ -1,7 +1,8 @@
 //! Creates, updates and deletes secrets, and reseals them (encrypts them under another seed).
 //!
 //! The checks here are authoritative, because they run in log order. The node that proposes a
-//! command (the *proposer*) runs most of them too, but only to fail early.
+//! command (the *proposer*) also checks the payload's size, but only to fail early. Whether the
+//! name is free and the quota allows another secret is decided only here.
 //!
 //! The proposer *seals* (encrypts) a payload for the secret's uid and *generation*, which counts
 //! its payloads from 1. The key derives from a random value, the *seed*. Two answers write nothing,

@@ -40,8 +40,9 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
         let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
             let secret = secret::decode_meta(key, value)?;
-            // A summary that release 0.6.0 or earlier stored may have the expiry of a Docker
-            // account's token, which is not a login. Such an expiry counts as unknown.
+            // The *summary* has a payload's registries and earliest expiry, unencrypted. Up to
+            // release 0.6.0, it also covered the account's session tokens that Docker saves beside
+            // a login. No pull uses those, so a summary that lists one has no reliable expiry.
             let expire_time_ms =
                 secret.summary.and_then(|summary| summary.without_account_tokens().expire_time_ms());
             Ok(expire_time_ms

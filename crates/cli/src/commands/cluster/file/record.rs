@@ -93,7 +93,10 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
     ))
 }
 
-/// The region's record. It is empty if the file is missing or unreadable.
+/// The region's record. It is empty, which means that the voters are unknown, if the file is
+/// missing or unreadable. That cannot form a region twice, because `pi cluster form` tests whether
+/// the file exists. Nor can it drop a gateway's seeds: `pi-region generate` reads the file itself,
+/// and fails if it is unreadable.
 pub(super) fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
     Record::read(&region.formed_record(file.path)).ok().flatten().unwrap_or_default()
 }

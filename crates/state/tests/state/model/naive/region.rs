@@ -11,6 +11,7 @@ use super::{Decided, Model, Seed, invalid};
 
 impl Model {
     pub(super) fn put_credential(&mut self, new: &NewCredential) -> Decided {
+        // Otherwise a node's configuration could bring back a deleted operator.
         if self.deleted_operators.contains(&new.access_key_id) {
             return Err(Reject::CredentialWasDeleted);
         }
@@ -38,12 +39,16 @@ impl Model {
         };
         let is_same_tenant = new.grant.tenant().is_some() && present.grant.tenant() == new.grant.tenant();
         if !is_same_tenant || (&present.principal, present.public_key) != (&new.principal, new.public_key) {
+            // This changes nothing: it accepts an equal credential, and refuses any other. Another
+            // holder who registered the access key first must not get the new roles.
             return self.put_credential(new);
         }
 
         if present.grant.restrictions() == new.grant.restrictions() {
             return self.set_roles(&new.access_key_id, new.grant.roles());
         }
+        // New restrictions count as a new credential, with a new `created_ms`. Replacing a disabled
+        // one in this way would enable it again.
         if present.disabled || !replace {
             return Err(Reject::CredentialExists);
         }
@@ -99,6 +104,7 @@ impl Model {
 
     pub(super) fn put_seed(&mut self, id: SeedId, wrapped: &WrappedSeed, expect_active: SeedId) -> Decided {
         let active = self.active_seed_or_none();
+        // A known seed was only *wrapped* (encrypted) with another key, so the active seed stays.
         if let Some(present) = self.seeds.get_mut(&id) {
             present.wrapped = wrapped.clone();
             return Ok(Outcome::SeedPut { active });

@@ -18,7 +18,8 @@ use crate::failure::{Failure, Result};
 
 /// How long the result of a reload takes to reach the status. Gateways report every second.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
-/// How long a refusal must last. A server may have read its files while they were being replaced.
+/// How long refusals may take to clear, counted from the start of the region's check and not for
+/// each refusal. A server may have read its files while they were being replaced.
 const REFUSED_FOR: Duration = Duration::from_secs(8);
 
 /// Fails if a server of the cluster file keeps refusing its new files. Each region of `file` must

@@ -111,6 +111,7 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         return Err(Failure::usage("a restore works on one region at a time. Specify it with -r REGION"));
     }
     let file = &ClusterFile::load_for_machines(&args.file, args.wait, cx)?;
+    // Loading keeps only the region that `-r` names, and fails if the file lacks it.
     let region = file.cluster.regions.values().next().expect("the file has the chosen region");
     let begun = Instant::now();
     let source = Source::read(file, region, &args.backup).await?;
@@ -123,9 +124,9 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
     let old = OldNodes::find(file, region, &restore.source.backup, &file.operator_context(cx)).await?;
     let answers = ssh::on_each(restore.source.machines(), cx, pi_region::installed_node).await;
 
-    // An unreachable machine fails the command only when `installed` is called, after the ids are
-    // checked. An operator whose machines are lost thus still gets `NeedsEdit`, with the lines
-    // `nodes` and `removed` to write into the cluster file.
+    // If even one machine fails, `answers` is an error and `nodes` is empty, so the stage cannot be
+    // `Restored`. Only `installed` returns that error. An operator whose machines are lost thus
+    // still gets `NeedsEdit`, with the lines `nodes` and `removed` to write into the cluster file.
     let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
     let stage = restore::stage(region, &restore.source.backup, &old.ids(), &nodes);
     let installed = || -> Result<Nodes<'_>> {
@@ -137,10 +138,13 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         // A machine has the restored data, but an old node leads the region. Either a full restore
         // was practised on that machine, or the old nodes were started again. Finishing would
         // replace a serving region without a confirmation. So ask for new ids, with which the
-        // restore starts over.
+        // restore starts over. `still_leads` is `has_leader` with a leader that is no new node.
         Stage::Restored if old.still_leads() => {
             Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))))
         }
+        // This asks for no confirmation: the earlier run got one, and stopped the old nodes before
+        // it restored the data. Unlike `check`, the guard above relies on the status alone, so it
+        // misses restarted old nodes during an election, or if `pi` cannot read their status.
         Stage::Restored => restore.resume(&installed()?, cx).await,
         Stage::Start => restore.start(&old, &installed()?, cx).await,
     }
@@ -168,6 +172,8 @@ impl<'a> Restore<'a> {
         // that their new nodes start.
         self.prepare(&replaced, cx).await?;
         // Try to save a backup of the old region if it serves, or if any of its nodes has answered.
+        // A failure only warns, although `print_consequences` may have announced the backup: a
+        // region that is too broken for a backup must still be replaceable.
         if replaced.is_serving || old.revision().is_some() {
             undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
         }
@@ -186,8 +192,8 @@ impl<'a> Restore<'a> {
             return Ok(());
         }
 
-        // Repeat step 4, unless the earlier run has provably begun step 5. Until then, some
-        // machines may lack their new configurations and keys.
+        // Repeat step 4, unless the earlier run has begun step 5. Either of two facts proves that:
+        // a second new node has joined, or the file `formed/REGION` lists a new node as a voter.
         if self.may_lack_files(installed) {
             self.generate(cx).await?;
             self.install_all(cx).await?;
@@ -260,6 +266,8 @@ impl<'a> Restore<'a> {
         let replaced = Replaced {
             is_serving: old.has_leader() || gateways.any_has_served(name.as_str()),
             hosts: in_file.keys().copied().cloned().chain(elsewhere.hosts).collect(),
+            // Whether a server of another cluster or region now has an address from the backup. The
+            // rehearsal then refuses a `pi-region` so old that it would take it for an old node.
             has_foreign: elsewhere.has_foreign,
         };
         self.source.rehearse(&replaced, cx).await?;
@@ -317,6 +325,7 @@ impl<'a> Restore<'a> {
     /// removes the old addresses and keys. `when` ends the line that reports the success.
     async fn finish(&self, when: &str, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
+        // From here on, a failure's message and exit code must not claim that nothing has changed.
         cx.changes.record_setup();
         ssh::on_each(self.source.machines(), cx, start_node).await?;
         self.wait_for_leader(cx).await?;
@@ -330,6 +339,7 @@ impl<'a> Restore<'a> {
             let options =
                 [format!("--region={name}").into(), format!("--wait={}ms", file.wait.as_millis()).into()];
             let retired = self.installer.generate(&["rotate", "seal-key", "retire"], &options, cx).await;
+            // `failure` may advise `--force`, an option of `pi-region rotate` that a restore lacks.
             retired.map_err(|failure| {
                 Failure::local(format!(
                     "{failure}\nThe data is restored, but the nodes still have the backup's seal key. This step \
