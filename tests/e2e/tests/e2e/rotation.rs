@@ -239,11 +239,9 @@ async fn a_renewal_keeps_a_token_that_is_still_good() {
         token
     };
     renew(&writer, 5, "updated").await;
-    for hours in [5, 9] {
+    for hours in [5, 1, 9] {
         renew(&writer, hours, "unchanged").await;
     }
-    // A writer cannot distinguish a token that outlasts the new one from a password with a date.
-    renew(&writer, 1, "updated").await;
     let stored = renew(&writer, 12, "updated").await;
     renew(&admin, 12, "unchanged").await;
     registry.remove_user(&stored.user).unwrap();

@@ -12,6 +12,9 @@ use crate::failure::Result;
 use crate::output;
 use crate::session::Region;
 
+/// One day. The tokens of ECR last 12 hours, and those of ACR 3 hours.
+const TOKEN_LIFETIME_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
+
 impl Update<'_> {
     /// The result for a region whose secret needs no update, or `None` if it does.
     pub(super) async fn keep_good_token(&self, region: Region<'_>, old: &OldSecret) -> Result<Option<Done>> {
@@ -66,21 +69,33 @@ fn earliest_expiry_ms(payload: &Payload) -> Option<i64> {
 /// Whether the stored token has at least half as much time left as the new one. Its expiry time is
 /// 0 if it is unknown.
 fn lasts(stored_end_ms: i64, new_end_ms: i64, now_ms: i64) -> bool {
-    // An earlier token of the same helper would expire first. A login that outlasts a valid new
-    // token is probably a password with a date from `--expires`, and must not stop the renewals.
-    let is_other_kind = new_end_ms > now_ms && stored_end_ms > new_end_ms;
+    let (stored_left_ms, new_left_ms) = (stored_end_ms - now_ms, new_end_ms - now_ms);
 
-    stored_end_ms > now_ms && !is_other_kind && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
+    // A login that outlasts every token is probably a password with a date from `--expires`. It
+    // must not stop the renewals, but only a valid token may replace it.
+    let is_password = stored_left_ms > new_left_ms.max(TOKEN_LIFETIME_MAX_MS);
+    if is_password && new_left_ms > 0 {
+        return false;
+    }
+
+    stored_left_ms > 0 && stored_left_ms >= new_left_ms / 2
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const HOUR_MS: i64 = 3_600_000;
+    const NOW_MS: i64 = 1_000;
+
     #[test]
-    fn an_expired_token_never_replaces_a_valid_login() {
-        const NOW_MS: i64 = 1_000;
-        assert!(lasts(5_000, NOW_MS - 1, NOW_MS));
-        assert!(!lasts(5_000, NOW_MS + 100, NOW_MS));
+    fn only_a_valid_token_replaces_a_password_with_a_date() {
+        assert!(lasts(NOW_MS + 25 * HOUR_MS, NOW_MS - 1, NOW_MS));
+        assert!(!lasts(NOW_MS + 25 * HOUR_MS, NOW_MS + HOUR_MS, NOW_MS));
+    }
+
+    #[test]
+    fn a_nearly_expired_token_does_not_replace_a_good_one() {
+        assert!(lasts(NOW_MS + 12 * HOUR_MS, NOW_MS + 8_000, NOW_MS));
     }
 }
