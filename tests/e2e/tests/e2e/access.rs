@@ -231,11 +231,16 @@ async fn a_disabled_credential_does_not_reach_another_region_without_a_warning()
 
     site.cluster.kill(pi_dev::Role::Region, US, 1).await.unwrap();
     let warning = ["could not ask us-central1", "may be disabled there: zeta:ci."];
-    assert_has(&site.with(&format!("apply -r {EU} --dry-run=server"), ACCESS, 0).await, &warning);
+    let previewed = site.with(&format!("apply -r {EU} --dry-run=server"), ACCESS, 0).await;
+    assert_has(&previewed, &[warning[0], warning[1], "The lookup failed with: "]);
     assert_has(&site.with("apply --all-regions", ACCESS, 3).await, &warning);
 
     let unchanged = site.with("apply --all-regions", &named("web"), 3).await;
     assert!(!unchanged.contains("Warning"), "{unchanged}");
+
+    // Following the advice after a dry run would revoke a credential that is still in use.
+    let previewed = site.with(&format!("delete -r {EU} --dry-run=server"), ACCESS, 0).await;
+    assert!(!previewed.contains("credential disable"), "{previewed}");
     let deleted = site.with("delete --all-regions", ACCESS, 3).await;
     assert_has(&deleted, &["zeta:ci deleted", "disable credentials instead"]);
 }

@@ -127,7 +127,9 @@ async fn warn_of_disabled(created: &BTreeSet<DeclaredName>, selected: &[RegionNa
     }
 
     let tenant = fetch::only_tenant(created.iter().map(|name| Some(name.tenant())));
-    for (region, record) in fetch::in_all_but(&[], session, tenant, |regions, _| unanswered(regions)).await {
+    let with_cause =
+        |regions: &str, failure| format!("{}. The lookup failed with: {failure}", unanswered(regions));
+    for (region, record) in fetch::in_all_but(&[], session, tenant, with_cause).await {
         let name = declared(&record).map(|it| it.name);
         if let Some(name) = name.filter(|name| record.disabled && created.contains(name)) {
             session.cx.warn(&format!(

@@ -1,5 +1,7 @@
 //! `pi delete -f` for credentials. Quotas in the files are kept, because a tenant always has one.
 
+use std::cell::RefCell;
+
 use pi_client::Client;
 use pi_client::admin::DeleteCredentialRequest;
 
@@ -22,6 +24,7 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
     let mut session = open(cx).await?;
     let (survey, lookups) = Survey::take(declarations, &mut session).await?;
 
+    let deleted = RefCell::new(Vec::new());
     let delete = async |region: Region<'_>, declared: &Declared| -> Result<&'static str> {
         let Declared::Credential(wanted) = declared else { return Ok("kept: a quota cannot be deleted") };
         let access_key_id = wanted.name.access_key().to_string();
@@ -36,6 +39,7 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
             }
             (Some(_), DryRun::None) => {
                 region.change(completion(cx), Client::delete_credential, request).await?;
+                deleted.borrow_mut().push(Reduced::declared(&wanted.name, None));
                 Ok("deleted")
             }
         }
@@ -47,14 +51,13 @@ pub(crate) async fn run(declarations: &[Declaration], options: &DeleteOptions, c
     };
     let tally = session.change_each(declarations, options.output, change).await;
 
-    let deleted = declarations.iter().filter_map(|it| match &it.declared {
+    let declared = declarations.iter().filter_map(|it| match &it.declared {
         Declared::Credential(credential) => Some(Reduced::declared(&credential.name, None)),
         Declared::Quota(_) => None,
     });
-    let deleted = Vec::from_iter(deleted);
-    let is_other_down = remaining::warn(&deleted, &mut session).await;
-    if tally.done > 0 && (is_other_down || lookups.failed > 0) {
-        remaining::warn_of_missed_deletion(&deleted, cx);
+    let is_other_down = remaining::warn(&Vec::from_iter(declared), &mut session).await;
+    if is_other_down || lookups.failed > 0 {
+        remaining::warn_of_missed_deletion(&deleted.take(), cx);
     }
     tally.with_failures_of(lookups).outcome()
 }

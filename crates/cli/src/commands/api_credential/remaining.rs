@@ -91,9 +91,9 @@ pub(crate) fn warn_of_missed_deletion(deleted: &[Reduced], cx: &Context) {
 
     let keys = Vec::from_iter(keys).join(" ");
     cx.warn(&format!(
-        "during an outage, disable credentials instead of deleting them. A deletion leaves no record, so Pi \
-         cannot warn later that a region has missed it. When all regions answer, run `pi credential disable \
-         {keys} --all-regions`"
+        "while you cannot reach every region, disable credentials instead of deleting them. A deletion leaves \
+         no record, so Pi cannot warn later that a region has missed it. If the access must end everywhere, \
+         run this when all regions answer: `pi credential disable {keys} --all-regions`"
     ));
 }
 
