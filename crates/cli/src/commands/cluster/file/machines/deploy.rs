@@ -254,7 +254,7 @@ async fn present_node<'a>(
 }
 
 /// Refuses a machine whose node belongs to a second Raft group with this region's name, such as one
-/// left from a restore drill. The gateways would get that node's address. Of two groups with one
+/// left from a trial restore. The gateways would get that node's address. Of two groups with one
 /// name they use the one created later, so they could switch to the drill's data.
 fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node: &InstalledNode) -> Result {
     if !node.has_joined || node.region != region.name.as_str() || seen.members.contains_key(&node.id) {
@@ -262,7 +262,7 @@ fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node:
     }
     Err(Failure::local(format!(
         "{host}: its node {id} has joined a Raft group, but is no member of the running region {}. It may be left \
-         from a restore drill, and the gateways could serve its data. No machine was changed. Use another \
+         from a trial restore, and the gateways could serve its data. No machine was changed. Use another \
          machine, or run `ssh {host} sudo systemctl disable --now pi-region`, and move /etc/pi-region and the \
          content of its data directory away. If node {id} was once a member, add its id to `removed` instead",
         region.name,

@@ -263,7 +263,7 @@ impl<'a> OldNodes<'a> {
         {
             return Err(Failure::local(format!(
                 "region {name} still runs on {hosts}. The gateways of {path} serve a region of that name, but its \
-                 members cannot be read, so it may be left from a practice: {cause}\nNothing was changed. Add \
+                 members cannot be read, so it may be left from a trial restore: {cause}\nNothing was changed. Add \
                  --config with the configuration of an operator whom those gateways accept. In a new clone, run \
                  `pi-region generate {}` instead, with the file as it was before your edit. Then repeat the edit \
                  and the restore, but do not deploy. Without a route to the gateways, also open a tunnel, and name it with \
