@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -14,6 +15,8 @@ use aho_corasick::AhoCorasick;
 use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
 
 /// The prefix of every password from this crate's helpers. The runs of `~` and `?` make the two
 /// base64 alphabets differ at every alignment.
@@ -137,9 +140,12 @@ impl Canaries {
                 if kind.is_dir() {
                     dirs.push(path);
                 } else if kind.is_file()
-                    && let Some(bytes) = unless_gone(std::fs::read(&path), &path)?
+                    && let Some(file) = unless_gone(File::open(&path), &path)?
                 {
-                    findings.add(self.in_file(&path, &bytes));
+                    findings.add(
+                        self.in_file(&path, file)
+                            .with_context(|| format!("cannot read {}", path.display()))?,
+                    );
                 }
             }
         }
@@ -147,12 +153,23 @@ impl Canaries {
     }
 
     /// Scans a file's content and path.
-    fn in_file(&self, path: &Path, bytes: &[u8]) -> Findings {
+    fn in_file(&self, path: &Path, mut file: File) -> std::io::Result<Findings> {
+        // Each node reserves disk space with a file that it never writes. Reading its zeros is
+        // slow, so ask the file system whether the file has any data.
+        let (mut bytes, mut unwritten) = (Vec::new(), 0);
+        if seek(&file, SeekFrom::Data(0)) == Err(Errno::NXIO) {
+            unwritten = file.metadata()?.len() as usize;
+        } else {
+            file.rewind()?;
+            file.read_to_end(&mut bytes)?;
+        }
+
         let place = path.display().to_string();
         let allowed_in = |canary: &Canary| canary.allowed_in.iter().any(|own| path.starts_with(own));
-        let mut findings = self.scan(&place, bytes, allowed_in);
+        let mut findings = self.scan(&place, &bytes, allowed_in);
+        findings.bytes += unwritten;
         findings.leaks.extend(self.scan(&format!("the name of {place}"), place.as_bytes(), |_| false).leaks);
-        findings
+        Ok(findings)
     }
 
     fn scan(&self, place: &str, bytes: &[u8], allowed_in: impl Fn(&Canary) -> bool) -> Findings {
@@ -172,8 +189,8 @@ impl Canaries {
     }
 }
 
-/// Cuts trailing blocks of zeros down to one, in which a match may still end. Each node reserves
-/// 32 MiB of zeros, which an unoptimised automaton takes seconds to search.
+/// Cuts trailing blocks of zeros down to one, in which a match may still end. A copy of a
+/// node's reserve has 32 MiB of zeros, which an unoptimised automaton takes seconds to search.
 fn without_zero_tail(bytes: &[u8]) -> &[u8] {
     const ZEROS: [u8; 4096] = [0; 4096];
     let blocks = bytes.rchunks_exact(ZEROS.len()).take_while(|block| **block == ZEROS).count();
@@ -290,6 +307,17 @@ mod tests {
         let other = format!("{half} {} {:?}", STANDARD.encode(half), half.as_bytes());
         assert!(canaries().in_bytes("a log", other).leaks.is_empty());
         assert!(canaries().in_bytes("zeros", [0; 100_000]).leaks.is_empty());
+    }
+
+    #[test]
+    fn an_unsynced_secret_in_reserved_space_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = File::create(dir.path().join("reserve")).unwrap();
+        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 1 << 20).unwrap();
+        canaries().in_dir(dir.path()).unwrap().assert_clean("an unwritten file", 1, 1 << 20);
+
+        rustix::io::pwrite(&file, PASSWORD.as_bytes(), 500_000).unwrap();
+        assert_eq!(canaries().in_dir(dir.path()).unwrap().leaks.len(), 1);
     }
 
     #[test]

@@ -60,8 +60,9 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
         pi_test_report::skip("the static clients are missing: `cargo xtask test` links them");
         return;
     }
-    // xz would take a minute. The umask must not show in the packages.
-    dir.ok(r#"umask 077; DPKG_DEB_COMPRESSOR_TYPE=none "$XTASK" package --bin-dir "$PI_BIN_DIR" --out=out"#);
+    // Full compression would take minutes. The umask must not show in the packages.
+    dir.ok(r#"umask 077; export DPKG_DEB_COMPRESSOR_TYPE=none GZIP=-1
+        "$XTASK" package --bin-dir "$PI_BIN_DIR" --out=out"#);
     let charts =
         dir.ok(r#"git -C "$CARGO_MANIFEST_DIR/.." ls-files 'deploy/helm/*/Chart.yaml'"#).lines().count();
     assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 6 + charts);
