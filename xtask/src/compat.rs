@@ -73,8 +73,13 @@ pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result
         summary.skip_check(".proto files of the previous release", "it needs buf or micromamba on PATH");
     }
 
+    let current = step::target_dir()?.join("api");
+    step::remove_dir(&current)?;
+    let mut describe =
+        api::describe(api::PACKAGE, &step::root(), &["--workspace", profile.option()], &current)?;
+    step::run("describe the Rust API (rustdoc)", &mut describe)?;
+
     let tool = tools::semver_checks()?;
-    let current = api::describe(&step::root(), &step::target_dir()?, &["--workspace", profile.option()])?;
     stages::timed("compare the Rust API", || api::compare(&tool, &release.api(), &current))?;
     Ok(Some(release.programs()))
 }

@@ -11,6 +11,7 @@ mod jobs;
 mod mutants;
 mod package;
 mod planted;
+mod rustdoc;
 mod setup;
 mod sim;
 mod stages;

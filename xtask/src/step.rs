@@ -14,6 +14,10 @@ use crate::{jobs, stages};
 /// How often a long step reports that it still runs.
 pub const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 
+/// The variable with which `.ci/run` names the compiler of our crates. That compiler denies lints,
+/// so a build of other code must remove the variable.
+pub const WRAPPER: &str = "RUSTC_WORKSPACE_WRAPPER";
+
 /// A profile of `Cargo.toml` in which tests run.
 #[derive(Clone, Copy)]
 pub enum Profile {

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::rustdoc;
 use crate::setup::tools;
 use crate::step::{self, Profile};
 use crate::summary::{SkipPolicy, Summary};
@@ -50,13 +51,19 @@ pub fn lints(profile: Profile) -> Result<()> {
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))
 }
 
-/// Builds the API documentation. After [`lints`] with the same profile, no dependency is compiled.
+/// Whether each build runs the linter, as that of `.ci/run` does. It makes [`lints`] needless.
+pub fn build_runs_lints() -> bool {
+    std::env::var_os(step::WRAPPER).is_some_and(|wrapper| Path::new(&wrapper).ends_with("rustc-in-ci"))
+}
+
+/// Builds the API documentation. After a build with the same profile, nothing is compiled.
 ///
 /// # Errors
 /// Rustdoc warns, for example about a broken link.
 pub fn documentation(profile: Profile) -> Result<()> {
-    let mut doc = step::cargo(&["doc", "--workspace", "--lib", "--no-deps", "--locked", profile.option()]);
-    step::run("documentation (cargo doc)", doc.arg("--keep-going").env("RUSTDOCFLAGS", "-D warnings"))
+    let out = step::target_dir()?.join("doc");
+    let mut document = rustdoc::command(&["--workspace", profile.option()], "-D warnings", &out);
+    step::run("documentation (rustdoc)", &mut document)
 }
 
 /// Formats and applies what clippy suggests.

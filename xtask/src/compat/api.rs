@@ -4,15 +4,17 @@
 //! credential's `Grant`. Those crates are compared too, reduced to their [`super::exposed`] items.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use super::exposed;
-use crate::step;
+use crate::{rustdoc, step};
 
-/// The crate whose API is promised.
+/// The package whose API is promised.
+pub const PACKAGE: &str = "pi-client";
+/// The crate of that package.
 const CLIENT: &str = "pi_client";
 /// The definition of the function that `docs/api.md` promises too. It exposes `Login`, whose
 /// deprecated alias is covered by `crates/client/tests/client/literals.rs`.
@@ -25,14 +27,17 @@ const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_a
 /// The options with which cargo-semver-checks itself runs rustdoc.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
 
-/// Describes crates of the workspace in `source`, each in a JSON file, and returns their directory.
-/// `options` select the crates and the profile.
-pub fn describe(source: &Path, target: &Path, options: &[&str]) -> Result<PathBuf> {
-    let mut doc = step::cargo(&["doc", "--quiet", "--lib", "--no-deps", "--locked", "--target-dir"]);
-    doc.arg(target).args(options).current_dir(source);
-    doc.env("RUSTDOC", step::root().join(".cargo/rustdoc-json")).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
-    step::run("describe the Rust API (rustdoc)", &mut doc)?;
-    Ok(target.join("doc"))
+/// The command that describes `package` and the crates of its workspace that it uses, each in a
+/// JSON file in `out`. The workspace is in `source`, and `build` has cargo's options of its build.
+pub fn describe(package: &str, source: &Path, build: &[&str], out: &Path) -> Result<Command> {
+    let mut tree =
+        step::cargo(&["tree", "--locked", "--edges=normal", "--prefix=none", "--package", package]);
+    let tree = step::text(tree.current_dir(source))?;
+    let used: Vec<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+
+    let mut describe = rustdoc::command(build, RUSTDOC_FLAGS, out);
+    describe.env("PI_DOC_PACKAGES", used.join(" ")).current_dir(source);
+    Ok(describe)
 }
 
 /// Compares two directories of [`describe`]. `tool` is the path of cargo-semver-checks.

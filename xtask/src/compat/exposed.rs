@@ -160,11 +160,10 @@ mod tests {
         }
         step::output(step::cargo(&["generate-lockfile", "--offline"]).current_dir(root)).unwrap();
 
-        let crates = by(
-            &["client", "types::write::write"],
-            &api::describe(root, &root.join("target"), &["--workspace"]).unwrap(),
-        )
-        .unwrap();
+        let out = root.join("api");
+        let mut describe = api::describe("client", root, &["--target-dir=target"], &out).unwrap();
+        step::output(describe.env_remove(step::WRAPPER)).unwrap();
+        let crates = by(&["client", "types::write::write"], &out).unwrap();
 
         let names = |name: &str| Vec::from_iter(importable(&crates[name], &crates[name]["root"]));
         assert_eq!(names("client"), ["Exported", "Key"]);

@@ -1,6 +1,5 @@
 //! Builds a released commit once, and keeps its programs and the description of its API.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -73,47 +72,33 @@ impl Release {
         unpack(commit, &source)?;
 
         // The directory cannot be shared: cargo would take the release's crates for ours.
-        let own_directory = format!("--config=build.build-dir={target:?}");
-        let options = [Profile::Quick.option(), &own_directory];
+        let directories = ["target-dir", "build-dir"].map(|key| format!("--config=build.{key}={target:?}"));
+        let options = [Profile::Quick.option(), &directories[0], &directories[1]];
 
-        let programs = programs_of(&source)?;
-        let mut build = step::build_command(&["--quiet", "--target-dir"]);
-        build.arg(&target).args(options).args(programs.iter().flat_map(|name| ["--bin", name]));
-        if let Some(dir) = compiled_rocksdb(&source, profile)? {
-            build.env("ROCKSDB_LIB_DIR", dir).env("ROCKSDB_STATIC", "1");
-        }
-        step::run("build the release", build.current_dir(&source))?;
+        let rocksdb = compiled_rocksdb(&source, profile)?;
+        let run = |what, cargo: &mut Command| {
+            if let Some(dir) = &rocksdb {
+                cargo.env("ROCKSDB_LIB_DIR", dir).env("ROCKSDB_STATIC", "1");
+            }
+            step::run(
+                what,
+                cargo.env_remove(step::WRAPPER).env_remove("CARGO_TARGET_DIR").current_dir(&source),
+            )
+        };
 
+        // With the examples, the build has the features of the tests, which rustdoc gets too.
+        let build = ["build", "--quiet", "--locked", "--bins", "--examples"];
+        run("build the release", step::cargo(&build).args(options))?;
+        run("describe the release's API", &mut api::describe(api::PACKAGE, &source, &options, &self.api())?)?;
+
+        // Early releases lack some programs.
+        let built = target.join(Profile::Quick.dir());
         fs::create_dir_all(self.programs())?;
-        for name in programs {
-            fs::copy(target.join(Profile::Quick.dir()).join(name), self.programs().join(name))?;
+        for name in PROGRAMS.into_iter().filter(|name| built.join(name).is_file()) {
+            fs::rename(built.join(name), self.programs().join(name))?;
         }
-
-        let client = client_packages(&source)?;
-        let options: Vec<&str> = client.iter().map(String::as_str).chain(options).collect();
-        fs::rename(api::describe(&source, &target, &options)?, self.api())?;
         Ok(fs::remove_dir_all(target)?)
     }
-}
-
-/// Those of [`PROGRAMS`] that the workspace in `source` has.
-fn programs_of(source: &Path) -> Result<Vec<&'static str>> {
-    let metadata = step::metadata(source)?;
-    let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
-    let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
-
-    let names: BTreeSet<&str> = targets.filter_map(|target| target["name"].as_str()).collect();
-    Ok(PROGRAMS.into_iter().filter(|name| names.contains(name)).collect())
-}
-
-/// Cargo's options that select `pi-client` and the crates of ours that it uses.
-fn client_packages(source: &Path) -> Result<BTreeSet<String>> {
-    let mut tree =
-        step::cargo(&["tree", "--locked", "--package=pi-client", "--edges=normal", "--prefix=none"]);
-    let tree = step::text(tree.current_dir(source))?;
-
-    let names = tree.lines().filter_map(|line| line.split(' ').next());
-    Ok(names.filter(|name| name.starts_with("pi-")).map(|name| format!("--package={name}")).collect())
 }
 
 /// The directory of this checkout's compiled RocksDB, if the release in `source` has the same

@@ -140,6 +140,7 @@ fn from_crates_io(name: &str, version: &str) -> Result<PathBuf> {
     install.arg(format!("{name}@{version}")).current_dir(&root);
     install
         .env_remove("CARGO_TARGET_DIR")
+        .env_remove(step::WRAPPER)
         .env("CARGO_PROFILE_DEV_DEBUG", "none")
         .env("CARGO_INCREMENTAL", "0");
     step::run(&format!("install {name}"), &mut install)?;

@@ -53,7 +53,8 @@ impl Selection {
 impl Program {
     /// Builds all test programs, and the programs that they start.
     pub fn build_all(profile: Profile) -> Result<Vec<Self>> {
-        let targets = ["--bins", "--examples", "--tests", profile.option()];
+        // No test runs the benchmarks, but CI lints only what it builds.
+        let targets = ["--bins", "--examples", "--tests", "--bench=*", profile.option()];
         step::build(&targets)?;
         let artifacts = step::artifacts(&mut step::build_command(&targets))?;
         link_static_clients(&artifacts, &step::bin_dir(profile.dir())?)?;
@@ -70,6 +71,7 @@ impl Program {
     fn list_in(artifacts: &[Value], profile: Profile) -> Result<Vec<Self>> {
         let bin_dir = step::bin_dir(profile.dir())?;
         let tests = artifacts.iter().filter(|artifact| artifact["profile"]["test"] == true);
+        let tests = tests.filter(|artifact| artifact["target"]["kind"][0] != "bench");
         let mut programs =
             tests.map(|test| Self::from_artifact(test, &bin_dir)).collect::<Result<Vec<_>>>()?;
         programs.sort_by_key(Self::name);

@@ -34,7 +34,7 @@ pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     let mut checks = Summary::default();
     let (ran, released) = stages::beside(
         || stages::timed("tests", || runner::run(first, summary)),
-        || verify::lints(PROFILE).and_then(|()| compat::check_previous_release(PROFILE, &mut checks)),
+        || lints().and_then(|()| compat::check_previous_release(PROFILE, &mut checks)),
     );
     summary.add_checks(checks);
     ran?;
@@ -68,6 +68,10 @@ fn divide(programs: &[Program], options: &Options) -> (Vec<Job>, Vec<Job>) {
         }
     }
     (first, last)
+}
+
+fn lints() -> Result<()> {
+    if verify::build_runs_lints() { Ok(()) } else { verify::lints(PROFILE) }
 }
 
 fn doctests() -> Result<()> {
