@@ -232,7 +232,7 @@ async fn a_disabled_credential_does_not_reach_another_region_without_a_warning()
     site.cluster.kill(pi_dev::Role::Region, US, 1).await.unwrap();
     let warning = ["could not ask us-central1", "may be disabled there: zeta:ci."];
     let previewed = site.with(&format!("apply -r {EU} --dry-run=server"), ACCESS, 0).await;
-    assert_has(&previewed, &[warning[0], warning[1], "The lookup failed with: "]);
+    assert_has(&previewed, &[warning[0], warning[1], "Cause: no answer"]);
     assert_has(&site.with("apply --all-regions", ACCESS, 3).await, &warning);
 
     let unchanged = site.with("apply --all-regions", &named("web"), 3).await;

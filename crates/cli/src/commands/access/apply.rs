@@ -17,7 +17,7 @@ use crate::commands::api_credential::resume::excess;
 use crate::commands::api_credential::{declared, fetch};
 use crate::commands::verb::Verb;
 use crate::context::Context;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::manifest::access::{Declaration, Declared};
 use crate::output::timestamp;
 use crate::runner::{Done, print_unsent};
@@ -127,8 +127,11 @@ async fn warn_of_disabled(created: &BTreeSet<DeclaredName>, selected: &[RegionNa
     }
 
     let tenant = fetch::only_tenant(created.iter().map(|name| Some(name.tenant())));
-    let with_cause =
-        |regions: &str, failure| format!("{}. The lookup failed with: {failure}", unanswered(regions));
+    let with_cause = |regions: &str, failure: Failure| {
+        // The text of an outage has "Nothing was changed", which would seem to be about the file.
+        let cause = if failure.retryable() { "no answer".to_owned() } else { failure.to_string() };
+        format!("{}. Cause: {cause}", unanswered(regions))
+    };
     for (region, record) in fetch::in_all_but(&[], session, tenant, with_cause).await {
         let name = declared(&record).map(|it| it.name);
         if let Some(name) = name.filter(|name| record.disabled && created.contains(name)) {

@@ -255,7 +255,7 @@ async fn present_node<'a>(
 
 /// Refuses a machine whose node belongs to a second Raft group with this region's name, such as one
 /// left from a trial restore. The gateways would get that node's address. Of two groups with one
-/// name they use the one created later, so they could switch to the drill's data.
+/// name they use the one created later, so they could switch to the trial's data.
 fn check_not_in_other_group(region: &Region, seen: &Observed, host: &Host, node: &InstalledNode) -> Result {
     if !node.has_joined || node.region != region.name.as_str() || seen.members.contains_key(&node.id) {
         return Ok(());
