@@ -45,6 +45,9 @@ const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// The least time left for closing, so that the audit trail is stored even if the data disk hangs.
 const CLOSING_MIN: Duration = Duration::from_millis(500);
 
+/// A running node, which ends with the cause of its failure, if any.
+pub type Running = BoxFuture<'static, anyhow::Result<()>>;
+
 /// Formats the data directory for this node. Refuses one that is not empty.
 pub fn init(config: &Checked) -> anyhow::Result<()> {
     // The marker file fixes cluster, region and node permanently, so compare them with the
@@ -67,7 +70,17 @@ pub fn init(config: &Checked) -> anyhow::Result<()> {
 }
 
 /// Runs the node until it is asked to stop or fails.
-pub async fn serve(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
+// Not a `pub async fn`: rustc compiles those for the unit tests too, with all that they call.
+pub fn serve(config: Checked, shutdown: Shutdown) -> Running {
+    open_and_run(config, shutdown).boxed()
+}
+
+/// Runs the node like [`serve`], but on a store that is already open.
+pub fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> Running {
+    run_on(config, store, shutdown).boxed()
+}
+
+async fn open_and_run(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
     for warning in config.plain.warnings() {
         tracing::warn!("{warning}");
     }
@@ -75,11 +88,10 @@ pub async fn serve(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
     let dir = &config.plain.data_dir;
     let store = RocksStore::open(dir, &config.expected_marker(), rocks::Options::default())
         .with_context(|| format!("cannot open data_dir {}", dir.display()))?;
-    run(config, Arc::new(store), shutdown).await
+    run_on(config, Arc::new(store), shutdown).await
 }
 
-/// [`serve`] on any store.
-pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> anyhow::Result<()> {
+async fn run_on(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> anyhow::Result<()> {
     // Find configuration errors before Raft starts: load the keys and bind the listeners.
     let security = load_certificates(&config)?;
     let kms = (config.open_kms)(&config.seal).context("[seal]")?;
