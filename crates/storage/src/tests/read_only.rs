@@ -66,27 +66,32 @@ fn read_only_works_while_the_node_writes() {
     let dir = Dir::formatted();
     let store = dir.open();
     commit(&store, 1, &puts(&["a"], "1"));
-    let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (done, reads, installs) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
     std::thread::scope(|scope| {
         // An install replaces the state's files. Only one runs per read, so that the reader's
         // retries can succeed.
-        scope.spawn(|| {
+        let writer = scope.spawn(|| {
             let mut installed_at = u64::MAX;
             for index in 2.. {
                 if done.load(Ordering::Relaxed) {
                     break;
                 }
                 commit(&store, index, &puts(&["a"], &index.to_string()));
+                // Each read replays the log, which would otherwise grow as fast as it is replayed.
+                std::thread::sleep(std::time::Duration::from_millis(1));
+
                 let reads = reads.load(Ordering::Relaxed);
-                if index % 64 == 0 && installed_at != reads {
+                if index % 8 == 0 && installed_at != reads {
                     store.install(send(&*store.freeze().unwrap(), &store).unwrap()).unwrap();
                     installed_at = reads;
+                    installs.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
         let _done = Done(&done);
         let mut last = 0;
-        for _ in 0..20 {
+        while reads.load(Ordering::Relaxed) < 20 || installs.load(Ordering::Relaxed) < 20 {
+            assert!(!writer.is_finished(), "the writer has failed");
             let state = RocksStore::read_only(dir.path(), &expect()).unwrap();
             reads.fetch_add(1, Ordering::Relaxed);
             let now = String::from_utf8(state.get(b"a").unwrap().unwrap()).unwrap();
