@@ -73,8 +73,9 @@ fn paths_in_documents_exist() {
 #[test]
 fn tests_that_guard_a_rule_exist() {
     let code: String = sources().into_iter().map(|(_, text)| text).collect();
+    let functions: Vec<&str> = code.split("fn ").filter_map(|rest| Some(rest.split_once('(')?.0)).collect();
     let exists = |name: &str| {
-        code.contains(&format!("fn {name}(")) || root().join("crates/state/tests/scripts").join(name).exists()
+        functions.contains(&name) || root().join("crates/state/tests/scripts").join(name).exists()
     };
 
     let mut wrong = Vec::new();

@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use pi_audit::files::{Batch, Files, Opened, Removal, Sink};
 use pi_audit::{Audit, Body, Event, Head, Options, Origin, Resource, State};
+use serde::Deserialize;
+use serde_json::Value;
 
 /// Small segments, quick retries.
 pub fn options(dir: &Path) -> Options {
@@ -56,10 +58,26 @@ pub fn body(number: usize) -> Body {
     event.body()
 }
 
+/// The fields of a record that tests count. A whole `Value` takes several times as long to parse.
+#[derive(Deserialize)]
+pub struct Record {
+    pub action: String,
+    pub principal: Option<String>,
+    request_id: Option<String>,
+    #[serde(default)]
+    pub detail: Value,
+}
+
+impl Record {
+    /// The number that was passed to [`body`].
+    pub fn number(&self) -> Option<usize> {
+        self.request_id.as_ref()?.rsplit('-').next()?.parse().ok()
+    }
+}
+
 /// Extracts the number that was passed to [`body`].
 pub fn number(line: &str) -> Option<usize> {
-    let value: serde_json::Value = serde_json::from_str(line).ok()?;
-    value["request_id"].as_str()?.rsplit('-').next()?.parse().ok()
+    serde_json::from_str::<Record>(line).ok()?.number()
 }
 
 /// A trail's segments, oldest first. It reads only names, because retention may be deleting files.
@@ -78,19 +96,20 @@ pub fn lines(dir: &Path) -> Vec<String> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             read => read.unwrap(),
         };
-        let complete = bytes.split_inclusive(|byte| *byte == b'\n').filter_map(|it| it.strip_suffix(b"\n"));
-        lines.extend(complete.map(|line| String::from_utf8(line.to_vec()).unwrap()));
+        let complete = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        lines.extend(str::from_utf8(&bytes[..complete]).unwrap().lines().map(str::to_owned));
     }
     lines
 }
 
+/// The records in [`lines`].
+pub fn records(dir: &Path) -> Vec<Record> {
+    lines(dir).iter().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
 /// The actions of a trail's records.
 pub fn actions(dir: &Path) -> Vec<String> {
-    let action = |line: String| {
-        let value: serde_json::Value = serde_json::from_str(&line).unwrap();
-        value["action"].as_str().unwrap().to_owned()
-    };
-    lines(dir).into_iter().map(action).collect()
+    records(dir).into_iter().map(|record| record.action).collect()
 }
 
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use pi_audit::writer::Stepper;
 use pi_audit::{Audit, Options, Refusal};
 use pi_types::shares::Holder;
-use serde_json::Value;
 
 use crate::harness::*;
 
@@ -49,11 +48,10 @@ async fn check_trail(dir: &Path, audit: &Audit, mut writer: Stepper<Faulty>) {
     (0..100).for_each(|_| reject(audit, "acme/dev", LATER));
     tokio::join!(biased; audit.stop(), async { assert!(writer.step().is_none()) });
 
-    let lines = lines(dir);
-    let recorded = |wanted| lines.iter().filter(|line| number(line) == Some(wanted)).count();
-    let records = lines.iter().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let counts = records.filter(|record| record["principal"] == "acme/dev");
-    let counted: u64 = counts.filter_map(|count| count["detail"]["outcomes"]["NOT_FOUND"].as_u64()).sum();
+    let records = records(dir);
+    let recorded = |wanted| records.iter().filter(|record| record.number() == Some(wanted)).count();
+    let counts = records.iter().filter(|record| record.principal.as_deref() == Some("acme/dev"));
+    let counted: u64 = counts.filter_map(|count| count.detail["outcomes"]["NOT_FOUND"].as_u64()).sum();
     assert_eq!([REJECTION_OF_OTHERS, CHANGE, LATER].map(recorded), [2, 1, 100]);
     assert_eq!(recorded(FLOODING) as u64 + counted, FLOOD as u64);
     // Rejections are limited only while half a queue of records is unwritten.
@@ -110,5 +108,5 @@ async fn abandoned_accesses_leave_space_for_a_committed_change() {
     for _ in 0..2 * QUEUE / BATCH {
         writer = writer.step().unwrap();
     }
-    assert!(lines(dir.path()).iter().any(|line| number(line) == Some(CHANGE)));
+    assert!(lines(dir.path()).iter().rev().any(|line| number(line) == Some(CHANGE)));
 }

@@ -36,6 +36,15 @@ impl Trail {
         trail
     }
 
+    fn copy(&self) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        for segment in self.segments() {
+            std::fs::copy(&segment, dir.path().join(segment.file_name().unwrap())).unwrap();
+        }
+
+        Self { dir, anchors: self.anchors.clone(), end: self.end }
+    }
+
     fn segments(&self) -> Vec<PathBuf> {
         segments(self.dir.path()).unwrap().into_iter().map(|segment| segment.path).collect()
     }
@@ -239,8 +248,11 @@ const TABLE: &[Tamper] = &[
 
 #[tokio::test]
 async fn every_kind_of_tampering_is_detected_and_located() {
+    let intact = Trail::new().await;
+    intact.copy().verify().unwrap();
+
     for (what, tamper, found) in TABLE {
-        let trail = Trail::new().await;
+        let trail = intact.copy();
         tamper(&trail);
         match trail.verify() {
             Ok(report) => panic!("{what}: not found: {report:?}"),

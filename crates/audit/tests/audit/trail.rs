@@ -169,17 +169,15 @@ async fn queue_overflow_is_counted_and_recorded() {
     }
     faults.append.store(false, Ordering::SeqCst);
     faults.open.store(false, Ordering::SeqCst);
-    let recorded = || actions(dir.path());
-    until("the loss is on record", || recorded().contains(&"audit_lost".to_owned())).await;
+    let has_loss = || lines(dir.path()).iter().rev().any(|line| line.contains("audit_lost"));
+    until("the loss is on record", has_loss).await;
     audit.stop().await;
+
     let report = verify(dir.path(), &[]).unwrap();
-    let kept = lines(dir.path()).iter().filter(|line| number(line).is_some()).count();
-    let lost: u64 = lines(dir.path())
-        .iter()
-        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
-        .filter(|value| value["action"] == "audit_lost")
-        .map(|value| value["detail"]["records"].as_u64().unwrap())
-        .sum();
+    let records = records(dir.path());
+    let kept = records.iter().filter_map(Record::number).count();
+    let losses = records.iter().filter(|record| record.action == "audit_lost");
+    let lost: u64 = losses.map(|loss| loss.detail["records"].as_u64().unwrap()).sum();
     assert_eq!(kept as u64 + lost, sent as u64);
     assert!(report.notes.iter().any(|note| note.contains("records were dropped")));
 }

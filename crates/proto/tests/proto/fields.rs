@@ -29,11 +29,21 @@ fn agrees_for_every_request(bytes: &[u8]) -> Result<(), TestCaseError> {
     agrees::<raft::v1::GetMembersRequest>(bytes, |m| m.region)
 }
 
+/// Strings that match `pattern`. As a strategy, a literal would be compiled again for each string.
+fn text(pattern: &str) -> impl Strategy<Value = String> + use<> {
+    proptest::string::string_regex(pattern).unwrap()
+}
+
 /// Bytes that look like messages: a few fields of any number, wire type and content, perhaps cut
 /// short.
 fn message_like() -> impl Strategy<Value = Vec<u8>> {
-    let field =
-        (1u32..12, 0u32..7, proptest::collection::vec(any::<u8>(), 0..12), "[a-z0-9-]{0,8}", any::<bool>());
+    let field = (
+        1u32..12,
+        0u32..7,
+        proptest::collection::vec(any::<u8>(), 0..12),
+        text("[a-z0-9-]{0,8}"),
+        any::<bool>(),
+    );
     (proptest::collection::vec(field, 0..8), 0usize..200).prop_map(|(fields, cut)| {
         let mut bytes = Vec::new();
         for (number, wire_type, noise, text, is_text) in fields {
@@ -64,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn the_last_region_counts(first in "[a-z]{0,9}", last in "[a-z]{0,9}", name in "[a-z]{0,9}") {
+    fn the_last_region_counts([first, last, name] in proptest::array::uniform3(text("[a-z]{0,9}"))) {
         let one = secrets::v1::GetRequest { region: first, name, ..Default::default() }.encode_to_vec();
         // prost omits an empty string but other encoders may not, so encode the field by hand.
         let mut both = one.clone();
@@ -74,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn a_truncated_region_is_refused(region in "[a-z]{1,20}", keep in 0usize..21) {
+    fn a_truncated_region_is_refused(region in text("[a-z]{1,20}"), keep in 0usize..21) {
         let whole = secrets::v1::GetRequest { region, ..Default::default() }.encode_to_vec();
         // At least one byte, never all of them.
         let keep = 1 + keep % (whole.len() - 1);

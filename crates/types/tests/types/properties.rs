@@ -3,6 +3,7 @@
 use pi_types::docker_config::{Keyring, check, write};
 use pi_types::{Labels, Payload, RequestId, SecretName, Selector, Uid};
 use proptest::prelude::*;
+use proptest::string::string_regex;
 
 use crate::credential;
 
@@ -10,8 +11,8 @@ use crate::credential;
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         any::<String>(),
-        "[ -~]{0,40}",
-        "[a-z0-9.:/*@%?#\\[\\]-]{0,30}",
+        string_regex("[ -~]{0,40}").unwrap(),
+        string_regex("[a-z0-9.:/*@%?#\\[\\]-]{0,30}").unwrap(),
         prop::collection::vec(any::<char>(), 0..200).prop_map(String::from_iter),
     ]
 }
@@ -30,7 +31,7 @@ fn json_like() -> impl Strategy<Value = String> {
         Just("\"auths\":{".to_owned()),
         Just("\"quay.io\":{".to_owned()),
         Just("\"auth\":\"Ym9iOnB3\"".to_owned()),
-        "\"[ -~]{0,8}\"",
+        string_regex("\"[ -~]{0,8}\"").unwrap(),
     ];
     prop::collection::vec(piece, 0..24).prop_map(|pieces| pieces.concat())
 }

@@ -1,7 +1,7 @@
 //! Leak tests. Known secrets pass through every path that handles one, and then files, output,
 //! errors, command lines and network traffic are scanned for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl Outputs {
     }
 }
 
-/// Samples the command lines of all processes until it is stopped.
+/// Samples the command lines of all new processes until it is stopped.
 struct CommandLines {
     stop: Arc<AtomicBool>,
     /// How often each command line was seen.
@@ -94,9 +94,12 @@ impl CommandLines {
     fn watch() -> Self {
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::<Mutex<BTreeMap<_, _>>>::default());
         let (until, to) = (Arc::clone(&stop), Arc::clone(&seen));
+        // These are mostly the kernel's threads, and reading them again and again takes a core.
+        let earlier = Self::pids();
+
         let thread = std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
-                for line in Self::now() {
+                for line in Self::pids().difference(&earlier).filter_map(|&pid| Self::of(pid)) {
                     *to.lock().entry(line).or_default() += 1;
                 }
                 std::thread::sleep(Duration::from_millis(3));
@@ -105,11 +108,13 @@ impl CommandLines {
         Self { stop, seen, thread }
     }
 
-    fn now() -> Vec<Vec<u8>> {
-        let processes =
-            std::fs::read_dir("/proc").expect("there is /proc").flatten().map(|entry| entry.path());
-        let lines = processes.filter_map(|process| std::fs::read(process.join("cmdline")).ok());
-        lines.filter(|line| !line.is_empty()).collect()
+    fn pids() -> BTreeSet<u32> {
+        let entries = std::fs::read_dir("/proc").expect("there is /proc").flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    fn of(pid: u32) -> Option<Vec<u8>> {
+        std::fs::read(format!("/proc/{pid}/cmdline")).ok().filter(|line| !line.is_empty())
     }
 
     /// Whether a command line with an explicit `--docker-password` was seen.

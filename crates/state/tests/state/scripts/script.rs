@@ -61,6 +61,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[derive(Default)]
 pub struct Script {
     state: MemoryState,
+    /// Whether the invariants were checked after the last change. That is slow in a full region.
+    is_checked: bool,
     index: u64,
     clock_ms: i64,
     requests: u64,
@@ -130,7 +132,11 @@ impl Script {
 
     fn apply(&mut self, entries: &[Option<Command>]) -> Result<String> {
         let (responses, touched) = self.transact(entries)?;
-        check::check(&self.state)?;
+        if !self.is_checked {
+            check::check(&self.state)?;
+            self.is_checked = true;
+        }
+
         let mut output = String::new();
         for response in responses {
             writeln!(output, "{}", show(&response))?;
@@ -153,6 +159,7 @@ impl Script {
             });
         }
         let applied = txn.finish()?;
+        self.is_checked &= applied.ops.is_empty();
         self.state.absorb(applied.ops);
         Ok((responses, applied.touched))
     }
