@@ -41,6 +41,10 @@ use planted::Bug;
 use scenarios::Scenario;
 use world::{Plan, Summary};
 
+/// The servers' allocator, which needs less CPU time than the system's.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Number of seeds that run twice to check determinism.
 const RERUN_SEEDS: usize = 3;
 /// Prefix of the violation that reports nondeterminism.

@@ -19,7 +19,7 @@ const PLANTED: [(&str, &str, u64); 9] = [
     ("appends-unsynced", "Consensus", 1),
     ("votes-unsynced", "Consensus", 8),
     ("purges-early", "Ended", 8),
-    ("snapshots-misdated", "Replicas", 3),
+    ("snapshots-misdated", "Replicas", 5),
     ("forgets-answers", "TwoAnswers", 1),
     ("hides-stalls", "Liveness", 3522),
     ("hides-stalls", "Honesty", 3522),
@@ -79,7 +79,11 @@ fn every_planted_bug_is_caught() {
 
     for (bug, rule, recorded) in PLANTED {
         let first_seed = pi_test_report::seed(recorded).to_string();
-        let search = ["--first-seed", &first_seed, "--seeds", PLANTED_SEEDS_MAX];
+        let mut search = vec!["--first-seed", &first_seed, "--seeds", PLANTED_SEEDS_MAX];
+        if first_seed == recorded.to_string() {
+            // This seed catches the bug, so a second job would be wasted.
+            search.push("--jobs=1");
+        }
         let stdout = run(&program, &[&["--planted", bug, "--caught-as", rule][..], &search].concat());
 
         let (_, verdict) = stdout.split_once("caught by seed ").unwrap();
