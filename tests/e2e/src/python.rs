@@ -30,7 +30,7 @@ pub fn environment() -> Result<PathBuf> {
     run(Command::new("python3").args(["-m", "venv"]).arg(&dir)).context("python3 -m venv")?;
     let install =
         ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--retries=1", "--timeout=20"];
-    run(Command::new(&python).args(install).args(PACKAGES))
+    run(Command::new(&python).args(install).arg("--no-compile").args(PACKAGES))
         .with_context(|| format!("pip install {}", PACKAGES.join(" ")))?;
     std::fs::write(ready, "")?;
     Ok(python)

@@ -31,6 +31,8 @@ impl Supervised {
             .arg(log)
             .arg(program)
             .args(arguments)
+            // Most helpers are Go programs. They need less CPU time if they collect garbage rarely.
+            .env("GOGC", "300")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
