@@ -142,6 +142,7 @@ fn from_crates_io(name: &str, version: &str) -> Result<PathBuf> {
         .env_remove("CARGO_TARGET_DIR")
         .env_remove(step::WRAPPER)
         .env("CARGO_PROFILE_DEV_DEBUG", "none")
+        .env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false")
         .env("CARGO_INCREMENTAL", "0");
     step::run(&format!("install {name}"), &mut install)?;
     Ok(program)
