@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::Result;
 
 use super::program::Program;
-use super::{Options, runner, select, use_release};
+use super::{Options, quick, runner, select, use_release};
 use crate::jobs::cores;
 use crate::summary::{SkipPolicy, Summary};
 use crate::{compat, step};
@@ -25,7 +25,8 @@ const QUICK_RUNS: usize = 3;
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     let profile = options.set_up()?;
-    let programs = Program::build_all(profile)?;
+    let is_quick = !options.all && options.filters.is_empty();
+    let programs = if is_quick { quick::build()? } else { Program::build_all(profile)? };
     let loops = LOOPS_PER_CORE * cores();
     let runs = if options.all { 1 } else { QUICK_RUNS };
 

@@ -61,9 +61,11 @@ impl Program {
         Self::list_in(&artifacts, profile)
     }
 
-    /// Builds `targets` without optimisation, as the step `what`. Returns their test programs.
-    pub fn build_quickly(what: &str, targets: &[&str]) -> Result<Vec<Self>> {
-        let build = || step::build_command(&[targets, &[Profile::Quick.option()]].concat());
+    /// Runs this command of cargo without optimisation, as the step `what`. Returns the test
+    /// programs that it has built.
+    pub fn build_quickly(what: &str, command: &[&str]) -> Result<Vec<Self>> {
+        let build =
+            || step::cargo(&[command, &["--workspace", "--locked", Profile::Quick.option()]].concat());
         step::run(what, &mut build())?;
         Self::list_in(&step::artifacts(&mut build())?, Profile::Quick)
     }

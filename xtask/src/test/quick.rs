@@ -3,6 +3,8 @@
 //! These tests need no root, no Docker and no package beyond those of `cargo xtask dev`, and they
 //! are fast enough without optimisation.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 
 use super::program::{Program, Selection};
@@ -18,7 +20,8 @@ const NOT_BUILT: [&str; 4] =
 /// The quick tests outside `crates/`: a program's name, and parts of the names of its tests.
 const OUTSIDE_CRATES: &[(&str, &[&str])] = &[
     (
-        "tests/e2e e2e",
+        // Their modules are listed in `tests/e2e/tests/e2e/quick.rs`.
+        "tests/e2e quick",
         &[
             // The main job: secrets, their limits, a waiting pod and its pull.
             "usage::",
@@ -61,22 +64,56 @@ const LEFT_OUT: &[(&str, &[&str])] = &[
 /// # Errors
 /// A build failed.
 pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
-    // Without `--bins`, cargo would leave out the programs of packages without integration tests.
-    let build =
-        |what, targets| Program::build_quickly(what, &[&NOT_BUILT[..], &["--bins", targets]].concat());
-
-    step::announce_slow_build();
-    let integration = build("build the integration tests", "--test=*")?;
-    let jobs = select(&integration, options)?;
-    let (ran, all) = stages::beside(
+    let jobs = select(&build_integration_tests()?, options)?;
+    let (ran, unit) = stages::beside(
         || stages::timed("integration tests", || runner::run(jobs, summary)),
-        || build("build the unit tests", "--tests"),
+        build_unit_tests,
     );
     ran?;
 
-    let unit: Vec<Program> = all?.into_iter().filter(|program| program.target == "unit").collect();
-    let jobs = select(&unit, options)?;
+    let jobs = select(&unit?, options)?;
     stages::timed("unit tests", || runner::run(jobs, summary))
+}
+
+/// Builds all programs with quick tests, without running any.
+pub(super) fn build() -> Result<Vec<Program>> {
+    let mut programs = build_integration_tests()?;
+    programs.extend(build_unit_tests()?);
+    Ok(programs)
+}
+
+fn build_integration_tests() -> Result<Vec<Program>> {
+    let tests = integration_tests()?;
+
+    // Without `--bins`, cargo would leave out the programs of packages without integration tests.
+    let mut build = vec!["build", "--bins"];
+    build.extend(tests.iter().flat_map(|name| ["--test", name]));
+    build.extend(NOT_BUILT);
+
+    step::announce_slow_build();
+    Program::build_quickly("build the integration tests", &build)
+}
+
+/// The programs in `crates/` are only a `main`, so their unit tests are in their libraries.
+fn build_unit_tests() -> Result<Vec<Program>> {
+    let build = ["test", "--no-run", "--quiet", "--lib", "--bin=xtask"];
+    Program::build_quickly("build the unit tests", &[&build[..], &NOT_BUILT].concat())
+}
+
+/// The names of the integration tests in `crates/` and in [`OUTSIDE_CRATES`].
+fn integration_tests() -> Result<Vec<String>> {
+    let outside = OUTSIDE_CRATES.iter().filter_map(|(program, _)| program.split(' ').nth(1));
+    let mut names: Vec<String> = outside.filter(|name| *name != "unit").map(str::to_owned).collect();
+
+    let metadata = step::metadata(&step::root())?;
+    let packages = metadata["packages"].as_array().into_iter().flatten();
+    for target in packages.filter_map(|package| package["targets"].as_array()).flatten() {
+        let source = Path::new(step::field(target, "/src_path")?);
+        if target["kind"][0] == "test" && source.starts_with(step::root().join("crates")) {
+            names.push(step::field(target, "/name")?.to_owned());
+        }
+    }
+    Ok(names)
 }
 
 /// The quick tests of a program, or `None` if it has none.
@@ -115,6 +152,15 @@ mod tests {
     }
 
     #[test]
+    fn only_the_integration_tests_that_run_are_built() {
+        let names = integration_tests().unwrap();
+        let is_built = |name: &str| names.iter().any(|built| built == name);
+
+        assert_eq!(["services", "openraft_suite", "quick", "tidy"].map(is_built), [true; 4]);
+        assert_eq!(["e2e", "sim", "unit"].map(is_built), [false; 3]);
+    }
+
+    #[test]
     fn a_slow_test_of_a_crate_is_left_out() {
         let audit = Program::example("crates/audit", "audit", &["defaults::rotates", "trail::appends"]);
         let quick = selection(&audit).unwrap().unwrap();
@@ -126,7 +172,7 @@ mod tests {
     #[test]
     fn a_renamed_quick_or_slow_test_is_an_error() {
         for (package, target, missing) in
-            [("tests/e2e", "e2e", "usage::"), ("crates/audit", "audit", "defaults::")]
+            [("tests/e2e", "quick", "usage::"), ("crates/audit", "audit", "defaults::")]
         {
             let error = selection(&Program::example(package, target, &["renamed"])).unwrap_err();
             assert!(error.to_string().contains(&format!("has no test {missing}")), "{error}");

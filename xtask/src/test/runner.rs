@@ -15,8 +15,11 @@ use crate::jobs::cores;
 use crate::step;
 use crate::summary::{Outcome, Summary};
 
-/// The longest program. It starts first, and the others run beside it.
-const LONGEST: &str = "tests/e2e e2e";
+/// Long programs whose tests mostly wait for servers, so more of them run at a time.
+const WAITING: [&str; 4] =
+    ["tests/e2e e2e", "tests/e2e quick", "crates/node services", "crates/region region"];
+/// The longest unit tests. Like [`WAITING`], they start first, so that they do not end alone.
+const LONG_UNIT_TESTS: &str = "crates/storage unit";
 
 /// A program that uses all cores. It runs alone, because it would starve tests with deadlines.
 pub const ALONE: &str = "tests/sim sim";
@@ -39,8 +42,8 @@ impl Job {
     pub fn new(program: &Program, selection: &Selection) -> Self {
         let name = program.name();
 
-        // The harness runs one test for each core, but these tests mostly wait for their clusters.
-        let usual_threads = if name == LONGEST { (3 * cores()).div_ceil(2) } else { cores() };
+        let usual_threads =
+            if WAITING.contains(&name.as_str()) { (3 * cores()).div_ceil(2) } else { cores() };
         let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
         let threads = threads.unwrap_or(usual_threads);
 
@@ -105,7 +108,8 @@ impl Job {
 /// Runs all jobs, also after one has failed, and adds their outcomes to `summary`.
 pub fn run(mut jobs: Vec<Job>, summary: &mut Summary) -> Result<()> {
     eprintln!("\n==> tests");
-    jobs.sort_by_key(|job| job.name != LONGEST);
+    let first = || WAITING.into_iter().chain([LONG_UNIT_TESTS]);
+    jobs.sort_by_key(|job| first().position(|name| name == job.name).unwrap_or(usize::MAX));
     let (alone, together) = jobs.into_iter().partition(|job| job.name == ALONE);
 
     // Each program has a thread for each core, so a program for each core would overload a large
