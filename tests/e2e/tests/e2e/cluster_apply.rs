@@ -207,14 +207,11 @@ async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
         run(&cluster, "apply", &["--dry-run"], 0).await.out,
         "node/4 would replace node/2 (dry run)\n"
     );
-    let gives_up = || async {
-        // Only the run that reserves the node's id changes something, so the exit codes differ.
-        let apply = ["cluster", "apply", "-f", &cluster.file(), "--wait=1s"];
-        let CommandOutput { code, err: error, .. } = cluster.operator().run(&apply).await.unwrap();
-        assert!([1, 3, 5].contains(&code), "{code}: {error}");
-        (error.contains("no progress") && error.contains("node 4 does not answer")).then_some(())
-    };
-    eventually("the command names the missing node", gives_up).await.unwrap();
+    let apply = ["cluster", "apply", "-f", &cluster.file(), "--wait=10s"];
+    let stuck = cluster.operator().run(&apply).await.unwrap();
+    // The exit code depends on whether the node's id is known to be reserved.
+    assert!([1, 3, 5].contains(&stuck.code), "{stuck:#?}");
+    assert_has(&stuck.err, &["no progress", "node 4 does not answer"]);
     assert_eq!(voters(&cluster.operator()).await, 3);
 
     edit(&mut cluster, replaced).await;
@@ -244,11 +241,7 @@ async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
     // Without the record, removed nodes show that the region is not new.
     std::fs::remove_file(cluster.path("formed").join(US)).unwrap();
     cluster.write_file(&format!("{THREE_NODES}\nremoved = [4]")).unwrap();
-    let is_refused = || async {
-        let error = run(&cluster, "form", &["--wait=1s"], 1).await.err;
-        error.contains("lists removed nodes").then_some(())
-    };
-    eventually("the command names the removed nodes", is_refused).await.unwrap();
+    assert_has(&run(&cluster, "form", &["--wait=1s"], 1).await.err, &["lists removed nodes"]);
 
     run(&cluster, "form", &["--again"], 2).await;
     assert_eq!(run(&cluster, "form", &["--again", "-r", US], 0).await.out, format!("region/{US} formed\n"));
@@ -369,12 +362,13 @@ async fn form_names_the_client_addresses_if_the_gateway_reaches_no_node() {
     cluster.stop(1);
 
     // Until the gateway has noticed the stop, it may report a lost request instead.
-    let (pi, file) = (cluster.operator(), cluster.file());
-    let address = format!("{}:7101", cluster.host(1));
-    let is_named = || async {
-        let refused =
-            pi.run(&["cluster", "form", "-f", &file, "--wait=1s", "--request-timeout=3s"]).await.unwrap();
-        (refused.err.contains(&address) && refused.err.contains("firewall")).then_some(())
+    let pi = cluster.operator();
+    let is_noticed = || async {
+        let status = pi.run(&["cluster", "status", "-r", US, "--request-timeout=3s"]).await.unwrap();
+        status.printed().contains("none of the region's nodes is reachable").then_some(())
     };
-    eventually("form names the node's client address", is_named).await.unwrap();
+    eventually("the gateway notices the stop", is_noticed).await.unwrap();
+
+    let refused = run(&cluster, "form", &["--wait=1s", "--request-timeout=3s"], 1).await;
+    assert_has(&refused.err, &[&format!("{}:7101", cluster.host(1)), "firewall"]);
 }
