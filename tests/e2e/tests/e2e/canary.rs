@@ -82,7 +82,7 @@ impl Outputs {
     }
 }
 
-/// Samples the command lines of all new processes until it is stopped.
+/// Samples the command lines of all processes until it is stopped.
 struct CommandLines {
     stop: Arc<AtomicBool>,
     /// How often each command line was seen.
@@ -94,8 +94,9 @@ impl CommandLines {
     fn watch() -> Self {
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::<Mutex<BTreeMap<_, _>>>::default());
         let (until, to) = (Arc::clone(&stop), Arc::clone(&seen));
-        // These are mostly the kernel's threads, and reading them again and again takes a core.
+        // These are read only once. Most are the kernel's threads, and sampling them takes a core.
         let earlier = Self::pids();
+        seen.lock().extend(earlier.iter().filter_map(|&pid| Self::of(pid)).map(|line| (line, 1)));
 
         let thread = std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
