@@ -58,6 +58,11 @@ impl Options {
         Ok(options)
     }
 
+    /// Whether these options select the quick tests.
+    fn is_quick(&self) -> bool {
+        !self.all && self.filters.is_empty()
+    }
+
     /// Installs what the tests need, and returns their profile.
     fn set_up(&self) -> Result<Profile> {
         if self.all {
@@ -93,7 +98,7 @@ pub fn run(args: &[String]) -> Result<()> {
     eprintln!("\nThe stages:\n{}", stages::report());
     eprintln!("The slowest tests:\n{}", stages::table(&summary.slowest(SLOWEST)));
     eprintln!("The run took {}.", step::minutes_and_seconds(begun.elapsed()));
-    if options.filters.is_empty() && !options.all {
+    if options.is_quick() {
         eprintln!(
             "`cargo xtask test --all` adds the slower tests, and checks format, lints and documentation."
         );
@@ -150,10 +155,10 @@ fn use_release(jobs: &mut [Job], released: &Path) {
 fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for program in programs {
-        let selection = if options.all || !options.filters.is_empty() {
-            Some(Selection::of(&options.filters))
-        } else {
+        let selection = if options.is_quick() {
             quick::selection(program)?
+        } else {
+            Some(Selection::of(&options.filters))
         };
         jobs.extend(selection.and_then(|selection| job(program, &selection, options)));
     }

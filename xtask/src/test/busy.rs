@@ -25,8 +25,7 @@ const QUICK_RUNS: usize = 3;
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     let profile = options.set_up()?;
-    let is_quick = !options.all && options.filters.is_empty();
-    let programs = if is_quick { quick::build()? } else { Program::build_all(profile)? };
+    let programs = if options.is_quick() { quick::build()? } else { Program::build_all(profile)? };
     let loops = LOOPS_PER_CORE * cores();
     let runs = if options.all { 1 } else { QUICK_RUNS };
 

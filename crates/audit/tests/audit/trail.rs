@@ -193,15 +193,13 @@ async fn denials_above_the_rate_limit_are_only_counted() {
     }
     until("the count is on record", || actions(dir.path()).contains(&"denials_suppressed".to_owned())).await;
     audit.stop().await;
-    let kept = lines(dir.path()).iter().filter(|line| number(line).is_some()).count();
+    let records = records(dir.path());
+    let kept = records.iter().filter_map(Record::number).count();
     // The loop may straddle a second, on a slow machine a few.
     assert!((100..=2_000).contains(&kept), "{kept}");
 
-    let counted: u64 = lines(dir.path())
-        .iter()
-        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
-        .filter_map(|value| value["detail"]["outcomes"]["UNAUTHENTICATED"].as_u64())
-        .sum();
+    let counted: u64 =
+        records.iter().filter_map(|record| record.detail["outcomes"]["UNAUTHENTICATED"].as_u64()).sum();
     assert_eq!(kept as u64 + counted, 10_000);
 }
 

@@ -14,7 +14,6 @@ impl Script {
         let mut txn = Txn::begin(&self.state)?;
         let response = txn.members(self.index, ids)?;
         self.state.absorb(txn.finish()?.ops);
-        self.is_checked = false;
         check::check(&self.state)?;
         Ok(format!("{}\n", show(&response)))
     }
