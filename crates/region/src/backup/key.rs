@@ -16,7 +16,12 @@ pub(crate) enum Error {
     /// The key file cannot be read, or the KMS is down. The key may still be right.
     #[error("{KEY_NOT_CHECKED}: {0}")]
     Unavailable(String),
+    /// The KMS works, but is too slow with the backup's key. That key may still be right.
+    #[error("the KMS works, but decrypting with key {key_id} timed out ({cause}). {RAISE_TIMEOUT}")]
+    TimedOut { key_id: String, cause: String },
 }
+
+const RAISE_TIMEOUT: &str = "If the KMS is slow, raise the setting seal.timeout_ms";
 
 /// The active seed and every seed that has payloads.
 pub(crate) fn needed(seeds: &Seeds) -> impl Iterator<Item = &Seed> {
@@ -47,15 +52,15 @@ pub(crate) fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<Keyring, Er
                 }
                 // The provider is down now, but an earlier seed has already shown a wrong key.
                 Err(_) if wrong.is_some() => break,
-                Err(error) => return Err(Error::Unavailable(error.to_string())),
+                Err(error) => return Err(error),
             }
         }
         wrong.map_or(Ok(keyring), |cause| Err(Error::Wrong { unreadable, payloads, cause }))
     })
 }
 
-/// The decrypted `seed`, or why the provider refuses it. Fails if the provider is down.
-async fn decrypt(kms: &dyn Kms, seed: &Seed) -> Result<Result<pi_seal::Seed, String>, kms::Error> {
+/// The decrypted `seed`, or why the provider refuses it. Fails if the provider is down or slow.
+async fn decrypt(kms: &dyn Kms, seed: &Seed) -> Result<Result<pi_seal::Seed, String>, Error> {
     let Some(wrapped) = wrapped::decode(seed) else {
         return Ok(Err(format!("this version of pi-region cannot read encryption seed {}", seed.id)));
     };
@@ -65,11 +70,23 @@ async fn decrypt(kms: &dyn Kms, seed: &Seed) -> Result<Result<pi_seal::Seed, Str
         // A KMS plugin reports a wrong key like an outage. If it can wrap and unwrap a new seed,
         // and then still fails for this one, the key is the cause.
         Err(kms::Error::Unavailable { .. }) => {
-            kms::new_seed(kms, &SystemRandom, 0).await?;
-            let retried = kms::unwrap_seed(kms, &wrapped).await;
-            Ok(retried
-                .map_err(|error| format!("the KMS works, but not with key {} ({error})", wrapped.key_id)))
+            kms::new_seed(kms, &SystemRandom, 0).await.map_err(|error| unavailable(&error))?;
+            let key_id = wrapped.key_id.clone();
+            match kms::unwrap_seed(kms, &wrapped).await {
+                Ok(seed) => Ok(Ok(seed)),
+                Err(kms::Error::Unavailable { is_timeout: true, why, .. }) => {
+                    Err(Error::TimedOut { key_id, cause: why })
+                }
+                Err(error) => Ok(Err(format!("the KMS works, but not with key {key_id} ({error})"))),
+            }
         }
         Err(error) => Ok(Err(error.to_string())),
     }
+}
+
+fn unavailable(error: &kms::Error) -> Error {
+    Error::Unavailable(match error {
+        kms::Error::Unavailable { is_timeout: true, .. } => format!("{error}. {RAISE_TIMEOUT}"),
+        _ => error.to_string(),
+    })
 }

@@ -44,6 +44,9 @@ pub(crate) fn run(config: &Checked, input: &Input) -> Result<Rehearsal> {
     }
 
     match keyring {
+        // The restored node would time out too. A failed rehearsal keeps a serving region, and
+        // does not block the restore of one that is down.
+        Err(error @ key::Error::TimedOut { .. }) => Err(error.into()),
         Ok(keyring) => open_payloads(config, &keyring).map(Rehearsal::Restored),
         Err(error) => Ok(Rehearsal::KeyUnavailable(error.to_string())),
     }

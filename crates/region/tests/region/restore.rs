@@ -172,6 +172,26 @@ async fn a_restore_refuses_a_kms_without_the_key_and_only_warns_if_the_kms_is_do
     machine.assert_run(RESTORE, 0, "Warning: cannot check whether the key opens the backup");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_times_out_fails_the_rehearsal_but_is_not_called_wrong() {
+    let source = Machine::new();
+    let plugin = FakePlugin::start(&source.path("kms.sock"));
+    let kms = format!("provider = 'kms-v2'\ntimeout_ms = 30000\nendpoint = '{}'", plugin.endpoint());
+    source.configure(&kms);
+    let machine = with_backup_of(&source).await;
+    machine.configure(&kms);
+
+    plugin.behave(|it| it.keys.insert(0, "key-2".into()));
+    plugin.behave(|it| it.slow_key = Some("key-1".into()));
+    machine.assert_run("backup verify --config node.toml backup", 1, "seal.timeout_ms");
+    machine.assert_run(&format!("{RESTORE} --rehearsal"), 1, "seal.timeout_ms");
+    std::fs::remove_dir_all(machine.path("data")).unwrap();
+    machine.assert_run(RESTORE, 0, "seal.timeout_ms");
+
+    plugin.behave(|it| it.refuse = Some((Code::DeadlineExceeded, "slow".into())));
+    machine.assert_run("backup verify --config node.toml backup", 1, "seal.timeout_ms");
+}
+
 #[tokio::test]
 async fn a_rehearsal_counts_the_payloads_that_do_not_open() {
     let source = Machine::new();

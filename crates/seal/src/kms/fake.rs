@@ -38,6 +38,8 @@ pub struct Behaviour {
     pub healthz: String,
     /// Delay before each response.
     pub delay: Duration,
+    /// Decrypt exceeds its deadline for this key id.
+    pub slow_key: Option<String>,
     /// Every call fails with this code and message.
     pub refuse: Option<(Code, String)>,
     /// Overrides the ciphertext that Encrypt returns.
@@ -73,6 +75,7 @@ impl Default for Behaviour {
             version: "v2".to_owned(),
             healthz: "ok".to_owned(),
             delay: Duration::ZERO,
+            slow_key: None,
             refuse: None,
             ciphertext: None,
             annotations: BTreeMap::new(),
@@ -174,6 +177,9 @@ impl KeyManagementService for Service {
     async fn decrypt(&self, request: Request<DecryptRequest>) -> Result<Response<DecryptResponse>, Status> {
         let behaviour = self.behaviour().await?;
         let request = request.into_inner();
+        if behaviour.slow_key.as_ref() == Some(&request.key_id) {
+            return Err(Status::deadline_exceeded("Timeout expired"));
+        }
         if !behaviour.keys.contains(&request.key_id) {
             return Err(Status::not_found("no such key"));
         }

@@ -132,6 +132,10 @@ async fn a_new_machine_must_open_the_backup_with_its_kms() {
     assert_has(&assert_changes_nothing(&machines, CONFIRMED, 1).await, &["the key cannot open 1 of"]);
     drop(old);
 
+    kms.behave(|it| it.slow_key = Some("key-1".to_owned()));
+    let printed = assert_changes_nothing(&machines, CONFIRMED, 1).await;
+    assert!(printed.contains("seal.timeout_ms") && !printed.contains("another backup"), "{printed}");
+
     kms.behave(|it| it.refuse = Some((tonic::Code::Unavailable, "down".to_owned())));
     assert_has(&assert_changes_nothing(&machines, DRILL, 1).await, &["cannot check whether the key opens"]);
     assert_has(&assert_changes_nothing(&machines, DRY_RUN, 0).await, &["the rehearsal opened no payload"]);
