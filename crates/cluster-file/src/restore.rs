@@ -1,10 +1,11 @@
 //! Decides what `pi cluster restore` does next, as a pure function of the cluster file, the backup
-//! and the machines. `pi-region describe` prints a [`Backup`] and an [`InstalledNode`], and
+//! and the [`Evidence`]. `pi-region describe` prints a [`Backup`] and an [`InstalledNode`], and
 //! `pi-region install --rehearse` prints a [`Rehearsal`].
 //!
 //! **Invariants:**
 //! - A restore starts only with node ids that no Raft group has had.
 //! - A restore that has created its Raft group is continued, and never started again.
+//! - A missing answer never counts as "no". It leads neither to new ids nor to a change.
 
 #[cfg(test)]
 mod tests;
@@ -80,15 +81,43 @@ pub struct Opened {
     pub unreadable: u64,
 }
 
+/// What a run of the restore has found out.
+#[derive(Clone, Debug)]
+pub struct Evidence {
+    /// The node ids that are recorded in the directory `formed`, or that a running region reports.
+    pub used_ids: BTreeSet<u64>,
+    /// The nodes on the machines of the cluster file.
+    pub installed: Answer<Vec<InstalledNode>>,
+    /// For each gateway that serves the region, the ids of the members behind it. Two gateways may
+    /// serve different Raft groups. Empty if nothing serves.
+    pub serving: Vec<Answer<BTreeSet<u64>>>,
+}
+
+/// The result of a question to a machine or a region.
+#[derive(Clone, Debug)]
+pub enum Answer<T> {
+    /// It has answered.
+    Known(T),
+    /// It has not answered, so anything may be true. Has the cause.
+    Unknown(String),
+}
+
 /// How far a restore has come.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
+    /// A machine does not answer, and may have the restored data. Has the cause.
+    MachineUnknown(String),
     /// The file has ids of the old region, or does not list all of them in `removed`.
     NeedsEdit(Edit),
     /// No node of the file has joined a Raft group, so all of them can be stopped and formatted.
     Start,
     /// A node of the file has the restored data. The others may still have to join it.
     Restored,
+    /// A node of the file has the restored data, but the old nodes serve. Finishing would replace
+    /// them without a confirmation. With the edit, the restore starts over.
+    OldRegionServes(Edit),
+    /// A node of the file has the restored data, and the old nodes may serve. Has the cause.
+    MembersUnknown(String),
 }
 
 /// The lines `nodes` and `removed` with which a restore can start. Displays as TOML.
@@ -99,19 +128,29 @@ pub struct Edit {
 }
 
 /// Decides how far the restore of `backup` has come.
-///
-/// `known` has the node ids that are recorded in the directory `formed`, or that the running region
-/// reports. `installed` has the nodes on the machines of the cluster file.
-pub fn stage(file: &Region, backup: &Backup, known: &BTreeSet<u64>, installed: &[InstalledNode]) -> Stage {
-    let joined = || installed.iter().filter(|node| node.has_joined && node.belongs_to(backup));
-    let is_restored = |node: &InstalledNode| node.restored_from.as_ref() == Some(&backup.id);
-    if joined().any(|node| file.nodes.contains_key(&node.id) && is_restored(node)) {
-        return Stage::Restored;
+pub fn stage(file: &Region, backup: &Backup, evidence: &Evidence) -> Stage {
+    let installed = match &evidence.installed {
+        Answer::Known(installed) => installed,
+        Answer::Unknown(cause) => return Stage::MachineUnknown(cause.clone()),
+    };
+
+    let joined = installed.iter().filter(|node| node.has_joined && node.belongs_to(backup));
+    let mut removed = &file.removed | &evidence.used_ids;
+    removed.extend(backup.members.keys());
+    removed.extend(joined.map(|node| node.id));
+
+    if let Some(restored) = installed.iter().find(|node| node.is_restored(file, backup)) {
+        let mut stage = Stage::Restored;
+        for members in &evidence.serving {
+            match members {
+                Answer::Known(members) if members.contains(&restored.id) => {}
+                Answer::Known(_) => stage = Stage::OldRegionServes(Edit::with_new_ids(file, &removed)),
+                Answer::Unknown(cause) => return Stage::MembersUnknown(cause.clone()),
+            }
+        }
+        return stage;
     }
 
-    let old: BTreeSet<u64> =
-        known.iter().chain(backup.members.keys()).copied().chain(joined().map(|node| node.id)).collect();
-    let removed = &file.removed | &old;
     let highest = removed.last().copied().unwrap_or_default();
     if file.nodes.keys().any(|id| *id <= highest) {
         return Stage::NeedsEdit(Edit::with_new_ids(file, &removed));
@@ -126,6 +165,14 @@ impl InstalledNode {
     /// Whether this is a node of the backup's region in this cluster.
     pub fn belongs_to(&self, backup: &Backup) -> bool {
         self.region == backup.region && !self.cas.is_disjoint(&backup.cas)
+    }
+
+    /// Whether this is a node of the file, on which a restore of `backup` has created a Raft group.
+    pub fn is_restored(&self, file: &Region, backup: &Backup) -> bool {
+        self.has_joined
+            && self.belongs_to(backup)
+            && file.nodes.contains_key(&self.id)
+            && self.restored_from.as_ref() == Some(&backup.id)
     }
 }
 

@@ -38,7 +38,23 @@ fn restored(id: u64, backup: &str) -> InstalledNode {
 }
 
 fn stage_of(lines: &str, known: &[u64], installed: &[InstalledNode]) -> Stage {
-    stage(&region(lines), &backup("monday"), &known.iter().copied().collect(), installed)
+    let evidence = Evidence {
+        used_ids: known.iter().copied().collect(),
+        installed: Answer::Known(installed.to_vec()),
+        serving: Vec::new(),
+    };
+    stage(&region(lines), &backup("monday"), &evidence)
+}
+
+/// The stage after node 4 was restored, while the gateways serve these members.
+fn stage_while(serving: &[Answer<BTreeSet<u64>>]) -> Stage {
+    let installed = Answer::Known(vec![restored(4, "monday")]);
+    let evidence = Evidence { used_ids: BTreeSet::new(), installed, serving: serving.to_vec() };
+    stage(&region(NEW), &backup("monday"), &evidence)
+}
+
+fn members(ids: &[u64]) -> Answer<BTreeSet<u64>> {
+    Answer::Known(ids.iter().copied().collect())
 }
 
 #[track_caller]
@@ -97,4 +113,49 @@ fn a_second_restore_needs_new_ids_again() {
 fn a_node_of_another_cluster_with_the_same_names_is_no_sign_of_a_restore() {
     let foreign = InstalledNode { cas: ["other".into()].into(), ..restored(4, "monday") };
     assert_eq!(stage_of(NEW, &[1, 2, 3], &[foreign]), Stage::Start);
+}
+
+#[test]
+fn a_machine_that_does_not_answer_never_leads_to_new_ids() {
+    for (lines, used_ids) in [(OLD, [1, 2, 3]), (NEW, [1, 2, 3]), (NEW, [4, 5, 6])] {
+        let installed = Answer::Unknown("no route".into());
+        let evidence = Evidence { used_ids: used_ids.into(), installed, serving: vec![members(&used_ids)] };
+        assert_eq!(
+            stage(&region(lines), &backup("monday"), &evidence),
+            Stage::MachineUnknown("no route".into())
+        );
+    }
+}
+
+#[test]
+fn used_ids_need_new_ones_once_no_machine_has_the_restored_node() {
+    assert!(edit_of(NEW, &[4, 5, 6], &[member(5), member(6)]).ends_with("removed = [1, 2, 3, 4, 5, 6]"));
+}
+
+#[test]
+fn a_restore_resumes_if_nothing_serves() {
+    assert_eq!(stage_while(&[]), Stage::Restored);
+}
+
+#[test]
+fn a_restore_resumes_if_its_own_group_serves_even_with_a_member_that_the_file_lacks() {
+    assert_eq!(stage_while(&[members(&[4])]), Stage::Restored);
+    assert_eq!(stage_while(&[members(&[4, 5, 6]), members(&[4, 5, 7])]), Stage::Restored);
+}
+
+#[test]
+fn a_restore_does_not_resume_while_any_gateway_serves_the_old_nodes() {
+    let (old, new) = (members(&[1, 2, 3]), members(&[4]));
+    for serving in [vec![old.clone()], vec![old.clone(), new.clone()], vec![new, old]] {
+        let Stage::OldRegionServes(edit) = stage_while(&serving) else { panic!("{serving:?}") };
+        assert_eq!(stage_of(&edit.to_string(), &[], &[restored(4, "monday")]), Stage::Start);
+    }
+}
+
+#[test]
+fn unreadable_members_lead_neither_to_resuming_nor_to_new_ids() {
+    for mut serving in [vec![], vec![members(&[4])], vec![members(&[1, 2, 3])]] {
+        serving.push(Answer::Unknown("denied".into()));
+        assert_eq!(stage_while(&serving), Stage::MembersUnknown("denied".into()));
+    }
 }

@@ -6,6 +6,7 @@ mod large_drill;
 mod other_cluster;
 mod reach;
 mod rehearsal;
+mod repeated_restore;
 mod restore;
 mod sudo;
 

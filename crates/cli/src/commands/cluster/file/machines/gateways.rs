@@ -22,6 +22,7 @@
 mod probe;
 pub(super) mod trust;
 
+use std::slice;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -113,8 +114,28 @@ impl<'a> Gateways<'a> {
     /// The status of a region, read through the file's own gateways, even if `pi` is configured for
     /// other servers. A restore learns from it which nodes these gateways really serve.
     pub(super) async fn status(&self, region: &Region, cx: &Context) -> Result<InspectRegionResponse> {
-        let addresses = Vec::from_iter(self.file.cluster.gateways.iter().map(Gateway::address));
-        let direct = &cx.with_server(addresses.join(","));
+        self.status_through(&self.file.cluster.gateways, region, cx).await
+    }
+
+    /// The status of a region through each gateway that has served it.
+    pub(super) async fn statuses(&self, region: &Region, cx: &Context) -> Vec<Result<InspectRegionResponse>> {
+        let served = self.all().filter(|(_, state)| state.served.contains(region.name.as_str()));
+        join_all(served.map(|(gateway, _)| self.status_through(slice::from_ref(gateway), region, cx))).await
+    }
+
+    /// Why a gateway that may serve clients could not be asked. `None` if there is no such gateway.
+    pub(super) fn unasked(&self) -> Option<String> {
+        let mut may_run = self.all().filter(|(_, state)| !matches!(state.answer, GatewayState::Down(_)));
+        may_run.find_map(|(it, state)| Some(format!("the gateway on {}: {}", it.host, state.answer.cause()?)))
+    }
+
+    async fn status_through(
+        &self,
+        gateways: &[Gateway],
+        region: &Region,
+        cx: &Context,
+    ) -> Result<InspectRegionResponse> {
+        let direct = &through(gateways, cx);
         let cause = match FileRegion::brief_status(self.file, region, direct).await.flatten() {
             Err(cause) if !matches!(cause, Failure::OtherCluster(_)) => cause,
             status => return status,
@@ -128,7 +149,9 @@ impl<'a> Gateways<'a> {
             return Err(cause);
         };
         let name = region.name.as_str();
-        for (gateway, _) in self.all().filter(|(_, state)| state.served.contains(name)) {
+        for (gateway, _) in
+            self.all().filter(|(it, state)| gateways.contains(it) && state.served.contains(name))
+        {
             if let Some(status) = self.probe.inspect(gateway, name, &token).await {
                 return Ok(status);
             }
@@ -321,6 +344,11 @@ impl<'a> Gateways<'a> {
             }
         }
     }
+}
+
+/// A context that sends its requests to these gateways, whichever servers `pi` is configured for.
+pub(super) fn through(gateways: &[Gateway], cx: &Context) -> Context {
+    cx.with_server(Vec::from_iter(gateways.iter().map(Gateway::address)).join(","))
 }
 
 /// Whether the operator reaches a region at another address, such as a load balancer's.

@@ -10,7 +10,7 @@
 //! with `pi-region generate`. To *install* a machine means to put those files on it. A restore has
 //! these steps, and the submodules are in parentheses:
 //!
-//! 1. Find the old nodes (`old_nodes`), rehearse (`rehearsal`), and ask for confirmation.
+//! 1. Find the old nodes (`running`, `old_nodes`), rehearse (`rehearsal`), and ask to confirm.
 //! 2. Generate. If the old region still serves, test the new nodes by starting them empty
 //!    (`replace`). Save a backup of the old region if it answers (`undo`).
 //! 3. Stop the old nodes, and restore the backup on the new node with the lowest id (`replace`).
@@ -18,16 +18,19 @@
 //! 5. Let the other new nodes join. Then generate and install again, to remove the addresses and
 //!    the key that were needed only during the restore.
 //!
-//! The command keeps no state. [`restore::stage`] decides from the machines how far an interrupted
-//! restore has come: a repeated command resumes if step 3 has finished, and otherwise starts over.
+//! The command keeps no state. [`restore::stage`] decides how far an interrupted restore has come.
+//! A repeated command starts over unless step 3 has finished. Otherwise it resumes without a
+//! question, unless the old nodes may serve again.
 //!
 //! **Invariants:**
-//! - All checks and the confirmation prompt come before the first change.
+//! - All checks and the confirmation prompt come before the first change of a machine.
 //! - The old nodes' data is set aside, never deleted.
 
+mod advice;
 mod old_nodes;
 mod rehearsal;
 mod replace;
+mod running;
 mod source;
 mod undo;
 
@@ -39,13 +42,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::phrases::{ADDS_RETIRED_KEY, NOT_STARTED};
-use pi_cluster_file::restore::{self, Edit, InstalledNode, Stage};
+use pi_cluster_file::restore::{self, Answer, Evidence, InstalledNode, Stage};
 use pi_cluster_file::{Host, Region};
 use pi_types::terminal::shell_path;
 
+use self::advice::Advice;
 use self::old_nodes::OldNodes;
+use self::running::{Running, has_leader, member_ids};
 use self::source::{Replaced, Source};
-use super::gateways::Gateways;
+use super::gateways;
 use super::installer::{self, InstallOptions, Installer};
 use super::pi_region;
 use super::ssh::{self, Machine, NODE};
@@ -100,6 +105,7 @@ struct Restore<'a> {
     region: &'a Region,
     source: Source<'a>,
     installer: Installer<'a>,
+    advice: Advice<'a>,
 }
 
 /// The file's machines that have a node, with that node.
@@ -119,35 +125,8 @@ pub(crate) async fn run(args: &RestoreArgs, cx: &Context) -> Result {
         return source.drill(begun, cx).await;
     }
 
-    let restore =
-        Restore { args, file, region, source, installer: Installer::new(file, args.ca_key.as_deref()) };
-    let old = OldNodes::find(file, region, &restore.source.backup, &file.operator_context(cx)).await?;
-    let answers = ssh::on_each(restore.source.machines(), cx, pi_region::installed_node).await;
-
-    // If even one machine fails, `answers` is an error and `nodes` is empty, so the stage cannot be
-    // `Restored`. Only `installed` returns that error. An operator whose machines are lost thus
-    // still gets `NeedsEdit`, with the lines `nodes` and `removed` to write into the cluster file.
-    let nodes: Vec<_> = answers.iter().flat_map(|it| it.values()).flatten().cloned().collect();
-    let stage = restore::stage(region, &restore.source.backup, &old.ids(), &nodes);
-    let installed = || -> Result<Nodes<'_>> {
-        Ok(answers?.into_iter().filter_map(|(host, node)| Some((host, node?))).collect())
-    };
-
-    match stage {
-        Stage::NeedsEdit(edit) => Err(restore.needs_edit(&edit)),
-        // A machine has the restored data, but an old node leads the region. Either a full restore
-        // was practised on that machine, or the old nodes were started again. Finishing would
-        // replace a serving region without a confirmation. So ask for new ids, with which the
-        // restore starts over. `still_leads` is `has_leader` with a leader that is no new node.
-        Stage::Restored if old.still_leads() => {
-            Err(restore.needs_edit(&Edit::with_new_ids(region, &(&region.removed | &old.ids()))))
-        }
-        // This asks for no confirmation: the earlier run got one, and stopped the old nodes before
-        // it restored the data. Unlike `check`, the guard above relies on the status alone, so it
-        // misses restarted old nodes during an election, or if `pi` cannot read their status.
-        Stage::Restored => restore.resume(&installed()?, cx).await,
-        Stage::Start => restore.start(&old, &installed()?, cx).await,
-    }
+    let installer = Installer::new(file, args.ca_key.as_deref());
+    Restore { args, file, region, source, installer, advice: Advice { file, region } }.run(cx).await
 }
 
 async fn start_node(machine: Machine<'_>) -> Result {
@@ -155,6 +134,75 @@ async fn start_node(machine: Machine<'_>) -> Result {
 }
 
 impl<'a> Restore<'a> {
+    /// Collects the evidence, and continues from the stage that it shows.
+    async fn run(&self, cx: &Context) -> Result {
+        let Self { file, region, advice, source: Source { ref backup, .. }, .. } = *self;
+        let mut nodes = Nodes::new();
+        let installed = match ssh::on_each(self.source.machines(), cx, pi_region::installed_node).await {
+            Ok(answers) => {
+                nodes.extend(answers.into_iter().filter_map(|(host, node)| Some((host, node?))));
+                Answer::Known(nodes.iter().map(|(_, node)| node.clone()).collect())
+            }
+            Err(failure) => Answer::Unknown(failure.to_string()),
+        };
+
+        // Resuming needs the serving members. A new Git clone of the cluster file's directory lacks
+        // the configuration with which `pi` reads them, so `generate` must write it first.
+        let is_restored = nodes.iter().any(|(_, node)| node.is_restored(region, backup));
+        let is_new_clone = !file.beside(CONFIG).exists();
+        if is_restored && is_new_clone && self.may_lack_files(&nodes) && !cx.dry_run.is_set() {
+            self.generate(cx).await?;
+        }
+
+        let running = Running::ask(file, region, &file.operator_context(cx)).await?;
+        let old = OldNodes::new(file, region, backup, &running);
+        let evidence = Evidence { used_ids: old.ids(), installed, serving: self.serving(&old).await };
+        match restore::stage(region, backup, &evidence) {
+            Stage::Start => self.start(&old, &nodes, cx).await,
+            Stage::Restored => self.resume(&old, &nodes, cx).await,
+            Stage::MachineUnknown(cause) => Err(advice.machine_unknown(&cause)),
+            Stage::NeedsEdit(edit) => Err(advice.needs_edit(&edit)),
+            Stage::OldRegionServes(edit) => Err(advice.old_region_serves(&edit)),
+            Stage::MembersUnknown(cause) => {
+                running.gateways.advise_on_dead_machines(cx);
+                Err(advice.members_unknown(&cause))
+            }
+        }
+    }
+
+    /// The value of [`Evidence::serving`].
+    async fn serving(&self, old: &OldNodes<'_>) -> Vec<Answer<BTreeSet<u64>>> {
+        let Running { gateways, served, configured } = old.running;
+        let mut serving = Vec::from_iter(served.iter().map(|status| match status {
+            Ok(status) => Answer::Known(member_ids(status)),
+            Err(it) if it.is_unknown_credential() => Answer::Unknown(self.advice.unknown_operator(it)),
+            Err(it) => Answer::Unknown(cause_of(it)),
+        }));
+
+        // A gateway that cannot be asked may be dead, which must not block the repair. It counts
+        // only if the region answers at another address, or if an old node is ready to serve.
+        if let Some(cause) = gateways.unasked().filter(|_| serving.is_empty()) {
+            if let Some(status) = configured.as_ref().filter(|status| has_leader(status)) {
+                serving.push(Answer::Known(member_ids(status)));
+            } else if old.any_is_ready().await {
+                serving.push(Answer::Unknown(cause));
+            }
+        }
+        serving
+    }
+
+    /// The context for requests to the Raft group that has one of these `members`. It uses the
+    /// file's gateways if the configuration of `pi` has led to another group. In a new Git clone,
+    /// that configuration exists only after `generate`.
+    fn context_for(&self, members: &BTreeSet<u64>, running: &Running<'_>, cx: &Context) -> Context {
+        let cx = self.file.operator_context(cx);
+        let leads_elsewhere = running
+            .configured
+            .as_ref()
+            .is_some_and(|it| has_leader(it) && member_ids(it).is_disjoint(members));
+        if leads_elsewhere { gateways::through(&self.file.cluster.gateways, &cx) } else { cx }
+    }
+
     /// Replaces the old region by the backup, in the five steps above.
     async fn start(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result {
         let Self { args, file, region, .. } = *self;
@@ -165,28 +213,39 @@ impl<'a> Restore<'a> {
         }
         self.confirm(cx)?;
 
-        // In a new Git clone of the cluster file's directory, the configuration of `pi` exists only
-        // after `generate`. So each later step calls `operator_context` again to find it.
         self.generate(cx).await?;
-        // If the old region serves, install the machines where that stops no old node, and check
-        // that their new nodes start.
-        self.prepare(&replaced, cx).await?;
+        let running = old.running;
+        let members = match running.status() {
+            Some(announced) => member_ids(announced),
+            // A new Git clone can read the status only after `generate`.
+            None if replaced.is_serving => {
+                let status = running.gateways.status(region, &file.operator_context(cx)).await;
+                status.as_ref().map(member_ids).unwrap_or_default()
+            }
+            None => BTreeSet::new(),
+        };
+        let operator = &self.context_for(&members, running, cx);
+
+        if replaced.is_serving {
+            self.stop_other_groups(&members, installed, cx).await?;
+            self.prepare(&replaced, cx).await?;
+        }
         // Try to save a backup of the old region if it serves, or if any of its nodes has answered.
         // A failure only warns, although `print_consequences` may have announced the backup: a
         // region that is too broken for a backup must still be replaceable.
-        if replaced.is_serving || old.revision().is_some() {
-            undo::save(file, region, args.ca_key.as_deref(), &file.operator_context(cx)).await;
+        if replaced.is_serving || running.revision().is_some() {
+            undo::save(file, region, &members, args.ca_key.as_deref(), operator).await;
         }
 
         // Steps 3, 4 and 5.
         self.replace_data(&replaced, cx).await?;
         self.install_all(cx).await?;
-        self.finish("", &file.operator_context(cx)).await
+        self.finish("", old, operator).await
     }
 
     /// Finishes an earlier run that has restored the data (step 3).
-    async fn resume(&self, installed: &Nodes<'_>, cx: &Context) -> Result {
-        self.note_earlier_run(cx);
+    async fn resume(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result {
+        cx.note(&self.advice.earlier_run());
         if cx.dry_run.is_set() {
             cx.line(format!("region/{} is already restored (dry run)", self.region.name));
             return Ok(());
@@ -198,26 +257,8 @@ impl<'a> Restore<'a> {
             self.generate(cx).await?;
             self.install_all(cx).await?;
         }
-        self.finish(" by an earlier run", &self.file.operator_context(cx)).await
-    }
-
-    fn needs_edit(&self, edit: &Edit) -> Failure {
-        Failure::local(format!(
-            "a restored region needs node ids that it has never had, and all earlier ids in `removed`. Nothing \
-             was changed. To only practise, add --drill.\nWrite these lines below [regions.{}] in {}, with the \
-             addresses of the machines that you have today, and repeat the command:\n{edit}",
-            self.region.name,
-            self.file.path.display()
-        ))
-    }
-
-    fn note_earlier_run(&self, cx: &Context) {
-        cx.note(&format!(
-            "note: an earlier run has restored this backup. This run only finishes that one, and keeps all later \
-             changes. To return to the backup once more, first write these lines into {}:\n{}",
-            self.file.path.display(),
-            Edit::with_new_ids(self.region, &self.region.removed)
-        ));
+        let members = self.region.nodes.keys().copied().collect();
+        self.finish(" by an earlier run", old, &self.context_for(&members, old.running, cx)).await
     }
 
     /// The options of `pi-region generate`. A *seal key* protects the region's encryption keys, and
@@ -246,8 +287,8 @@ impl<'a> Restore<'a> {
     /// later steps need to know about the old region.
     async fn check(&self, old: &OldNodes<'_>, installed: &Nodes<'_>, cx: &Context) -> Result<Replaced> {
         let (backup, name) = (&self.source.backup, &self.region.name);
-        let gateways = Gateways::survey(self.file, cx).await;
-        let elsewhere = old.on_other_machines(backup, &gateways, cx).await?;
+        let gateways = &old.running.gateways;
+        let elsewhere = old.on_other_machines(backup, cx).await?;
 
         // A dry run of generating and installing, in which every machine checks its new files.
         let previewed = self.installer.preview(&self.generate_options(), &self.install_options(), cx).await;
@@ -261,10 +302,10 @@ impl<'a> Restore<'a> {
         let in_file = BTreeMap::from_iter(in_file);
 
         // The old region counts as serving if its status shows a leader, or if a gateway reached
-        // its leader at any time during `Gateways::survey` above. The status alone is not enough:
+        // its leader at any time during `Gateways::survey`. The status alone is not enough:
         // an election interrupts a region briefly, and `pi` may be unable to read the status.
         let replaced = Replaced {
-            is_serving: old.has_leader() || gateways.any_has_served(name.as_str()),
+            is_serving: old.running.all().any(has_leader) || gateways.any_has_served(name.as_str()),
             hosts: in_file.keys().copied().cloned().chain(elsewhere.hosts).collect(),
             // Whether a server of another cluster or region now has an address from the backup. The
             // rehearsal then refuses a `pi-region` so old that it would take it for an old node.
@@ -276,7 +317,7 @@ impl<'a> Restore<'a> {
         // starts. But an old node on the same machine must stop before that test. Warn if the old
         // region then loses its quorum.
         let displaced = in_file.get(self.source.machines()[0].host).copied();
-        if let Some(id) = displaced.filter(|id| old.has_leader() && old.needs(*id)) {
+        if let Some(id) = displaced.filter(|id| old.running.needs(*id)) {
             cx.warn(&format!(
                 "region {name} stops with node {id}, before a new node has shown that it starts. To try that \
                  first, give the lowest new id to a machine without a running node"
@@ -289,7 +330,7 @@ impl<'a> Restore<'a> {
     fn print_consequences(&self, old: &OldNodes<'_>, replaced: &Replaced, cx: &Context) {
         let (backup, name) = (&self.source.backup, &self.region.name);
         cx.text(&format!("The backup: {}\n{}", backup.summary, backup.what_comes_back));
-        if let Some(revision) = old.revision() {
+        if let Some(revision) = old.running.revision() {
             cx.line(format!(
                 "The running region is at revision {revision}. Its changes after the backup are lost."
             ));
@@ -302,7 +343,7 @@ impl<'a> Restore<'a> {
             cx.line(format!(
                 "Region {name} still serves. The command saves a backup of it before it stops a node."
             ));
-        } else if old.revision().is_none() && !replaced.hosts.is_empty() {
+        } else if old.running.revision().is_none() && !replaced.hosts.is_empty() {
             cx.warn(&format!(
                 "region {name} does not answer, so no backup of it is saved. If only its gateways are down, \
                  first deploy a gateway with the earlier node ids"
@@ -313,7 +354,8 @@ impl<'a> Restore<'a> {
     fn confirm(&self, cx: &Context) -> Result {
         let name = self.region.name.as_str();
         let question = format!("To replace region {name} by the backup, type its name:");
-        if self.args.yes || cx.interactive() && cx.ask(&question) == name {
+        let types_name = || cx.interactive() && cx.ask(&question) == name;
+        if self.args.yes || types_name() {
             return Ok(());
         }
         Err(Failure::local(
@@ -323,7 +365,7 @@ impl<'a> Restore<'a> {
 
     /// Step 5: starts any new node that is stopped, lets the others join the restored one, and
     /// removes the old addresses and keys. `when` ends the line that reports the success.
-    async fn finish(&self, when: &str, cx: &Context) -> Result {
+    async fn finish(&self, when: &str, old: &OldNodes<'_>, cx: &Context) -> Result {
         let (file, name) = (self.file, &self.region.name);
         // From here on, a failure's message and exit code must not claim that nothing has changed.
         cx.changes.record_setup();
@@ -359,15 +401,7 @@ impl<'a> Restore<'a> {
 
         cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
 
-        let mut tasks = vec![
-            format!(
-                "Revoke the credentials again that were revoked after the backup: `pi credential list -r {name}`"
-            ),
-            "Ask the tenants to repeat their updates, deletions and purges after the backup".to_owned(),
-            format!(
-                "If you replaced the encryption seed after the backup: `pi cluster rotate-key -r {name}`"
-            ),
-        ];
+        let mut tasks = self.advice.tasks(&old.other_hosts());
         tasks.extend(self.installer.tasks());
         tasks.extend(undo::task(self.region, cx));
         tasks.push(
@@ -388,13 +422,7 @@ impl<'a> Restore<'a> {
             let cause = match target.leader_status().await {
                 Ok(Some(status)) if region.nodes.contains_key(&status.leader_id) => return Ok(()),
                 Ok(_) => "no restored node answers as the leader".to_owned(),
-                Err(failure) if failure.is_unknown_credential() => format!(
-                    "{failure}\nThe restored region knows only the operators of the backup, and the one in \
-                     keys/operator.toml. If yours is newer, use one of those: `pi --config {} \
-                     config set-credentials root --from-file {}`. Then repeat the command with that --config",
-                    shell_path(&file.beside(CONFIG)),
-                    shell_path(&file.keys().credential())
-                ),
+                Err(failure) if failure.is_unknown_credential() => self.advice.unknown_operator(&failure),
                 Err(failure) => cause_of(&failure),
             };
             retry.pause(&cause).await?;

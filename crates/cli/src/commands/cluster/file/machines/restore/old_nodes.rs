@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pi_auth::pki::MONITOR_NAME;
-use pi_client::admin::{InspectRegionResponse, StatusResponse};
 use pi_cluster_file::restore::Backup;
 use pi_cluster_file::{Host, NODE_MONITOR_PORT, Region};
 use pi_net::{Security, ServerAuth};
@@ -27,10 +26,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::super::dial::{self, Connection};
-use super::super::gateways::Gateways;
 use super::super::gateways::trust::Trust;
 use super::super::pi_region;
-use crate::commands::cluster::file::region::FileRegion;
+use super::running::{Running, members};
 use crate::commands::cluster::file::{ClusterFile, record};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -48,8 +46,7 @@ pub(super) struct OldNodes<'a> {
     region: &'a Region,
     /// The id and the Raft address of each.
     nodes: BTreeSet<(u64, String)>,
-    /// Empty unless a node has answered.
-    status: InspectRegionResponse,
+    pub running: &'a Running<'a>,
 }
 
 /// What runs on the machines that had an old node, and get no new one.
@@ -76,72 +73,40 @@ enum Found {
 }
 
 impl<'a> OldNodes<'a> {
-    pub(super) async fn find(
+    pub(super) fn new(
         file: &'a ClusterFile<'a>,
         region: &'a Region,
         backup: &Backup,
-        cx: &Context,
-    ) -> Result<Self> {
-        // The configuration of `pi` is generated, so a new Git clone of the cluster file's
-        // directory lacks it, and cannot ask the region.
-        let status = if ClusterFile::is_configured(cx) {
-            FileRegion::brief_status(file, region, cx).await?.unwrap_or_default()
-        } else {
-            InspectRegionResponse::default()
-        };
-
+        running: &'a Running<'a>,
+    ) -> Self {
         let record = record::read(file, region);
         let recorded = record.voters.into_iter().chain(record.planned).map(|it| (it.id, it.raft_address));
-        let nodes = backup.members.clone().into_iter().chain(recorded).chain(members(&status)).collect();
-        Ok(Self { file, region, nodes, status })
+        let reported = running.all().flat_map(members);
+        let nodes = backup.members.clone().into_iter().chain(recorded).chain(reported).collect();
+        Self { file, region, nodes, running }
     }
 
     pub(super) fn ids(&self) -> BTreeSet<u64> {
         self.nodes.iter().map(|(id, _)| *id).collect()
     }
 
-    /// The highest revision (the region's counter of changes) that a node reports, if any answers.
-    pub(super) fn revision(&self) -> Option<u64> {
-        self.running().map(|status| status.revision).max()
+    /// The machines that had an old node, and get no new one.
+    pub(super) fn other_hosts(&self) -> BTreeSet<Host> {
+        let hosts = self.nodes.iter().filter_map(|(_, address)| host_of(address));
+        hosts.filter(|host| self.region.nodes.values().all(|node| node.host != *host)).collect()
     }
 
-    /// Whether the region has a leader and a majority.
-    pub(super) const fn has_leader(&self) -> bool {
-        self.status.leader_id != 0 && self.status.voters_missing == 0
-    }
-
-    /// Whether an old node leads: the region works, and its leader is no node of the file.
-    pub(super) fn still_leads(&self) -> bool {
-        self.has_leader() && !self.region.nodes.contains_key(&self.status.leader_id)
-    }
-
-    /// Whether the region reports this node as running.
-    fn is_running(&self, id: u64) -> bool {
-        self.running().any(|status| status.node_id == id)
-    }
-
-    /// Whether the region would lose its quorum if this node stopped.
-    pub(super) fn needs(&self, id: u64) -> bool {
-        self.is_running(id) && self.status.failure_tolerance == 0
-    }
-
-    fn running(&self) -> impl Iterator<Item = &StatusResponse> {
-        self.status.nodes.iter().flat_map(|report| &report.status)
+    /// Whether a node on one of those machines reports that it is ready to serve.
+    pub(super) async fn any_is_ready(&self) -> bool {
+        join_all(self.other_hosts().iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
     }
 
     /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
     /// that the restore must not stop, or cannot stop.
-    pub(super) async fn on_other_machines(
-        &self,
-        backup: &Backup,
-        gateways: &Gateways<'_>,
-        cx: &Context,
-    ) -> Result<Elsewhere> {
+    pub(super) async fn on_other_machines(&self, backup: &Backup, cx: &Context) -> Result<Elsewhere> {
+        let other_hosts = self.other_hosts();
         let look = async |(id, address): &(u64, String)| {
-            let host: Host = address.rsplit_once(':')?.0.parse().ok()?;
-            if self.region.nodes.values().any(|node| node.host == host) {
-                return None;
-            }
+            let host = host_of(address).filter(|host| other_hosts.contains(host))?;
             let found = self.look_at(*id, address, &host, backup, cx).await;
             Some((*id, address.clone(), host, found))
         };
@@ -152,8 +117,7 @@ impl<'a> OldNodes<'a> {
         let running = all
             .iter()
             .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
-        self.check_not_a_drill(running.map(|(_, address, host, _)| (address, host)).collect(), gateways, cx)
-            .await?;
+        self.check_not_a_drill(running.map(|(_, address, host, _)| (address, host)).collect(), cx).await?;
 
         let mut elsewhere = Elsewhere::default();
         for (id, address, host, found) in all {
@@ -183,7 +147,7 @@ impl<'a> OldNodes<'a> {
     /// reports as running (`is_reported`) never counts as stopped, absent or foreign.
     async fn look_at(&self, id: u64, address: &str, host: &Host, backup: &Backup, cx: &Context) -> Found {
         let installed = pi_region::installed_node(self.file.machine(host)).await;
-        let is_reported = self.is_running(id);
+        let is_reported = self.running.has_node(id);
 
         let node = installed.as_ref().ok().and_then(Option::as_ref);
         // The machine has a node of this cluster and region, which the cluster file has removed.
@@ -228,13 +192,8 @@ impl<'a> OldNodes<'a> {
     /// Enforces the module's invariant: refuses to stop a node that may be ready to serve, unless
     /// the region behind the file's gateways has it as a member. `running` has the Raft address and
     /// the machine of each running node outside the file.
-    async fn check_not_a_drill(
-        &self,
-        mut running: Vec<(&String, &Host)>,
-        gateways: &Gateways<'_>,
-        cx: &Context,
-    ) -> Result {
-        let Self { file, region, .. } = *self;
+    async fn check_not_a_drill(&self, mut running: Vec<(&String, &Host)>, cx: &Context) -> Result {
+        let Self { file, region, running: Running { gateways, .. }, .. } = *self;
         if running.is_empty() {
             return Ok(());
         }
@@ -313,7 +272,6 @@ impl<'a> OldNodes<'a> {
     }
 }
 
-/// The id and the Raft address of each member.
-fn members(status: &InspectRegionResponse) -> impl Iterator<Item = (u64, String)> {
-    status.nodes.iter().filter_map(|report| report.member.clone()).map(|it| (it.id, it.raft_address))
+fn host_of(address: &str) -> Option<Host> {
+    address.rsplit_once(':')?.0.parse().ok()
 }

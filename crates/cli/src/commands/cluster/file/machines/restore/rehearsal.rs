@@ -6,18 +6,6 @@
 //! A machine's result either refuses the restore or only warns. The rules are stricter while the
 //! *old* region, which the restore replaces, still serves, because there is more to lose. The key
 //! that opens the backup is in a file or in a key management service (KMS).
-//!
-//! | result | the old region serves | it is down |
-//! |---|---|---|
-//! | the key is wrong | refuse | refuse |
-//! | the rehearsal fails, or sudo forbids `runuser` | refuse | warn |
-//! | the KMS does not answer this machine, but answers an old node | refuse | warn |
-//! | the KMS answers neither | warn | warn |
-//! | some payloads are damaged | warn | warn |
-//! | the machine's `pi-region` is too old to rehearse | warn | warn |
-//!
-//! The last row has two exceptions for the *first machine*, which runs the real restore. `judge`
-//! explains them.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -31,6 +19,74 @@ use super::super::ssh::{self, Machine, NODE};
 use super::source::{Replaced, Source, with_restore_timeout};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
+
+/// What the rehearsal has shown about one machine.
+enum Finding {
+    Opened(Opened),
+    WrongKey(String),
+    /// The rehearsal has failed, or sudo forbids `runuser`.
+    Failed(String),
+    /// The KMS does not answer this machine, but answers a serving old node.
+    PluginFails(String),
+    /// The KMS does not answer, and may be down.
+    KmsSilent(String),
+    /// The machine's `pi-region` cannot rehearse. Only the first machine runs the real restore.
+    TooOld {
+        is_first: bool,
+    },
+}
+
+/// What a finding means for the restore, with the text for the operator.
+#[derive(Debug)]
+enum Verdict {
+    Pass(String),
+    Warn(String),
+    Refuse(String),
+}
+
+impl Finding {
+    fn verdict(self, old: &Replaced) -> Verdict {
+        use Verdict::{Pass, Refuse, Warn};
+
+        match self {
+            Self::Opened(opened) => {
+                let text = format!("the rehearsal {}", describe_counts(opened));
+                if opened.unreadable == 0 { Pass(text) } else { Warn(text) }
+            }
+            Self::WrongKey(cause) => {
+                Refuse(format!("{cause}. Bring that key back, or choose another backup"))
+            }
+            Self::Failed(cause) if old.is_serving => Refuse(format!("the rehearsal failed: {cause}")),
+            Self::Failed(cause) => {
+                Warn(format!("the rehearsal failed, so the restore may fail too: {cause}"))
+            }
+            Self::PluginFails(cause) => {
+                Refuse(format!("{cause}. The KMS answers an old node, so check its plugin on this machine"))
+            }
+            Self::KmsSilent(cause) => Warn(format!(
+                "the rehearsal opened no payload, and neither can the restored node yet: {cause}"
+            )),
+            // Such a release would take the foreign server for an old node, and refuse the real
+            // restore after the old nodes were stopped.
+            Self::TooOld { is_first: true } if old.has_foreign => Refuse(ssh::too_old().to_string()),
+            Self::TooOld { .. } => Warn(format!(
+                "the restore was not rehearsed, so the disk and the key were not tried there: {}",
+                ssh::too_old()
+            )),
+        }
+    }
+}
+
+impl Verdict {
+    fn report(self, host: &Host, cx: &Context) -> Result {
+        match self {
+            Self::Pass(text) => cx.line(format!("{host}: {text}")),
+            Self::Warn(text) => cx.warn(&format!("{host}: {text}")),
+            Self::Refuse(text) => return Err(Failure::local(text)),
+        }
+        Ok(())
+    }
+}
 
 impl<'a> Source<'a> {
     /// `--drill`: succeeds only if every payload opens.
@@ -58,16 +114,13 @@ impl<'a> Source<'a> {
         let requests = self.requests().await?;
         let work = async |machine: Machine<'_>| {
             let host = machine.host;
-            match self.rehearse_on(machine, &requests).await {
-                Ok(result) => self.judge(host, result, old, cx).await?,
-                Err(cause) => refuse_if_serving(host, &cause, old, cx)?,
-            }
+            self.examine(machine, &requests, old).await?.verdict(old).report(host, cx)?;
 
             // Only the first machine runs the real restore, for which sudo must allow `runuser`.
             if host == self.machines()[0].host
                 && let Err(cause) = self.try_runuser(machine).await
             {
-                refuse_if_serving(host, &cause, old, cx)?;
+                Finding::Failed(cause.to_string()).verdict(old).report(host, cx)?;
             }
             Ok(())
         };
@@ -76,56 +129,30 @@ impl<'a> Source<'a> {
         done.map(drop).map_err(|failure| Failure::local(format!("{failure}. No node was stopped")))
     }
 
-    /// Turns one machine's result into a line, a warning or a refusal. `result` is `None` if the
-    /// machine's `pi-region` is too old to rehearse.
-    async fn judge(&self, host: &Host, result: Option<Rehearsal>, old: &Replaced, cx: &Context) -> Result {
-        match result {
-            Some(Rehearsal::Restored(opened)) if opened.unreadable == 0 => {
-                cx.line(format!("{host}: the rehearsal {}", describe_counts(opened)));
+    /// Rehearses on one machine. If that does not try the key, it asks the old nodes, and fails if
+    /// they find the key wrong.
+    async fn examine(
+        &self,
+        machine: Machine<'_>,
+        requests: &BTreeMap<&Host, String>,
+        old: &Replaced,
+    ) -> Result<Finding> {
+        Ok(match self.rehearse_on(machine, requests).await {
+            Err(failure) => Finding::Failed(failure.to_string()),
+            Ok(Some(Rehearsal::Restored(opened))) => Finding::Opened(opened),
+            Ok(Some(Rehearsal::WrongKey(cause))) => Finding::WrongKey(cause),
+            Ok(Some(Rehearsal::KeyUnavailable(cause))) => {
+                let works_elsewhere = old.is_serving && self.opens_on_old_node(old).await?;
+                if works_elsewhere { Finding::PluginFails(cause) } else { Finding::KmsSilent(cause) }
             }
-            Some(Rehearsal::Restored(opened)) => {
-                cx.warn(&format!("{host}: the rehearsal {}", describe_counts(opened)))
-            }
-            Some(Rehearsal::WrongKey(cause)) => {
-                return Err(Failure::local(format!(
-                    "{cause}. Bring that key back, or choose another backup"
-                )));
-            }
-            Some(Rehearsal::KeyUnavailable(cause)) => {
-                // The key management service (KMS) did not answer this machine. If it answers an
-                // old node, the fault is on this machine, and the restore would replace a serving
-                // region by one that cannot decrypt. Otherwise the KMS may be down, so only warn.
-                if old.is_serving && self.opens_on_old_node(old).await? {
-                    return Err(Failure::local(format!(
-                        "{cause}. The KMS answers an old node, so check its plugin on this machine"
-                    )));
-                }
-                cx.warn(&format!(
-                    "{host}: the rehearsal opened no payload, and neither can the restored node yet: {cause}"
-                ));
-            }
-            None => {
-                // First exception. The real restore refuses to run while an old node answers at an
-                // address from the backup. `has_foreign` means that a server of another cluster or
-                // region now has such an address. A release this old would mistake that server for
-                // an old node, and fail after the old nodes were stopped. So refuse now.
-                let is_first = host == self.machines()[0].host;
-                if is_first && old.has_foreign {
-                    return Err(ssh::too_old());
-                }
-                // Second exception. Without a rehearsal, only an old node can test a key in a KMS.
-                // If the key is wrong, the call fails, which refuses the restore. If the KMS does
-                // not answer, the call returns false, and the warning below is enough.
+            Ok(None) => {
+                let is_first = machine.host == self.machines()[0].host;
                 if is_first && self.backup.uses_kms {
                     self.opens_on_old_node(old).await?;
                 }
-                cx.warn(&format!(
-                    "{host}: the restore was not rehearsed, so the disk and the key were not tried there: {}",
-                    ssh::too_old()
-                ));
+                Finding::TooOld { is_first }
             }
-        }
-        Ok(())
+        })
     }
 
     /// Whether the KMS decrypts the backup for an old node, as a dry run of the restore on that
@@ -162,18 +189,26 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Handles an error of the rehearsal or of the test of `runuser`: refuses the restore if the old
-/// region serves, and otherwise only warns.
-fn refuse_if_serving(host: &Host, cause: &Failure, old: &Replaced, cx: &Context) -> Result {
-    if old.is_serving {
-        return Err(Failure::local(format!("the rehearsal failed: {cause}")));
-    }
-    cx.warn(&format!("{host}: the rehearsal failed, so the restore may fail too: {cause}"));
-    Ok(())
-}
-
 fn describe_counts(Opened { secrets, earlier, unreadable }: Opened) -> String {
     let rest =
         if unreadable == 0 { String::new() } else { format!(", but {unreadable} payload(s) are damaged") };
     format!("opened {secrets} secret(s) and {earlier} earlier payload(s){rest}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_that_is_down_is_refused_only_if_the_restore_cannot_work() {
+        let down = Replaced { is_serving: false, hosts: Vec::new(), has_foreign: true };
+        let refuses = |finding: Finding| matches!(finding.verdict(&down), Verdict::Refuse(_));
+
+        assert!(refuses(Finding::WrongKey(String::new())));
+        assert!(refuses(Finding::TooOld { is_first: true }));
+        assert!(!refuses(Finding::TooOld { is_first: false }));
+        assert!(!refuses(Finding::Failed(String::new())));
+        assert!(!refuses(Finding::KmsSilent(String::new())));
+        assert!(!refuses(Finding::Opened(Opened { unreadable: 1, ..Opened::default() })));
+    }
 }

@@ -29,14 +29,34 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 
 impl Restore<'_> {
-    /// Step 2: tests the new nodes while the old region still serves, by starting them empty. The
-    /// earlier checks have only restored the backup into a scratch directory, which cannot find a
-    /// broken systemd unit or a closed port. If the old region is down, there is no service to
-    /// protect, so this does nothing.
-    pub(super) async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
-        if !old.is_serving {
+    /// Stops the nodes on the file's machines that have joined another Raft group than that of the
+    /// serving `members`, such as the group of an earlier restore. `prepare` gives the gateways
+    /// their addresses, and the gateways would switch to the later group before the serving one is
+    /// saved. `members` is empty if they are unknown.
+    pub(super) async fn stop_other_groups(
+        &self,
+        members: &BTreeSet<u64>,
+        installed: &Nodes<'_>,
+        cx: &Context,
+    ) -> Result {
+        if members.is_empty() {
             return Ok(());
         }
+
+        let others = installed.iter().filter(|(_, node)| {
+            node.has_joined && node.belongs_to(&self.source.backup) && !members.contains(&node.id)
+        });
+        let stop = async |machine| {
+            cx.changes.record_setup();
+            stop_node(machine).await
+        };
+        ssh::on_each(others.map(|(host, _)| self.file.machine(host)), cx, stop).await.map(drop)
+    }
+
+    /// Step 2: tests the new nodes while the old region still serves, by starting them empty. The
+    /// earlier checks have only restored the backup into a scratch directory, which cannot find a
+    /// broken systemd unit or a closed port.
+    pub(super) async fn prepare(&self, old: &Replaced, cx: &Context) -> Result {
         // `old.hosts` are the machines with an old node. If the file puts a new node on one of
         // them, installing it would stop the old node, so that machine waits for step 3 or 4.
         let waits = |host: &Host| old.hosts.contains(host) && self.file.units(host).contains(&NODE);

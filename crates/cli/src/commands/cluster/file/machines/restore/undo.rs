@@ -8,6 +8,7 @@
 //! Undoing is another restore, from the saved backup. Like every restore, it needs new node ids in
 //! the cluster file, so `save` prints the lines with those ids.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use pi_cluster_file::Region;
 use pi_cluster_file::restore::Edit;
 use pi_types::terminal::shell_path;
 
+use super::advice::Advice;
 use crate::commands::cluster::backup::{Download, failed};
 use crate::commands::cluster::file::ClusterFile;
 use crate::context::Context;
@@ -23,20 +25,29 @@ use crate::failure::{Failure, Result};
 
 /// Saves the backup, and prints how to return to it. A failure only warns, because the old region
 /// may be too broken for a backup, and the restore must still be able to replace it.
-pub(super) async fn save(file: &ClusterFile<'_>, region: &Region, ca_key: Option<&Path>, cx: &Context) {
+/// `members` are those of the Raft group to save. It is empty if they are unknown.
+pub(super) async fn save(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    members: &BTreeSet<u64>,
+    ca_key: Option<&Path>,
+    cx: &Context,
+) {
     let name = &region.name;
     let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
-    match tokio::time::timeout(file.wait, download(file, region, cx)).await.map_err(too_slow).flatten() {
+    let download = download(file, region, members, cx);
+    match tokio::time::timeout(file.wait, download).await.map_err(too_slow).flatten() {
         Ok(path) => {
             cx.line(format!("region/{name} saved: {}", path.display()));
             cx.note(&format!(
                 "note: to undo this restore once it has finished, write these lines into {}, and run `pi cluster \
-                 restore -f {} -r {name} {}{}`:\n{}",
+                 restore -f {} -r {name} {}{}`:\n{}\n{}",
                 file.path.display(),
                 file.quoted_path(),
                 shell_path(&path),
                 ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
-                Edit::with_new_ids(region, &region.removed)
+                Edit::with_new_ids(region, &region.removed),
+                Advice { file, region }.cost_of_new_ids()
             ));
         }
         Err(cause) => cx.warn(&format!(
@@ -61,7 +72,12 @@ fn directory(region: &Region, cx: &Context) -> Option<PathBuf> {
     Some(state.join("pi/before-restore").join(region.name.as_str()))
 }
 
-async fn download(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Result<PathBuf> {
+async fn download(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    members: &BTreeSet<u64>,
+    cx: &Context,
+) -> Result<PathBuf> {
     let name = &region.name;
     let dir = directory(region, cx).ok_or_else(|| Failure::local("HOME is not set"))?;
     let unwritable = |cause| failed(&dir.to_string_lossy(), cause);
@@ -79,6 +95,13 @@ async fn download(file: &ClusterFile<'_>, region: &Region, cx: &Context) -> Resu
     let group: String = header.group.iter().map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(format!("{name}-{group}-revision-{}-{time}.pibackup", header.revision));
     fs::rename(&unnamed, &path).map_err(unwritable)?;
+
+    if !members.is_empty() && !members.contains(&header.node_id) {
+        return Err(Failure::local(format!(
+            "a gateway has answered for another Raft group, whose backup is {}",
+            path.display()
+        )));
+    }
     if header.confirmed == Some(false) {
         cx.warn(&format!("the saved backup may be out of date: no majority of region {name} confirmed it"));
     }

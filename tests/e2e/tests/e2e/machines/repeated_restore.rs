@@ -1,0 +1,182 @@
+//! A repeated `pi cluster restore`, while machines die or the old nodes return. Each test follows
+//! the command's advice.
+
+use std::fs;
+
+use pi_e2e::generated::GATEWAY;
+use pi_e2e::ssh::{Fault, Machines};
+use pi_e2e::{Pi, assert_has};
+
+use super::{
+    CONFIRMED, RESTORE, assert_changes_nothing, back_up, create, node_pids, run, secrets, write_with_gateways,
+};
+
+const OLD: &str = "nodes = { 1 = '@1' }";
+const NEW: &str = "nodes = { 2 = '@2' }\nremoved = [1]";
+const DEAD: Fault<'_> = Fault::Profile("exit 255");
+const SERVES_AGAIN: &str = "the old region us-central1 serves again";
+/// What every advice to write new ids must say.
+const COST: [&str; 2] =
+    ["lose every change after the backup", "cluster deploy -f cluster.toml -r us-central1`"];
+
+/// A region on machine 1 with these gateways, and its backup with the secret `first`.
+async fn backed_up(gateways: &[u8]) -> Option<(Machines, Pi)> {
+    let machines = Machines::start().await?;
+    write_with_gateways(&machines, gateways, OLD);
+    run(&machines, "deploy --new", 0).await;
+    run(&machines, "form --config config", 0).await;
+
+    let alice = machines.cluster.tenant("alice").await;
+    create(&alice, "first").await;
+    back_up(&machines, "us.pibackup").await;
+    Some((machines, alice))
+}
+
+/// A restore onto machine 2 was interrupted before the gateway got its new file. The restored node
+/// runs, but the old one has returned, and has stored the secret `later`.
+async fn old_region_has_returned() -> Option<(Machines, Pi)> {
+    let (machines, alice) = backed_up(&[GATEWAY]).await?;
+    machines.systemctl(1, "stop pi-region");
+    machines.cluster.write_file(NEW).unwrap();
+
+    let faults = [(2, "enable --now"), (GATEWAY, "--replace-seal-keys -")]
+        .map(|(machine, call)| machines.inject(machine, Fault::DisconnectsAt(call)));
+    assert_has(&run(&machines, CONFIRMED, 3).await, &["node/2 has the backup's data"]);
+    drop(faults);
+
+    for machine in [1, 2] {
+        machines.systemctl(machine, "enable --now pi-region");
+    }
+    create(&alice, "later").await;
+    Some((machines, alice))
+}
+
+/// The lines `nodes` and `removed` that a command has printed.
+fn printed_ids(printed: &str) -> String {
+    let is_wanted = |line: &&str| line.starts_with("  nodes = ") || line.starts_with("  removed = ");
+    Vec::from_iter(printed.lines().filter(is_wanted)).join("\n")
+}
+
+#[tokio::test]
+async fn a_dead_machine_leads_to_no_second_restore() {
+    let Some((machines, alice)) = backed_up(&[GATEWAY]).await else { return };
+    let cluster = &machines.cluster;
+    assert_has(&run(&machines, CONFIRMED, 1).await, &COST);
+
+    cluster.write_file("nodes = { 2 = '@1', 3 = '@2', 4 = '@3' }\nremoved = [1]").unwrap();
+    machines.systemctl(1, "stop pi-region");
+    let interrupted = machines.inject(3, Fault::DisconnectsAt("--set-aside 1 -"));
+    assert_has(&run(&machines, CONFIRMED, 3).await, &["node/2 has the backup's data"]);
+    drop(interrupted);
+    create(&alice, "later").await;
+
+    let _dead = machines.inject(3, DEAD);
+    let printed = assert_changes_nothing(&machines, CONFIRMED, 1).await;
+    assert_has(&printed, &[&format!("error: {}: ", cluster.host(3)), "If a machine is lost, name another"]);
+    assert_eq!(printed_ids(&printed), "");
+
+    cluster.write_file("nodes = { 2 = '@1', 3 = '@2', 4 = '@4' }\nremoved = [1]").unwrap();
+    assert_has(&run(&machines, RESTORE, 0).await, &COST);
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+
+    // Only the first machine shows that the backup was restored.
+    machines.systemctl(1, "stop pi-region");
+    cluster.write_file("nodes = { 3 = '@2', 4 = '@4', 5 = '@5' }\nremoved = [1, 2]").unwrap();
+    assert_has(&run(&machines, CONFIRMED, 1).await, &COST);
+    run(&machines, "deploy -r us-central1", 0).await;
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+}
+
+#[tokio::test]
+async fn a_returned_region_is_kept_whether_or_not_its_members_can_be_read() {
+    let Some((machines, alice)) = old_region_has_returned().await else { return };
+    let cluster = &machines.cluster;
+    let state =
+        || (node_pids(&machines), fs::read(cluster.root(GATEWAY).join("etc/pi-gateway.toml")).unwrap());
+    let before = state();
+
+    let config = cluster.path("../tenant.yaml").display().to_string();
+    cluster
+        .operator()
+        .line(&format!("credential create bob --tenant bob --role admin --output {config}"), 0)
+        .await;
+    let as_tenant = assert_changes_nothing(&machines, &format!("{CONFIRMED} --config {config}"), 1).await;
+    fs::remove_file(cluster.path("config")).unwrap();
+    let dry_in_clone = assert_changes_nothing(&machines, &format!("{RESTORE} --dry-run"), 1).await;
+    for printed in [as_tenant, dry_in_clone] {
+        assert_has(&printed, &["its members cannot be read"]);
+        assert_eq!(printed_ids(&printed), "");
+    }
+
+    // The exit code shows that `config` was written.
+    assert_has(&run(&machines, CONFIRMED, 3).await, &[SERVES_AGAIN]);
+    assert!(state() == before);
+
+    machines.systemctl(2, "disable --now pi-region");
+    cluster.write_file(OLD).unwrap();
+    run(&machines, "deploy -r us-central1", 0).await;
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+}
+
+#[tokio::test]
+async fn a_silent_gateway_stops_a_resumed_restore_only_while_the_old_nodes_are_ready() {
+    let Some((machines, alice)) = old_region_has_returned().await else { return };
+    let dry_run = format!("{RESTORE} --dry-run");
+    machines.systemctl(GATEWAY, "stop pi-gateway");
+    let silent = machines.inject(GATEWAY, DEAD);
+    assert_has(
+        &run(&machines, &dry_run, 1).await,
+        &["its members cannot be read", "take it out of `gateways`"],
+    );
+
+    machines.systemctl(1, "disable --now pi-region");
+    assert_has(&run(&machines, &dry_run, 0).await, &["is already restored"]);
+
+    drop(silent);
+    run(&machines, RESTORE, 0).await;
+    assert_eq!(secrets(&alice).await, ["first"]);
+}
+
+#[tokio::test]
+async fn the_undo_has_the_serving_region_although_an_earlier_restores_node_runs() {
+    let Some((machines, alice)) = old_region_has_returned().await else { return };
+    let refusal = assert_changes_nothing(&machines, CONFIRMED, 1).await;
+    machines.cluster.write_file(&printed_ids(&refusal)).unwrap();
+    let printed = run(&machines, CONFIRMED, 0).await;
+    assert_eq!(secrets(&alice).await, ["first"]);
+
+    let saved = printed.lines().find_map(|line| line.strip_prefix("region/us-central1 saved: ")).unwrap();
+    machines.cluster.write_file(&printed_ids(&printed)).unwrap();
+    run(&machines, &format!("restore -r us-central1 {saved} --yes"), 0).await;
+    assert_eq!(secrets(&alice).await, ["first", "later"]);
+
+    assert_has(&refusal, &[SERVES_AGAIN]);
+    assert_has(&refusal, &COST);
+    assert_has(&printed, &COST);
+}
+
+#[tokio::test]
+async fn every_run_names_a_lost_site_first_and_ignores_its_returned_gateway() {
+    let Some((machines, _)) = backed_up(&[GATEWAY, GATEWAY + 1]).await else { return };
+    let cluster = &machines.cluster;
+    let site = [(1, "pi-region"), (GATEWAY, "pi-gateway")];
+    let lost = site.map(|(machine, unit)| {
+        machines.systemctl(machine, &format!("stop {unit}"));
+        machines.inject(machine, DEAD)
+    });
+    write_with_gateways(&machines, &[GATEWAY + 1], NEW);
+    let first = run(&machines, CONFIRMED, 0).await;
+
+    drop(lost);
+    for (machine, unit) in site {
+        machines.systemctl(machine, &format!("start {unit}"));
+    }
+    let returned = format!("--server={}:7100", cluster.host(GATEWAY));
+    cluster.operator().eventually_ok(&["cluster", "status", "--ignore-warnings", &returned]).await;
+    let repeated = run(&machines, &format!("{RESTORE} {returned}"), 0).await;
+
+    for printed in [first, repeated] {
+        let task = printed.lines().skip_while(|line| !line.contains("Next steps")).nth(1).unwrap();
+        assert_has(task, &[&format!("no old node of us-central1 runs on {},", cluster.host(1))]);
+    }
+}
