@@ -11,6 +11,8 @@ pub enum Refused {
     Status(u16),
     /// A failure that may depend on the login, such as a missing token. Try the next login.
     Unclear(String),
+    /// The registry has served the image's tag, but lacks a part of the image.
+    Incomplete(String),
     /// The registry redirects to another server, which gets no login and refuses the request.
     Redirected(String),
     /// The registry or its token server denies access, and a redirect has kept the login from it.

@@ -354,7 +354,7 @@ fn explain(
 ) -> String {
     let code = match refused {
         Refused::Status(code) => *code,
-        Refused::Unclear(why) | Refused::Failed(why) => return why.clone(),
+        Refused::Unclear(why) | Refused::Incomplete(why) | Refused::Failed(why) => return why.clone(),
         Refused::Redirected(why) | Refused::LoginWithheld(why) => return why.clone(),
     };
 

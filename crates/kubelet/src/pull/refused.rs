@@ -38,10 +38,14 @@ impl Login {
     pub(crate) fn message(&self, refused: &Refused, reference: &Reference) -> String {
         match (refused, self) {
             (Refused::Failed(why), _) => why.clone(),
-            (Refused::Unclear(why), Self::Of(login)) => format!("{why} (tried with {login})"),
+            (Refused::Unclear(why) | Refused::Incomplete(why), Self::Of(login)) => {
+                format!("{why} (tried with {login})")
+            }
             (Refused::Unclear(why), Self::Anonymous(why_none)) => format!("{why}; {why_none}"),
             // No secret would help, so none is named.
-            (Refused::Redirected(why) | Refused::LoginWithheld(why), _) => why.clone(),
+            (Refused::Redirected(why) | Refused::LoginWithheld(why) | Refused::Incomplete(why), _) => {
+                why.clone()
+            }
             (Refused::Status(code), _) => format!("{}: {}", status(*code), self.explain(*code, reference)),
         }
     }
@@ -87,7 +91,7 @@ impl Login {
 /// The registry has the image's tag, but lacks a `part` of it. The caller has validated `digest`.
 /// The next login is still tried, because a registry may show each user different content.
 pub(super) fn incomplete(registry: &str, part: &str, digest: &str) -> Refused {
-    Refused::Unclear(format!(
+    Refused::Incomplete(format!(
         "{}: the image in {registry} is incomplete: its {part} {digest} is missing. Push the image again",
         status(404)
     ))

@@ -155,6 +155,10 @@ async fn a_missing_part_of_an_image_is_named_and_each_login_is_tried() {
             let advice = format!("sha256:{lost} is missing. Push the image again");
             assert_eq!(failure.message.matches(&advice).count(), 2, "{failure:?}");
             assert!(!failure.message.contains("name and tag"), "{failure:?}");
+
+            let anonymous =
+                Machine::of(&server.address).pull_with(&server.address, Vec::new()).await.unwrap_err();
+            assert!(anonymous.message.ends_with(&advice), "no secret would help: {anonymous:?}");
         }
     }
 }

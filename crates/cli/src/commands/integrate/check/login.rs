@@ -131,6 +131,7 @@ impl Login {
             Err(Refused::Status(404)) => {
                 Err("the registry has no such image, or the login has no access to the image".to_owned())
             }
+            Err(Refused::Incomplete(why)) => Err(why),
             Err(Refused::Status(code)) => Err(format!("the registry returned {}", status(code))),
             Err(Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why)) if is_image => {
                 Err(format!(
