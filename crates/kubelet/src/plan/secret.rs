@@ -14,7 +14,7 @@ use pi_types::Uid;
 
 use super::{Action, Planner, PodKey, Retries, SecretPath, Timer, Timers};
 
-/// Identifies one payload of a secret.
+/// Identifies one payload of a secret, within one Raft group of the region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
     /// Differs for a secret that is recreated under the same name.

@@ -81,7 +81,8 @@ struct Task {
 
 impl Task {
     async fn follow(&mut self, view: View, mut touched: broadcast::Receiver<Touched>) -> Result<(), End> {
-        self.send(Event::Begin(wire::Begin {})).await?;
+        let group_id = self.service.core.group().to_string();
+        self.outlet.send(WatchResponse { event: Some(Event::Begin(wire::Begin {})), group_id }).await?;
         timeout(SEND_TIMEOUT, self.send_differences(view)).await??;
         self.send(Event::Synced(wire::Synced {})).await?;
         let mut progress_at = self.outlet.next_progress();
@@ -161,7 +162,7 @@ impl Task {
     }
 
     async fn send(&mut self, event: Event) -> Result<(), End> {
-        self.outlet.send(WatchResponse { event: Some(event) }).await
+        self.outlet.send(WatchResponse { event: Some(event), ..WatchResponse::default() }).await
     }
 }
 

@@ -8,7 +8,8 @@ use pi_dev::{Role, Spec};
 use pi_e2e::kubelet::{EXAMPLE_POD, Fixture, USER, events};
 use pi_e2e::process::audit_trail;
 use pi_e2e::tokens::token_client;
-use pi_e2e::{Registry, US, assert_has, eventually, request, tenant};
+use pi_e2e::{Pi, Registry, US, assert_has, eventually, one_node, pi_region, request, tenant};
+use rustix::process::Signal;
 
 fn condition(pod: &pods::Pod) -> &pods::Condition {
     let conditions = &pod.status.as_ref().unwrap().conditions;
@@ -136,6 +137,39 @@ async fn a_waiting_pod_survives_gateway_and_region_outages() {
     fixture.cluster.ready().await.unwrap();
     fixture.create_secret("b", fixture.payload(&fixture.password)).await;
     fixture.is_pulled("second", &digest).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restore_a_kubelet_uses_the_stored_password_although_its_generation_repeats() {
+    let mut fixture = Fixture::start_with("restored", one_node).await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    let store = async |fixture: &Fixture, password: &str| {
+        let request = request::update("regcred", fixture.payload(password));
+        fixture.client.update(request, CallOptions::default()).await.unwrap().secret.unwrap().generation
+    };
+    fixture.create_secret("regcred", fixture.payload("first")).await;
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    fixture.becomes("app", "ImagePullBackOff").await;
+    let backup = fixture.cluster.dir().join("us.pibackup").display().to_string();
+    Pi::configured(fixture.cluster.dir()).ok(&["cluster", "backup", "-r", US, "--output", &backup]).await;
+
+    assert_eq!(store(&fixture, "lost").await, 2);
+    let has_tried = || async {
+        fixture.pod("app").await.status?.containers[0].message.contains("generation 2").then_some(())
+    };
+    eventually("the kubelet has the password that will be lost", has_tried).await.unwrap();
+
+    fixture.cluster.process(Role::Kubelet, US, 1).signal(Signal::STOP).unwrap();
+    fixture.cluster.kill(Role::Region, US, 1).await.unwrap();
+    let node = fixture.cluster.process(Role::Region, US, 1);
+    std::fs::remove_dir_all(node.dir.join("data")).unwrap();
+    pi_region(node, &["restore", &backup]).succeeded();
+    fixture.cluster.start(Role::Region, US, 1).unwrap();
+    fixture.pi.eventually_ok(&["get", "secrets"]).await;
+    assert_eq!(store(&fixture, &fixture.password).await, 2);
+
+    fixture.cluster.process(Role::Kubelet, US, 1).signal(Signal::CONT).unwrap();
+    fixture.is_pulled("app", &digest).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
