@@ -3,8 +3,12 @@
 //! A KMS key can be replaced without a change of its id. The node then keeps serving from memory,
 //! and a restart would lose the payloads. This check finds that out while they can still be saved.
 //!
-//! **Invariant:** the check only reports. It changes neither readiness nor leadership, and never
-//! wraps a stored seed again, because this node's plugin may be the one with the wrong key.
+//! AWS's plugin reports itself unhealthy for 30 s after a failed Decrypt. So a round asks for the
+//! plugin's health before its first Decrypt. And a refused seed is not tried more often than others:
+//! the plugin would stay unhealthy, which stops writes.
+//!
+//! **Invariant:** a refusal is only reported. It changes neither readiness nor leadership, and the
+//! seed is never wrapped again, because this node's plugin may be the one with the wrong key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +24,9 @@ use super::Sealing;
 const POLLS_PER_CHECK: u32 = 5;
 /// The longest interval, which is also that of the default settings.
 const INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
-/// How often a failure must repeat while the KMS works, so that random errors raise no alarm.
-const CONFIRMATIONS: usize = 3;
+/// How often a failure must repeat while the KMS works. At any rate of independent errors, fewer
+/// than one round in 100 million then raises a false alarm.
+const CONFIRMATIONS: usize = 12;
 
 /// What the KMS has shown about one stored seed.
 enum Verdict {
@@ -42,9 +47,8 @@ impl Sealing {
         let (kms, windows) = (self.monitor.kms(), self.monitor.windows());
         let interval = windows.poll.saturating_mul(POLLS_PER_CHECK).min(INTERVAL_MAX);
         let mut refused = BTreeMap::<SeedId, String>::new();
+        let mut pause = interval;
         loop {
-            // The shorter pause ends the alarm soon after a repair.
-            let pause = if refused.is_empty() { interval } else { windows.poll_failing.min(interval) };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 Ok(()) = changes.changed() => {}
@@ -58,11 +62,19 @@ impl Sealing {
             let mut seeds = stored();
             seeds.retain(|seed| self.keyring().contains(seed.seed_id));
             refused.retain(|id, _| seeds.iter().any(|seed| seed.seed_id == *id));
-            for seed in &seeds {
-                match verdict(kms, seed).await {
-                    Verdict::Opens => _ = refused.remove(&seed.seed_id),
-                    Verdict::Refused(error) => _ = refused.insert(seed.seed_id, error.to_string()),
-                    Verdict::Unknown => {}
+
+            // A plugin may serve new seeds from a cache while its KMS is down. So an unhealthy one
+            // proves nothing, and the round is postponed.
+            if self.monitor.poll().await.is_err() {
+                pause = windows.poll_failing.min(interval);
+            } else {
+                pause = interval;
+                for seed in &seeds {
+                    match verdict(kms, seed).await {
+                        Verdict::Opens => _ = refused.remove(&seed.seed_id),
+                        Verdict::Refused(error) => _ = refused.insert(seed.seed_id, error.to_string()),
+                        Verdict::Unknown => {}
+                    }
                 }
             }
             self.report_refusal(refused.values().next().cloned());
@@ -89,9 +101,6 @@ async fn verdict(kms: &dyn Kms, stored: &WrappedSeed) -> Verdict {
     let mut verdict = attempt(kms, stored).await;
     if !matches!(verdict, Verdict::Refused(_)) {
         return verdict;
-    }
-    if kms.status().await.is_err() {
-        return Verdict::Unknown;
     }
     let fresh = match kms::new_seed(kms, &SystemRandom, 0).await {
         Ok((_, fresh)) if fresh.key_id == stored.key_id => fresh,

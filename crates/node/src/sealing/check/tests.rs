@@ -7,7 +7,9 @@ use pi_seal::health::Windows;
 use pi_seal::kms::monitor::Monitor;
 use pi_seal::kms::{Status, Wrapped};
 use pi_seal::{Keyring, Seed};
-use tokio::time::sleep;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::time::{Instant, sleep};
 
 use super::*;
 
@@ -29,6 +31,9 @@ struct Script {
     is_slow: bool,
     is_unhealthy: bool,
     is_key_file: bool,
+    /// How long the plugin is unhealthy after it has refused a ciphertext. AWS's has 30 s.
+    memory: Duration,
+    refused_at: Option<Instant>,
 }
 
 fn unavailable(why: &str, is_timeout: bool) -> kms::Error {
@@ -52,7 +57,7 @@ impl Kms for OneKey {
     async fn status(&self) -> Result<Status, kms::Error> {
         let mut script = self.0.lock();
         script.count_call()?;
-        if script.is_unhealthy {
+        if script.is_unhealthy || script.refused_at.is_some_and(|at| at.elapsed() < script.memory) {
             return Err(kms::Error::Unhealthy("here".into(), "no network".into()));
         }
         Ok(Status { key_id: script.key_id.to_string(), version: "v2".into() })
@@ -73,6 +78,7 @@ impl Kms for OneKey {
         let mut script = self.0.lock();
         script.count_call()?;
         if wrapped.ciphertext[0] != script.key {
+            script.refused_at = Some(Instant::now());
             return Err(unavailable("another key", script.is_slow));
         }
         Ok(Seed::from_bytes(&wrapped.ciphertext[1..]).unwrap())
@@ -128,8 +134,8 @@ impl Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_kms_gets_one_call_in_five_minutes_and_a_key_file_none() {
-    for (is_key_file, calls) in [(false, 12), (true, 0)] {
+async fn a_healthy_kms_gets_two_calls_in_five_minutes_and_a_key_file_none() {
+    for (is_key_file, calls) in [(false, 24), (true, 0)] {
         let node = Node::start().await;
         node.script(|kms| kms.is_key_file = is_key_file);
         assert!(!node.reports_within(HOUR).await);
@@ -154,7 +160,7 @@ async fn a_replaced_key_is_reported_within_five_minutes_and_until_it_returns() {
     assert!(node.reports());
 
     node.script(|kms| kms.key = 0);
-    sleep(Windows::default().poll_failing).await;
+    sleep(5 * MINUTE).await;
     assert!(!node.reports());
 }
 
@@ -193,4 +199,49 @@ async fn a_kms_that_fails_now_and_then_is_not_reported() {
         node.script(|kms| kms.fails = Some(Box::new(move |call| call % period == 1)));
         assert!(!node.reports_within(HOUR).await, "one call of {period} fails");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kms_that_fails_half_of_its_calls_at_random_is_not_reported_in_a_month() {
+    let node = Node::start().await;
+    let random = Mutex::new(StdRng::seed_from_u64(1));
+    node.script(|kms| kms.fails = Some(Box::new(move |_| random.lock().random())));
+
+    for minute in 0..30 * 24 * 60 {
+        sleep(MINUTE).await;
+        assert!(!node.reports(), "minute {minute}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plugin_that_remembers_a_failed_decrypt_is_reported_and_writes_continue() {
+    let node = Node::start().await;
+    let sealing = node.sealing.clone();
+    tokio::spawn(async move { sealing.monitor().run(|_, _| {}).await });
+
+    node.script(|kms| (kms.key, kms.memory) = (1, MINUTE / 2));
+    assert!(node.reports_within(5 * MINUTE).await);
+
+    let mut unhealthy_seconds = 0;
+    for _ in 0..HOUR.as_secs() {
+        sleep(Duration::from_secs(1)).await;
+        assert!(node.reports() && node.sealing.monitor().may_write().is_ok());
+        unhealthy_seconds += u32::from(node.kms.status().await.is_err());
+    }
+    assert_eq!(unhealthy_seconds, 12 * 30);
+
+    // The seed is rotated away while the plugin still remembers the last round.
+    node.stored.lock().clear();
+    node.changes.send_replace(1);
+    assert!(!node.reports_within(MINUTE).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_that_finds_the_plugin_unhealthy_follows_its_recovery() {
+    let node = Node::start().await;
+    node.script(|kms| (kms.key, kms.is_unhealthy) = (1, true));
+    sleep(6 * MINUTE).await;
+
+    node.script(|kms| kms.is_unhealthy = false);
+    assert!(node.reports_within(Windows::default().poll_failing).await);
 }
