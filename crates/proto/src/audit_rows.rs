@@ -4,7 +4,7 @@
 //! **Invariant:** a record is either counted in a row, or covered by a gap.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use prost::Message as _;
 
@@ -15,6 +15,8 @@ use crate::secrets::v1::{AuditEvent, AuditGap, AuditRow, ListAuditRowsResponse};
 pub const ROWS_MAX: usize = 4_096;
 /// The most bytes of a result's events, so that a page fits into a message of a gateway's relay.
 const EVENT_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The claims of a workload that name a single job or pod.
+const JOB_CLAIMS: [&str; 4] = ["run", "job", "pod", "pod_uid"];
 
 /// The rows and gaps that a search has found so far.
 #[derive(Debug, Default)]
@@ -33,6 +35,45 @@ struct Occurrences {
     count: u64,
     first_time_ms: i64,
     last_time_ms: i64,
+}
+
+/// Which rows stay if not all fit: those of lower rank, and within a rank the latest. So a single
+/// read with a stolen key outlasts any number of ordinary jobs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The latest row of its kind. Events of a kind differ only in job, pod and generation.
+    Latest {
+        has_job: bool,
+        /// Whether only its claims distinguish it from a later row. With some issuers, each job has
+        /// its own `sub`, and so its own kind.
+        differs_only_in_claims: bool,
+        has_claims: bool,
+    },
+    Repeated,
+}
+
+/// Ranks encoded events, which must come with the latest first.
+#[derive(Default)]
+struct Ranking {
+    kinds: HashSet<Vec<u8>>,
+    kinds_without_claims: HashSet<Vec<u8>>,
+}
+
+impl Ranking {
+    fn rank(&mut self, event: &[u8]) -> Rank {
+        let mut kind = AuditEvent { generation: 0, ..AuditEvent::decode(event).unwrap_or_default() };
+        let has_claims = !kind.workload.is_empty();
+        let has_job = JOB_CLAIMS.iter().any(|claim| kind.workload.contains_key(*claim));
+
+        kind.workload.retain(|claim, _| !JOB_CLAIMS.contains(&claim.as_str()));
+        if !self.kinds.insert(kind.encode_to_vec()) {
+            return Rank::Repeated;
+        }
+
+        kind.workload.clear();
+        let is_new = self.kinds_without_claims.insert(kind.encode_to_vec());
+        Rank::Latest { has_job, differs_only_in_claims: has_claims && !is_new, has_claims }
+    }
 }
 
 impl Findings {
@@ -62,7 +103,7 @@ impl Findings {
             first_time_ms,
             last_time_ms,
         };
-        let rows = self.take_latest().into_iter().map(row).collect();
+        let rows = self.take_fitting().into_iter().map(row).collect();
         let gap = |((cause, node_id), until_ms)| AuditGap { cause, node_id, until_ms };
         ListAuditRowsResponse { rows, gaps: self.gaps.into_iter().map(gap).collect(), ..Default::default() }
     }
@@ -85,31 +126,39 @@ impl Findings {
         self.event_bytes += self.key.len();
         self.rows.insert(self.key.clone(), more);
         if self.rows.len() > 2 * ROWS_MAX || self.event_bytes > 2 * EVENT_BYTES_MAX {
-            let latest = self.take_latest();
-            self.event_bytes = latest.iter().map(|(key, _)| key.len()).sum();
-            self.rows.extend(latest);
+            let kept = self.take_fitting();
+            self.event_bytes = kept.iter().map(|(key, _)| key.len()).sum();
+            self.rows.extend(kept);
         }
     }
 
-    /// Removes all rows, and returns the latest ones that fit. The others become a gap.
-    fn take_latest(&mut self) -> Vec<(Vec<u8>, Occurrences)> {
+    /// Removes all rows, and returns those that fit, the latest first. The others become a gap.
+    fn take_fitting(&mut self) -> Vec<(Vec<u8>, Occurrences)> {
         let mut rows = Vec::from_iter(self.rows.drain());
-        rows.sort_unstable_by(|a, b| {
-            (Reverse(a.1.last_time_ms), &a.0).cmp(&(Reverse(b.1.last_time_ms), &b.0))
-        });
+        sort_by_time(&mut rows);
 
+        let mut ranking = Ranking::default();
+        let mut ranked = Vec::from_iter(rows.into_iter().map(|row| (ranking.rank(&row.0), row)));
+        ranked.sort_by_key(|(rank, _)| *rank);
+
+        let mut kept = Vec::new();
         let mut bytes = 0;
-        let fitting = rows.iter().take(ROWS_MAX).take_while(|(key, _)| {
+        for (_, (key, occurrences)) in ranked {
             bytes += key.len();
-            bytes <= EVENT_BYTES_MAX
-        });
-        let kept = fitting.count();
-        if let Some((_, dropped)) = rows.get(kept) {
-            self.add_gap(Cause::TooManyRows, 0, dropped.last_time_ms);
+            if kept.len() < ROWS_MAX && bytes <= EVENT_BYTES_MAX {
+                kept.push((key, occurrences));
+            } else {
+                self.add_gap(Cause::TooManyRows, 0, occurrences.last_time_ms);
+            }
         }
-        rows.truncate(kept);
-        rows
+        sort_by_time(&mut kept);
+        kept
     }
+}
+
+/// Puts the latest row first.
+fn sort_by_time(rows: &mut [(Vec<u8>, Occurrences)]) {
+    rows.sort_unstable_by(|a, b| (Reverse(a.1.last_time_ms), &a.0).cmp(&(Reverse(b.1.last_time_ms), &b.0)));
 }
 
 #[cfg(test)]
@@ -118,6 +167,54 @@ mod tests {
 
     fn event(principal: String) -> AuditEvent {
         AuditEvent { principal, ..AuditEvent::default() }
+    }
+
+    fn read(address: &str, claims: &[(&str, &str)]) -> AuditEvent {
+        let workload = claims.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        AuditEvent { client_address: address.to_owned(), workload, ..event("ci".into()) }
+    }
+
+    /// Checks that the `rare` events outlast many later ones, in a node's pages and in their sum.
+    #[track_caller]
+    fn assert_outlast(rare: &[AuditEvent], ordinary: impl Fn(&str) -> AuditEvent) {
+        const LAST_MS: i64 = 13_000;
+        let (mut first, mut second) = (Findings::default(), Findings::default());
+        rare.iter().for_each(|event| first.add_record(event, 1));
+        for time_ms in 2..=LAST_MS {
+            let page = if time_ms < 9_000 { &mut first } else { &mut second };
+            page.add_record(&ordinary(&time_ms.to_string()), time_ms);
+        }
+        second.add_page(first.into_page());
+        let ListAuditRowsResponse { rows, gaps, .. } = second.into_page();
+
+        for event in rare {
+            assert!(rows.iter().any(|row| row.event.as_ref() == Some(event)), "{event:?}");
+        }
+        assert!(rows.len() == ROWS_MAX && rows.is_sorted_by_key(|row| Reverse(row.last_time_ms)));
+        assert_eq!(gaps[0].until_ms, LAST_MS - (ROWS_MAX - rare.len()) as i64);
+    }
+
+    #[test]
+    fn an_event_that_differs_in_more_than_job_pod_and_generation_keeps_its_row() {
+        let job = read("known", &[("job", "0")]);
+        let rare = [
+            read("strange", &[]),
+            read("strange", &[("job", "0")]),
+            read("known", &[("job", "0"), ("repository", "other")]),
+            AuditEvent { outcome: "PERMISSION_DENIED".into(), ..job.clone() },
+            AuditEvent { action: "delete_secret".into(), ..job },
+        ];
+        assert_outlast(&rare, |id| read("known", &[("run", id), ("job", id)]));
+        assert_outlast(&rare, |id| read("known", &[("pod", id), ("pod_uid", id)]));
+        assert_outlast(&rare, |id| AuditEvent { generation: id.parse().unwrap(), ..read("known", &[]) });
+    }
+
+    #[test]
+    fn keys_and_people_outlast_jobs_that_all_differ() {
+        let rare = [read("known", &[]), read("strange", &[("email", "bob@example.com")])];
+        assert_outlast(&rare, |id| read(id, &[("job", id)]));
+        assert_outlast(&rare, |id| read("known", &[("sub", id)]));
+        assert_outlast(&rare[..1], |id| read(id, &[("sub", id)]));
     }
 
     #[test]
