@@ -20,8 +20,8 @@ pub struct TenantExpiries {
 /// The earliest expiry among a secret's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecretExpiry {
-    /// When the secret last changed, in milliseconds since 1970. The metrics count the credential's
-    /// lifetime from this time.
+    /// When the payload was stored, in milliseconds since 1970. If the region kept no history then,
+    /// it is when the secret last changed. The metrics count the credential's lifetime from it.
     pub since_ms: i64,
     /// When the credential expires, in milliseconds since 1970.
     pub expire_time_ms: i64,
@@ -39,14 +39,15 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
         // The record without a tenant belongs to the region itself, which has no secrets.
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
         let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
-            let secret = secret::decode_meta(key, value)?;
+            let (secret, payload) = secret::decode(key, value)?;
+            let since_ms = payload.origin.map_or(secret.update_time_ms, |origin| origin.time_ms);
+
             // The *summary* has a payload's registries and earliest expiry, unencrypted. Up to
             // release 0.6.0, it also covered the account's session tokens that Docker saves beside
             // a login. No pull uses those, so a summary that lists one has no reliable expiry.
             let expire_time_ms =
                 secret.summary.and_then(|summary| summary.without_account_tokens().expire_time_ms());
-            Ok(expire_time_ms
-                .map(|expire_time_ms| SecretExpiry { since_ms: secret.update_time_ms, expire_time_ms }))
+            Ok(expire_time_ms.map(|expire_time_ms| SecretExpiry { since_ms, expire_time_ms }))
         })?;
         Ok(Some(TenantExpiries { tenant, revision, expiries }))
     })

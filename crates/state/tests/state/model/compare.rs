@@ -179,7 +179,7 @@ fn expiries(state: &MemoryState, model: &Model) -> TestCaseResult {
             let revision = tenant.feed.back()?.revision;
             let expiries = tenant.secrets.values().filter_map(|(secret, _)| {
                 let expire_time_ms = secret.summary.as_ref()?.expire_time_ms()?;
-                Some(query::SecretExpiry { since_ms: secret.update_time_ms, expire_time_ms })
+                Some(query::SecretExpiry { since_ms: model.origin(id, secret).time_ms, expire_time_ms })
             });
             let expiries = expiries.collect();
             (revision > after).then(|| query::TenantExpiries { tenant: parse(id), revision, expiries })
