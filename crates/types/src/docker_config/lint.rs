@@ -10,7 +10,7 @@ use super::address::is_account_token;
 use super::go_url::{self, GoUrl};
 use super::image::{HUB, HUB_ALIASES, HUB_KEY, ImageName};
 use super::read::{self, RawEntry};
-use super::{FIELD, IDENTITY_TOKEN_USER, Summary};
+use super::{FIELD, IDENTITY_TOKEN_USER, Summary, date_member};
 use crate::{DEFAULT_SERVER, Invalid};
 
 /// The characters with which users join several addresses. No image name contains them.
@@ -51,7 +51,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
 
     // An entry without a credential is an error only if no other entry has one.
     let has_credential = entries.iter().any(|entry| entry.login().is_some());
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(document.has_misplaced_date.then(|| date_warning(FIELD)));
     for entry in &entries {
         if entry.login().is_none() {
             let token = if entry.has_token() { " (kubelets ignore registrytoken)" } else { "" };
@@ -74,6 +74,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
             continue;
         }
         warnings.extend(credential_warnings(entry));
+        warnings.extend(entry.has_malformed_date.then(|| date_warning(&entry.path)));
 
         let note = if read::is_safe_to_show(&entry.key) { "" } else { HIDDEN_ADDRESS };
         warnings.extend(key_warning(entry).map(|warning| warning + note));
@@ -81,6 +82,15 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
 
     entries.retain(|entry| !is_account_token(&entry.key));
     Ok((warnings, Summary::from_entries(&entries)))
+}
+
+/// It does not quote the value, which may be a misplaced password.
+fn date_warning(path: &str) -> String {
+    format!(
+        "{path}: Pi ignores this {:?}, so no list or alert warns of it. In the login's entry, write a time in \
+         UTC in exactly this form: \"2030-03-01T00:00:00Z\"",
+        date_member::MEMBER
+    )
 }
 
 fn credential_warnings(entry: &RawEntry) -> Vec<String> {

@@ -22,6 +22,8 @@ pub(super) struct Document {
     pub(super) has_helpers: bool,
     /// Registries appear at the top level, as in the older `.dockercfg` format.
     pub(super) has_bare_entries: bool,
+    /// A date stands beside `auths`, where it belongs to no login.
+    pub(super) has_misplaced_date: bool,
 }
 
 /// One entry of `auths`.
@@ -42,6 +44,8 @@ pub(super) struct RawEntry {
     pub(super) registry_token: Zeroizing<String>,
     /// The login's date in milliseconds since the Unix epoch, unless it is absent or malformed.
     pub(super) date_ms: Option<i64>,
+    /// The entry has the date's member, but its value is no date.
+    pub(super) has_malformed_date: bool,
 }
 
 impl RawEntry {
@@ -84,7 +88,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Document, Invalid> {
     let has_helpers = fields.get("credsStore").or(fields.get("credHelpers")).is_some();
     let has_bare_entries =
         fields.fields.iter().any(|(key, node)| is_address(key) && matches!(node, Node::Map(_)));
-    Ok(Document { entries, has_helpers, has_bare_entries })
+    let has_misplaced_date = fields.get(date_member::MEMBER).is_some();
+    Ok(Document { entries, has_helpers, has_bare_entries, has_misplaced_date })
 }
 
 /// Parses a payload, and returns the entries for registries: all but a Docker account's tokens.
@@ -119,6 +124,7 @@ fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid
     let identity_token = token("identitytoken");
     let registry_token = token("registrytoken");
     let date_ms = date_member::parse(fields.text(date_member::MEMBER).unwrap_or_default());
+    let has_malformed_date = date_ms.is_none() && fields.get(date_member::MEMBER).is_some();
 
     // As in Kubernetes, `auth` takes precedence over the plain fields.
     let (username, password) = match auth {
@@ -137,6 +143,7 @@ fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid
         identity_token,
         registry_token,
         date_ms,
+        has_malformed_date,
     })
 }
 

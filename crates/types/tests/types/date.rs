@@ -9,6 +9,8 @@ use crate::credential;
 
 const DATE: &str = "2030-01-01T00:00:00Z";
 const DATE_MS: i64 = 1_893_456_000_000;
+const IGNORED: &str = "Pi ignores this \"secrets.pi/expires\", so no list or alert warns of it. In the login's \
+     entry, write a time in UTC in exactly this form: \"2030-03-01T00:00:00Z\"";
 
 fn payload(auths: &Value) -> Vec<u8> {
     json!({ "auths": auths }).to_string().into_bytes()
@@ -46,7 +48,7 @@ fn the_summary_has_the_earliest_time_of_all_dates_and_tokens() {
 }
 
 #[test]
-fn a_malformed_date_is_ignored() {
+fn a_malformed_or_misplaced_date_is_stored_with_a_warning_that_shows_the_form() {
     let texts = [
         "",
         "2030-01-01",
@@ -61,8 +63,13 @@ fn a_malformed_date_is_ignored() {
     ];
     for date in texts.map(Value::from).into_iter().chain([json!(DATE_MS), json!(null), json!({})]) {
         let auths = json!({"a.io": dated("pw", date)});
-        assert_eq!((expiry(&auths), check(&payload(&auths))), (None, Ok(Vec::new())), "{auths}");
+        assert_eq!(expiry(&auths), None, "{auths}");
+        assert_eq!(check(&payload(&auths)).unwrap(), [format!("payload.auths[\"a.io\"]: {IGNORED}")]);
     }
+
+    let misplaced = json!({"auths": {"a.io": undated("pw")}, "secrets.pi/expires": DATE}).to_string();
+    assert_eq!(check(misplaced.as_bytes()).unwrap(), [format!("payload: {IGNORED}")]);
+    assert_eq!(check(&payload(&json!({"a.io": dated("pw", "2030-03-01T00:00:00Z")}))), Ok(Vec::new()));
 }
 
 #[test]
