@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::FutureExt;
+use futures::{FutureExt, Stream, stream};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
@@ -30,8 +30,6 @@ use crate::status::{self, Members, Status};
 use crate::store::Store;
 use crate::types::{EncodedCommand, GroupId, Member, NodeId, Permits, Responder, TypeConfig};
 
-/// How often openraft's health is polled. Its failure must end the process, and has no callback.
-const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
 /// How long shutdown waits for the log writer to release the store.
 const WRITER_END_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -316,6 +314,16 @@ impl Replica {
         status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.elections)
     }
 
+    /// The members' addresses, after each change of them and after each election. The stream ends
+    /// when Raft stops.
+    pub fn members_changed(&self) -> impl Stream<Item = BTreeMap<NodeId, Member>> + use<> {
+        stream::unfold(self.inner.group.server_metrics(), |mut metrics| async move {
+            metrics.changed().await.ok()?;
+            let membership = metrics.borrow_watched().membership_config.clone();
+            Some((membership.nodes().map(|(id, member)| (*id, member.clone())).collect(), metrics))
+        })
+    }
+
     /// Whether the region was just restored from a backup and still has only one voter. `pi-node`
     /// then refuses changes, which would be on one disk only. This is cheap enough for every write,
     /// because it copies the members only if there is a single voter.
@@ -461,19 +469,17 @@ async fn purge_at_start(group: &Group, store: &dyn Store, keep_logs: u64) -> Res
 
 /// Trips `fatal` if openraft fails. Returns after a normal shutdown.
 async fn watch_openraft(group: Group, fatal: FatalSignal) {
-    let mut metrics = group.metrics();
+    let (metrics, mut roles) = (group.metrics(), group.server_metrics());
     drop(group);
-    loop {
-        tokio::time::sleep(WATCHDOG_INTERVAL).await;
-        let running = metrics.borrow_watched().running_state.clone();
-        match running {
-            // The channel has closed, so openraft's task has ended without publishing an error.
-            Ok(()) if matches!(metrics.changed().now_or_never(), Some(Err(_))) => {
-                return fatal.trip("Raft stopped unexpectedly and reported no reason");
-            }
-            Ok(()) => {}
-            Err(openraft::errors::Fatal::Stopped) => return,
-            Err(error) => return fatal.trip(format!("Raft has stopped: {}", chain(&error))),
-        }
+
+    // openraft has no callback, but its task closes this channel when it ends. Unlike the full
+    // metrics, the channel does not change with every request.
+    while roles.changed().await.is_ok() {}
+
+    let ended = metrics.borrow_watched().running_state.clone();
+    match ended {
+        Ok(()) => fatal.trip("Raft stopped unexpectedly and reported no reason"),
+        Err(openraft::errors::Fatal::Stopped) => {}
+        Err(error) => fatal.trip(format!("Raft has stopped: {}", chain(&error))),
     }
 }

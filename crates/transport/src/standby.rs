@@ -8,9 +8,10 @@
 use std::io;
 use std::time::Duration;
 
-use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{RaftMetrics, ServerState};
 use pi_net::Security;
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
@@ -43,6 +44,7 @@ pub(crate) fn start(node: &LocalNode, security: Security) -> io::Result<Running>
     let standby = Standby {
         watched: Handle::current(),
         metrics: node.raft.metrics(),
+        roles: node.raft.server_metrics(),
         elections: node.elections.clone(),
         // Connections of its own, because the node's runtime drives the shared ones.
         network: Network::new(node.identity.clone(), security, node.threads),
@@ -60,13 +62,29 @@ struct Standby {
     /// The node's runtime.
     watched: Handle,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
+    /// Changes only with an election or a change of the members.
+    roles: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     elections: Elections,
     network: Network,
 }
 
 impl Standby {
-    async fn run_until(&self, mut stopped: oneshot::Receiver<()>) {
-        while timeout(self.elections.timing().heartbeat(), &mut stopped).await.is_err() {
+    async fn run_until(&self, stopped: oneshot::Receiver<()>) {
+        tokio::select! {
+            _ = stopped => {}
+            () = self.run() => {}
+        }
+    }
+
+    /// Sleeps while this node does not lead. Returns when Raft stops.
+    async fn run(&self) {
+        let mut roles = self.roles.clone();
+        loop {
+            while roles.borrow_watched().state != ServerState::Leader {
+                let Ok(()) = roles.changed().await else { return };
+            }
+
+            sleep(self.elections.timing().heartbeat()).await;
             if self.elections.leads(&self.metrics.borrow_watched()) {
                 self.cover_delay().await;
             }

@@ -26,16 +26,17 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
     let mut held = 0;
     let mut check_fails = false;
     loop {
-        let store = Arc::clone(node.core.replica().store());
-        let configured = node.local.disk.configured;
         // A slow disk must not block the async runtime.
-        let measure = threads.blocking(move || measure(&*store, configured, held));
-        let (free, levels, reserved) = measure.await.context("data_dir")?;
+        let own = Arc::clone(&node);
+        let examine = threads.blocking(move || {
+            let (store, disk) = (own.core.replica().store(), &own.local.disk);
+            let (free, levels, reserved) = measure(&**store, disk.configured, held)?;
+            disk.set_free(free, levels);
+            Ok((reserved, store.check_files()))
+        });
+        let (reserved, checked) = examine.await.context("data_dir")?;
         held = reserved;
-        node.local.disk.set_free(free, levels);
 
-        let store = Arc::clone(node.core.replica().store());
-        let checked = threads.blocking(move || store.check_files()).await;
         let is_logged = std::mem::replace(&mut check_fails, checked.is_err());
         match checked {
             Ok(lost) => report_lost_file(&node.local.disk, lost),

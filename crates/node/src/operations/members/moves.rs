@@ -9,10 +9,12 @@
 //! refused only while the original answers.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::future::{join_all, pending};
 use pi_raft::{Change, Member, NodeId};
 
 use super::reachability::ProbeError;
@@ -86,15 +88,15 @@ impl Operations {
 pub(crate) async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
     let searches = moved.iter().map(|(id, address)| search(&node, *id, address));
     futures::future::join(follow_membership(&node), join_all(searches)).await;
-    Ok(())
+    // Raft has stopped. Another task reports the cause.
+    pending().await
 }
 
 /// Passes changed addresses to the transport, which would otherwise keep an earlier redirect.
 async fn follow_membership(node: &Operations) {
+    let mut changes = pin!(node.core.replica().members_changed());
     let mut before = node.core.replica().members().nodes;
-    loop {
-        tokio::time::sleep(CHECK_EVERY).await;
-        let now = node.core.replica().members().nodes;
+    while let Some(now) = changes.next().await {
         for (id, member) in &now {
             if before.get(id).is_some_and(|old| old.raft_address != member.raft_address) {
                 node.network.redirect(*id, &member.raft_address);
