@@ -132,6 +132,9 @@ pub(crate) enum SecretCommand {
     /// for a deleted secret. Equal records share a row. A note gives the time from which all trails
     /// were searched, and warnings name what is missing.
     ///
+    /// Behind a load balancer, proxy or NAT, all callers can have its address, so a known address
+    /// proves nothing.
+    ///
     /// The exit code is 1 or 3 if a node or a region did not answer. Requires the "admin" role.
     Audit(SecretAuditArgs),
     /// List secrets, then print each change as it happens
