@@ -95,7 +95,8 @@ fn node_pids(machines: &Machines) -> [Option<String>; 3] {
 async fn assert_changes_nothing(machines: &Machines, words: &str, code: i32) -> String {
     let cluster = &machines.cluster;
     let state = || {
-        let installed = [1, 2, 3].map(|machine| files_below(&cluster.root(machine).join("etc")));
+        let dirs = [1, 2, 3].map(|machine| cluster.root(machine).join("etc"));
+        let installed = dirs.map(|dir| dir.exists().then(|| files_below(&dir)));
         (files_below(&cluster.path("")), installed, node_pids(machines))
     };
 
