@@ -156,6 +156,34 @@ async fn the_undo_has_the_serving_region_although_an_earlier_restores_node_runs(
 }
 
 #[tokio::test]
+async fn a_restore_saves_both_groups_if_the_gateways_serve_two() {
+    let gateways = [GATEWAY, GATEWAY + 1];
+    let Some((machines, alice)) = backed_up(&gateways).await else { return };
+    machines.systemctl(1, "stop pi-region");
+    write_with_gateways(&machines, &gateways, NEW);
+    let fault = machines.inject(GATEWAY + 1, Fault::DisconnectsAt("--replace-seal-keys -"));
+    run(&machines, CONFIRMED, 3).await;
+    drop(fault);
+
+    machines.systemctl(1, "enable --now pi-region");
+    for (name, gateway) in [("on-new", GATEWAY), ("on-old", GATEWAY + 1)] {
+        create(&alice, &format!("{name} --server={}:7100", machines.cluster.host(gateway))).await;
+    }
+    let refusal = assert_changes_nothing(&machines, CONFIRMED, 1).await;
+    assert_has(&refusal, &[SERVES_AGAIN]);
+    write_with_gateways(&machines, &gateways, &printed_ids(&refusal));
+    let printed = run(&machines, CONFIRMED, 0).await;
+
+    let mut ids = printed_ids(&printed);
+    for (words, secret) in [("us-central1 saved: ", "on-old"), ("the second Raft group is ", "on-new")] {
+        let (_, saved) = printed.lines().find_map(|line| line.split_once(words)).expect(&printed);
+        write_with_gateways(&machines, &gateways, &ids);
+        ids = printed_ids(&run(&machines, &format!("restore -r us-central1 {saved} --yes"), 0).await);
+        assert_eq!(secrets(&alice).await, ["first", secret]);
+    }
+}
+
+#[tokio::test]
 async fn every_run_names_a_lost_site_first_and_ignores_its_returned_gateway() {
     let Some((machines, _)) = backed_up(&[GATEWAY, GATEWAY + 1]).await else { return };
     let cluster = &machines.cluster;

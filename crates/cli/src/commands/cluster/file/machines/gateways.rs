@@ -50,6 +50,12 @@ pub(super) struct Gateways<'a> {
     pub round: Round,
 }
 
+/// A gateway that has served a region, and that region's status through it.
+pub(super) struct Served<'a> {
+    pub gateway: &'a Gateway,
+    pub status: Result<InspectRegionResponse>,
+}
+
 impl<'a> Gateways<'a> {
     /// Asks all gateways before any is changed, to learn what each must still serve afterwards.
     pub(super) async fn survey(file: &'a ClusterFile<'a>, cx: &Context) -> Self {
@@ -87,6 +93,17 @@ impl<'a> Gateways<'a> {
         gateways
     }
 
+    /// Like [`Self::survey`], but also outwaits an election in `region` while other regions serve.
+    pub(super) async fn survey_for(file: &'a ClusterFile<'a>, region: &Region, cx: &Context) -> Self {
+        let begun = Instant::now();
+        let mut gateways = Self::survey(file, cx).await;
+        while begun.elapsed() < ELECTION_MAX && !gateways.any_has_served(region.name.as_str()) {
+            tokio::time::sleep(POLL_EVERY).await;
+            gateways.ask_again().await;
+        }
+        gateways
+    }
+
     /// Whether any gateway has served this region before its change.
     pub(super) fn any_has_served(&self, region: &str) -> bool {
         self.round.states().iter().any(|it| it.served.contains(region))
@@ -118,9 +135,13 @@ impl<'a> Gateways<'a> {
     }
 
     /// The status of a region through each gateway that has served it.
-    pub(super) async fn statuses(&self, region: &Region, cx: &Context) -> Vec<Result<InspectRegionResponse>> {
+    pub(super) async fn statuses(&self, region: &Region, cx: &Context) -> Vec<Served<'a>> {
+        let ask = async |gateway| Served {
+            gateway,
+            status: self.status_through(slice::from_ref(gateway), region, cx).await,
+        };
         let served = self.all().filter(|(_, state)| state.served.contains(region.name.as_str()));
-        join_all(served.map(|(gateway, _)| self.status_through(slice::from_ref(gateway), region, cx))).await
+        join_all(served.map(|(gateway, _)| ask(gateway))).await
     }
 
     /// Why a gateway that may serve clients could not be asked. `None` if there is no such gateway.

@@ -37,6 +37,7 @@ mod undo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -173,7 +174,7 @@ impl<'a> Restore<'a> {
     /// The value of [`Evidence::serving`].
     async fn serving(&self, old: &OldNodes<'_>) -> Vec<Answer<BTreeSet<u64>>> {
         let Running { gateways, served, configured } = old.running;
-        let mut serving = Vec::from_iter(served.iter().map(|status| match status {
+        let mut serving = Vec::from_iter(served.iter().map(|served| match &served.status {
             Ok(status) => Answer::Known(member_ids(status)),
             Err(it) if it.is_unknown_credential() => Answer::Unknown(self.advice.unknown_operator(it)),
             Err(it) => Answer::Unknown(cause_of(it)),
@@ -224,7 +225,17 @@ impl<'a> Restore<'a> {
             }
             None => BTreeSet::new(),
         };
-        let operator = &self.context_for(&members, running, cx);
+        let mut operator = self.context_for(&members, running, cx);
+
+        // If the gateways serve different groups, each is reached only through its own gateway.
+        let mut groups = running.groups();
+        if let Some(own) = groups.remove(&members).filter(|_| !groups.is_empty()) {
+            operator = gateways::through(slice::from_ref(own), &operator);
+        }
+        for (others, gateway) in groups {
+            undo::save_other(file, region, &others, &gateways::through(slice::from_ref(gateway), &operator))
+                .await;
+        }
 
         if replaced.is_serving {
             self.stop_other_groups(&members, installed, cx).await?;
@@ -234,13 +245,13 @@ impl<'a> Restore<'a> {
         // A failure only warns, although `print_consequences` may have announced the backup: a
         // region that is too broken for a backup must still be replaceable.
         if replaced.is_serving || running.revision().is_some() {
-            undo::save(file, region, &members, args.ca_key.as_deref(), operator).await;
+            undo::save(file, region, &members, args.ca_key.as_deref(), &operator).await;
         }
 
         // Steps 3, 4 and 5.
         self.replace_data(&replaced, cx).await?;
         self.install_all(cx).await?;
-        self.finish("", old, operator).await
+        self.finish("", old, &operator).await
     }
 
     /// Finishes an earlier run that has restored the data (step 3).
@@ -333,6 +344,14 @@ impl<'a> Restore<'a> {
         if let Some(revision) = old.running.revision() {
             cx.line(format!(
                 "The running region is at revision {revision}. Its changes after the backup are lost."
+            ));
+        }
+        for (members, gateway) in old.running.groups().into_iter().skip(1) {
+            cx.warn(&format!(
+                "the gateway on {} serves a second Raft group of {name}, with the nodes {:?}. Its changes are \
+                 lost too, so it gets a backup of its own",
+                gateway.host,
+                Vec::from_iter(members)
             ));
         }
         if !replaced.hosts.is_empty() {

@@ -12,6 +12,8 @@ use pi_types::terminal::shell_path;
 use crate::commands::cluster::file::ClusterFile;
 use crate::failure::Failure;
 
+const REPLACE_A_NODE: &str = "/usr/share/doc/pi-secrets/operating/scaling.md#replace-a-node";
+
 /// Composes the messages about one region of a cluster file.
 #[derive(Clone, Copy)]
 pub(super) struct Advice<'a> {
@@ -22,9 +24,11 @@ pub(super) struct Advice<'a> {
 impl Advice<'_> {
     pub(super) fn machine_unknown(self, cause: &str) -> Failure {
         Failure::local(format!(
-            "{cause}. Nothing was changed.\nIf a machine is lost, name another one in {}. {}",
+            "{cause}. Nothing was changed.\nIf a machine is lost, name another one in {}. If a restored \
+             region serves and other nodes have begun to join it, replace the lost node with {} \
+             ({REPLACE_A_NODE}), and then repeat the restore",
             self.file.path.display(),
-            self.keep_region()
+            self.deploy()
         ))
     }
 
@@ -42,8 +46,9 @@ impl Advice<'_> {
             "an earlier run has restored this backup, but the old region {} serves again. No machine was \
              changed. Choose the data to keep:\n\
              - The old region's, if its data is right: run `systemctl disable --now pi-region` on the new \
-             nodes' machines, put the earlier `nodes` and `removed` back, and run {}. That loses any change \
-             that the new nodes have accepted.\n\
+             nodes' machines, put the earlier `nodes` and `removed` back, and run {}. If a new node took an \
+             old node's machine, give that machine an unused id, and add both its earlier ids to `removed`. \
+             That loses any change that the new nodes have accepted.\n\
              - The new nodes': run that `systemctl` command on the old nodes' machines instead, and repeat the \
              restore. That loses the old region's changes after the backup, and saves no backup of them.\n\
              - Only the backup's: new ids lose every change after the backup, but the old region is saved \
@@ -55,10 +60,15 @@ impl Advice<'_> {
     }
 
     pub(super) fn members_unknown(self, cause: &str) -> Failure {
+        let remedy = if self.file.beside(CONFIG).exists() {
+            "Remove the cause".to_owned()
+        } else {
+            format!("Write `config` with `pi-region generate {}`", self.file.quoted_path())
+        };
         Failure::local(format!(
             "an earlier run has restored this backup, and a region {} serves. It may be the old one, because \
-             its members cannot be read: {cause}\nNo machine was changed. Remove the cause, or add --config \
-             with the configuration of an operator whom the gateways of {} accept. Then repeat the command",
+             its members cannot be read: {cause}\nNo machine was changed. {remedy}, or add --config with the \
+             configuration of an operator whom the gateways of {} accept. Then repeat the command",
             self.region.name,
             self.file.path.display()
         ))
@@ -74,10 +84,11 @@ impl Advice<'_> {
         )
     }
 
-    pub(super) fn cost_of_new_ids(self) -> String {
+    pub(super) fn cost_of_undo(self) -> String {
         format!(
-            "New ids restore the backup even if an earlier run has, and lose every change after the backup. {}.",
-            self.keep_region()
+            "These ids lose every change after the backup that was just saved. If the restored data is right, \
+             keep the present ids, and use {} for later changes.",
+            self.deploy()
         )
     }
 
@@ -117,10 +128,11 @@ impl Advice<'_> {
         tasks
     }
 
-    fn keep_region(self) -> String {
+    fn cost_of_new_ids(self) -> String {
         format!(
-            "If the region works and its data is right, replace only a lost node instead, with {} \
-             (/usr/share/doc/pi-secrets/operating/scaling.md#replace-a-node)",
+            "New ids restore the backup even if an earlier run has, and lose every change after the backup. If \
+             the region works and its data is right, replace only a lost node instead, with {} \
+             ({REPLACE_A_NODE}).",
             self.deploy()
         )
     }

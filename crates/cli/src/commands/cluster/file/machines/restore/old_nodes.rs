@@ -202,7 +202,8 @@ impl<'a> OldNodes<'a> {
         // operator's `pi` may be configured for production. So a name proves nothing: compare the
         // addresses of the members that the file's own gateways serve.
         let status = gateways.status(region, cx).await;
-        let served = Vec::from_iter(status.iter().flat_map(members).map(|(_, address)| address));
+        let statuses = status.iter().chain(self.running.through_gateways());
+        let served = Vec::from_iter(statuses.flat_map(members).map(|(_, address)| address));
         running.retain(|(address, _)| !served.contains(address));
 
         // The remaining nodes are not known to be behind the file's gateways. If each reports that

@@ -4,22 +4,22 @@
 //! one of them. The configuration of `pi` may still name a gateway that the cluster file has
 //! dropped, so the answers of the file's own gateways count first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pi_client::admin::InspectRegionResponse;
-use pi_cluster_file::Region;
+use pi_cluster_file::{Gateway, Region};
 
-use super::super::gateways::Gateways;
+use super::super::gateways::{Gateways, Served};
 use crate::commands::cluster::file::ClusterFile;
 use crate::commands::cluster::file::region::FileRegion;
 use crate::context::Context;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 
 /// The statuses of the region, from before the restore changes a machine.
 pub(super) struct Running<'a> {
     pub gateways: Gateways<'a>,
-    /// Through each gateway of the file that serves the region.
-    pub served: Vec<Result<InspectRegionResponse>>,
+    /// Through each gateway of the file that serves the region, the oldest Raft group first.
+    pub served: Vec<Served<'a>>,
     /// Through the servers that `pi` is configured for. `None` unless a node has answered.
     pub configured: Option<InspectRegionResponse>,
 }
@@ -35,18 +35,35 @@ impl<'a> Running<'a> {
             None
         };
 
-        let gateways = Gateways::survey(file, cx).await;
-        let served = gateways.statuses(region, cx).await;
+        let mut gateways = Gateways::survey_for(file, region, cx).await;
+        let mut served = gateways.statuses(region, cx).await;
+        // For a moment, a gateway still lists a region whose nodes have just stopped.
+        if served.iter().any(|it| it.status.as_ref().is_err_and(Failure::retryable)) {
+            gateways = Gateways::survey_for(file, region, cx).await;
+            served = gateways.statuses(region, cx).await;
+        }
+
+        // A restore's node ids are higher than all earlier ones.
+        served.sort_by_key(|it| it.status.as_ref().ok().map(member_ids));
         Ok(Self { gateways, served, configured })
     }
 
+    pub(super) fn through_gateways(&self) -> impl Iterator<Item = &InspectRegionResponse> {
+        self.served.iter().flat_map(|it| &it.status)
+    }
+
+    /// The members of each Raft group that serves, the oldest first, with one of its gateways.
+    pub(super) fn groups(&self) -> BTreeMap<BTreeSet<u64>, &'a Gateway> {
+        self.served.iter().filter_map(|it| Some((member_ids(it.status.as_ref().ok()?), it.gateway))).collect()
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &InspectRegionResponse> {
-        self.served.iter().flatten().chain(&self.configured)
+        self.through_gateways().chain(&self.configured)
     }
 
     /// The status of the Raft group that a new restore announces, saves and replaces.
     pub(super) fn status(&self) -> Option<&InspectRegionResponse> {
-        if self.served.is_empty() { self.configured.as_ref() } else { self.served.iter().flatten().next() }
+        if self.served.is_empty() { self.configured.as_ref() } else { self.through_gateways().next() }
     }
 
     /// The highest revision (the region's counter of changes) that a node of that group reports.

@@ -34,9 +34,7 @@ pub(super) async fn save(
     cx: &Context,
 ) {
     let name = &region.name;
-    let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
-    let download = download(file, region, members, cx);
-    match tokio::time::timeout(file.wait, download).await.map_err(too_slow).flatten() {
+    match download_in_time(file, region, members, cx).await {
         Ok(path) => {
             cx.line(format!("region/{name} saved: {}", path.display()));
             cx.note(&format!(
@@ -47,12 +45,25 @@ pub(super) async fn save(
                 shell_path(&path),
                 ca_key.map(|key| format!(" --ca-key {}", shell_path(key))).unwrap_or_default(),
                 Edit::with_new_ids(region, &region.removed),
-                Advice { file, region }.cost_of_new_ids()
+                Advice { file, region }.cost_of_undo()
             ));
         }
         Err(cause) => cx.warn(&format!(
             "cannot save a backup of region {name}, so only an earlier backup can undo this restore: {cause}"
         )),
+    }
+}
+
+/// Saves a second Raft group that serves under the region's name, which has these `members`.
+pub(super) async fn save_other(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    members: &BTreeSet<u64>,
+    cx: &Context,
+) {
+    match download_in_time(file, region, members, cx).await {
+        Ok(path) => cx.note(&format!("note: the backup of the second Raft group is {}", path.display())),
+        Err(cause) => cx.warn(&format!("cannot save a backup of the second Raft group: {cause}")),
     }
 }
 
@@ -70,6 +81,16 @@ fn directory(region: &Region, cx: &Context) -> Option<PathBuf> {
     let chosen = cx.var("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
     let state = chosen.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
     Some(state.join("pi/before-restore").join(region.name.as_str()))
+}
+
+async fn download_in_time(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    members: &BTreeSet<u64>,
+    cx: &Context,
+) -> Result<PathBuf> {
+    let too_slow = |_| Failure::local(format!("it took longer than {} s", file.wait.as_secs()));
+    tokio::time::timeout(file.wait, download(file, region, members, cx)).await.map_err(too_slow)?
 }
 
 async fn download(
