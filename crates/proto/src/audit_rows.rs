@@ -170,7 +170,13 @@ mod tests {
     }
 
     fn read(address: &str, claims: &[(&str, &str)]) -> AuditEvent {
-        let workload = claims.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        // Every token has an issuer. A key has no claims.
+        let issuer = claims.first().map(|_| &("issuer", "ci"));
+        let workload = claims
+            .iter()
+            .chain(issuer)
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         AuditEvent { client_address: address.to_owned(), workload, ..event("ci".into()) }
     }
 
