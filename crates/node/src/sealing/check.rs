@@ -4,7 +4,7 @@
 //! and a restart would lose the payloads. This check finds that out while they can still be saved.
 //!
 //! AWS's plugin reports itself unhealthy for 30 s after a failed Decrypt. So a round asks for the
-//! plugin's health before its first Decrypt. And a refused seed is not tried more often than others:
+//! plugin's health before its first Decrypt. A refused seed keeps the normal interval. Otherwise
 //! the plugin would stay unhealthy, which stops writes.
 //!
 //! **Invariant:** a refusal is only reported. It changes neither readiness nor leadership, and the
