@@ -136,15 +136,11 @@ impl Policy {
             | Action::Heartbeat
             | Action::WatchNode
             | Action::ListNodes
-            | Action::ListRegions
             | Action::GetRegion
             | Action::ReadStatus
             | Action::ListCredentials
             | Action::ListTenants
-            | Action::GetCaller
-            | Action::Raft
-            | Action::GetMembers
-            | Action::Forward => Self::Reading,
+            | Action::GetCaller => Self::Reading,
         }
     }
 }
@@ -396,8 +392,6 @@ fn principal_name(caller: &Caller) -> Option<String> {
         Caller::Tenant { tenant, name, .. } => Some(format!("tenant:{tenant}/{name}")),
         Caller::Kubelet { node_name, name, .. } => Some(format!("kubelet:{node_name}/{name}")),
         Caller::Operator { name } => Some(format!("operator:{name}")),
-        Caller::Gateway { name } => Some(format!("gateway:{name}")),
-        Caller::Node { region, id } => Some(format!("node:{region}/{id}")),
     }
 }
 

@@ -251,8 +251,6 @@ fn name_of(caller: &Caller) -> String {
         Caller::Tenant { tenant, name, .. } => format!("{name} of tenant {tenant}"),
         Caller::Kubelet { node_name, .. } => format!("the pi-kubelet on machine {node_name}"),
         Caller::Operator { name } => format!("operator {name}"),
-        Caller::Gateway { name } => format!("gateway {name}"),
-        Caller::Node { region, id } => format!("node {id} of region {region}"),
     }
 }
 

@@ -11,8 +11,11 @@
 //!
 //! `authorize/table.txt` lists every decision, and a test compares it with [`decide`].
 //!
-//! **Invariant:** operators, gateways and nodes have no permission for secrets. A kubelet accesses
-//! only the secrets that its pods name. A tenant never reaches another tenant.
+//! Gateways and nodes are not callers here: their certificates decide what they may call. Listing
+//! the regions needs no permission.
+//!
+//! **Invariant:** operators have no permission for secrets. A kubelet accesses only the secrets
+//! that its pods name. A tenant never reaches another tenant.
 
 #[cfg(test)]
 mod tests;
@@ -49,18 +52,6 @@ pub enum Caller {
     Operator {
         /// The operator's name.
         name: PrincipalName,
-    },
-    /// A gateway, identified by its certificate.
-    Gateway {
-        /// The gateway's name.
-        name: PrincipalName,
-    },
-    /// A region's node, identified by its certificate.
-    Node {
-        /// The node's region.
-        region: RegionName,
-        /// The node's Raft id.
-        id: u64,
     },
 }
 
@@ -168,8 +159,6 @@ actions! {
     ListNodes "list_nodes" => "list machines",
     /// Deletes a decommissioned machine.
     DeleteNode "delete_node" => "delete machines",
-    /// Lists the regions. Public.
-    ListRegions "list_regions" => "list regions",
     /// Reads the region's health and the caller's own quota.
     GetRegion "get_region" => "read the region's state",
     /// Forms the region's Raft group.
@@ -198,12 +187,6 @@ actions! {
     ChangeMembership "change_membership" => "change the region's members",
     /// Takes a backup, in which payloads stay encrypted.
     Backup "backup" => "back up the region",
-    /// The Raft protocol between the nodes of one region.
-    Raft "raft" => "send Raft messages to the region's nodes",
-    /// Reads the region's members and leader, for routing.
-    GetMembers "get_members" => "read the region's members",
-    /// Relays users' requests, each with its own credential.
-    Forward "forward" => "forward requests",
 }
 
 /// The kind of resource that an action applies to.
@@ -220,8 +203,6 @@ enum On {
 /// A kind of caller that may perform an action.
 #[derive(Clone, Copy)]
 enum CallerKind {
-    /// Needs no credential.
-    Anyone,
     /// A tenant's user with this role, on the tenant's own resources.
     User(Role),
     /// A tenant's user with any roles.
@@ -229,8 +210,6 @@ enum CallerKind {
     /// A kubelet, on its own machine, that machine's pods and the secrets that they name.
     Kubelet,
     Operator,
-    Gateway,
-    Node,
 }
 
 impl Action {
@@ -255,7 +234,6 @@ impl Action {
             ListNodes | DeleteNode | Bootstrap | ReadStatus | RotateKey | ChangeMembership | Backup => {
                 (On::Region, &[Operator])
             }
-            ListRegions => (On::Region, &[Anyone]),
             GetRegion => {
                 (On::Region, &[User(MetadataReader), User(Writer), User(Accessor), Kubelet, Operator])
             }
@@ -267,8 +245,6 @@ impl Action {
             }
             ListCredentials | ListTenants => (On::TenantOrRegion, &[User(Admin), User(Manager), Operator]),
             GetCaller => (On::Region, &[AnyUser, Kubelet, Operator]),
-            Raft => (On::Region, &[Node]),
-            GetMembers | Forward => (On::Region, &[Gateway]),
         }
     }
 
@@ -373,11 +349,8 @@ pub fn decide(
     here: &RegionName,
     pods: &dyn Pods,
 ) -> Decision {
-    let is_foreign = match caller {
-        Caller::Kubelet { region, .. } | Caller::Node { region, .. } => region != here,
-        Caller::Anonymous | Caller::Tenant { .. } | Caller::Operator { .. } | Caller::Gateway { .. } => false,
-    };
-    // Kubelets and nodes have no permissions outside their own region.
+    // A kubelet has no permissions outside its own region.
+    let is_foreign = matches!(caller, Caller::Kubelet { region, .. } if region != here);
     decide_here(if is_foreign { &Caller::Anonymous } else { caller }, action, resource, pods)
 }
 
@@ -398,11 +371,8 @@ pub fn decide_here(caller: &Caller, action: Action, resource: &Resource<'_>, pod
             (CallerKind::Kubelet, Caller::Kubelet { node_name, .. }) => {
                 for_kubelet(node_name, resource, pods)
             }
-            (CallerKind::Anyone, _)
-            | (CallerKind::AnyUser, Caller::Tenant { .. })
-            | (CallerKind::Operator, Caller::Operator { .. })
-            | (CallerKind::Gateway, Caller::Gateway { .. })
-            | (CallerKind::Node, Caller::Node { .. }) => Decision::Allow,
+            (CallerKind::AnyUser, Caller::Tenant { .. })
+            | (CallerKind::Operator, Caller::Operator { .. }) => Decision::Allow,
             _ => continue,
         };
     }

@@ -50,8 +50,8 @@ impl Holder {
         let (group, name) = match caller {
             Caller::Tenant { tenant, name, .. } => (Group::Tenant(tenant.clone()), Some(name)),
             Caller::Kubelet { node_name, name, .. } => (Group::Machine(node_name.clone()), Some(name)),
-            Caller::Operator { name } | Caller::Gateway { name } => (Group::Region, Some(name)),
-            Caller::Anonymous | Caller::Node { .. } => (Group::Region, None),
+            Caller::Operator { name } => (Group::Region, Some(name)),
+            Caller::Anonymous => (Group::Region, None),
         };
         let namespaces = caller.namespaces().cloned();
         Self { group, member: Member { name: name.cloned(), namespaces, is_for_changes: false } }

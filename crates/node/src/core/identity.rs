@@ -268,11 +268,10 @@ impl Identified {
     /// cannot propose through the API.
     pub(crate) fn name(&self) -> Option<&PrincipalName> {
         match &self.caller {
-            Caller::Tenant { name, .. }
-            | Caller::Kubelet { name, .. }
-            | Caller::Operator { name }
-            | Caller::Gateway { name } => Some(name),
-            Caller::Anonymous | Caller::Node { .. } => None,
+            Caller::Tenant { name, .. } | Caller::Kubelet { name, .. } | Caller::Operator { name } => {
+                Some(name)
+            }
+            Caller::Anonymous => None,
         }
     }
 
@@ -343,7 +342,6 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         | Action::DeleteCredential => tenant.map_or(Resource::Region, Resource::Tenant),
         Action::ListNodes
         | Action::DeleteNode
-        | Action::ListRegions
         | Action::GetRegion
         | Action::Bootstrap
         | Action::SetHistory
@@ -351,10 +349,7 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         | Action::GetCaller
         | Action::RotateKey
         | Action::ChangeMembership
-        | Action::Backup
-        | Action::Raft
-        | Action::GetMembers
-        | Action::Forward => Resource::Region,
+        | Action::Backup => Resource::Region,
     }
 }
 

@@ -64,9 +64,6 @@ fn callers() -> Vec<(&'static str, Caller)> {
         ("kubelet2", kubelet("m2", "here")),
         ("kub-away", kubelet("m1", "away")),
         ("operator", Caller::Operator { name: "root".parse().unwrap() }),
-        ("gateway", Caller::Gateway { name: "gw-1".parse().unwrap() }),
-        ("node", Caller::Node { region: "here".parse().unwrap(), id: 1 }),
-        ("nod-away", Caller::Node { region: "away".parse().unwrap(), id: 1 }),
     ]
 }
 
@@ -172,12 +169,12 @@ fn render() -> String {
     table
 }
 
-/// To change the table, run with `PI_BLESS=1` and review the diff.
+/// To change the table, run with `UPDATE_GOLDENFILES=1` and review the diff.
 #[test]
 fn decisions_match_the_golden_table() {
     let path = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it") + "/src/authorize/table.txt";
     let table = render();
-    if std::env::var_os("PI_BLESS").is_some() {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, &table).unwrap();
     }
     let reviewed = std::fs::read_to_string(path).unwrap();
@@ -225,9 +222,7 @@ fn only_the_tenant_and_the_pods_kubelet_access_a_payload() {
 fn the_role_pull_allows_only_access_image() {
     let names = Names::new();
     let puller = tenant(Roles::NONE.with(Role::Puller));
-    for action in
-        Action::ALL.iter().filter(|action| ![Action::ListRegions, Action::GetCaller].contains(action))
-    {
+    for action in Action::ALL.iter().filter(|action| **action != Action::GetCaller) {
         for (kind, resource) in names.resources() {
             let allowed = decide_in_here(&puller, *action, &resource) == Decision::Allow;
             assert_eq!(allowed, (*action, kind) == (Action::AccessImage, "tenant"), "{action:?} {kind}");
