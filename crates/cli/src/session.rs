@@ -24,11 +24,11 @@ use pi_client::regions::{GetRegionRequest, GetRegionResponse, ListRegionsRespons
 use pi_client::secrets::Consistency;
 use pi_client::settings::{Regions, Settings, Side};
 use pi_client::{CallOptions, Client, Error, GatewayView, reason};
+use pi_proto::requests::Query;
 use pi_types::RegionName;
 use tokio::sync::OnceCell;
 
 use self::fanout::Targets;
-use self::requests::Query;
 use crate::config;
 use crate::context::Context;
 use crate::failure::{Failure, Result};

@@ -267,6 +267,11 @@ macro_rules! calls {
                 .await
             })*
         }
+
+        /// Each call's kind, with the names of its generated client and method.
+        #[cfg(test)]
+        const CALLS: &[(Operation, &str, &str)] =
+            &[$((Operation::$kind($title), stringify!($service), stringify!($method))),*];
     };
 }
 
@@ -423,4 +428,30 @@ calls! {
     /// Answers as [`Self::set_history`] would, and changes nothing.
     Read dry_run_set_history = "set history (dry run)", DryRunsClient.set_history(
         admin::SetHistoryRequest) -> admin::SetHistoryResponse;
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_proto::methods::{PUBLIC_METHODS, may_stream, only_reads};
+
+    use super::CALLS;
+
+    /// Has no region, so it is written without `calls!`.
+    const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
+    /// Has side effects, but is safe to repeat without a request id.
+    const HEARTBEAT: &str = "/pi.nodes.v1.Nodes/Heartbeat";
+
+    #[test]
+    fn every_unary_method_has_a_call_of_the_kind_that_its_proto_file_declares() {
+        for &path in PUBLIC_METHODS.iter().filter(|path| !may_stream(path) && **path != LIST_REGIONS) {
+            let call = CALLS.iter().find(|(_, client, method)| {
+                let name = format!(".{}/{}", client.trim_end_matches("Client"), method.replace('_', ""));
+                path.to_lowercase().ends_with(&name.to_lowercase())
+            });
+            let (operation, ..) = call.unwrap_or_else(|| panic!("add {path} to `calls!`"));
+
+            let needs_request_id = !only_reads(path) && path != HEARTBEAT;
+            assert_eq!(operation.mutates(), needs_request_id, "`calls!` has {operation:?} for {path}");
+        }
+    }
 }

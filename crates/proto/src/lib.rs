@@ -19,6 +19,9 @@ pub mod raw;
 pub mod reason;
 mod redact;
 pub mod relay;
+// Hidden, so that the messages which `pi-client` exposes do not add these traits to its API.
+#[doc(hidden)]
+pub mod requests;
 pub mod restart;
 pub mod status;
 pub mod timeout;

@@ -4,7 +4,10 @@ use tonic::Status;
 
 use crate::problem::Kind;
 
-/// Sorted paths of the methods with `idempotency_level = NO_SIDE_EFFECTS`.
+/// Sorted paths of all methods for clients, for tests that must not miss one.
+pub const PUBLIC_METHODS: &[&str] = include!(concat!(env!("OUT_DIR"), "/paths.rs"));
+
+/// Sorted paths of the public methods with `idempotency_level = NO_SIDE_EFFECTS`.
 const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
 
 /// Sorted paths of the public methods with one request and one response.

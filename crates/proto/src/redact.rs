@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::{pods, raft, secrets};
+use crate::{admin, pods, raft, secrets};
 
 /// Prints as `[N bytes]`.
 struct Hidden(usize);
@@ -43,6 +43,7 @@ redact!(
 );
 redact!(pods::v1::CreateRequest, show: [region, namespace, validate_only], hide: [manifest]);
 redact!(pods::v1::Pod, show: [namespace, name, uid, revision, pull_secrets, status], hide: [manifest]);
+redact!(admin::v1::BackupResponse, show: [revision], hide: [data]);
 redact!(raft::v1::CreatePod, show: [namespace, name], hide: [manifest]);
 redact!(raft::v1::SealedPayload, show: [plaintext_bytes, generation, summary], hide: [sealed, uid, seed_id]);
 redact!(raft::v1::PutSeed, show: [seed_id, expect_active], hide: [wrapped]);

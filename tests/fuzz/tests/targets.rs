@@ -6,6 +6,7 @@ use std::{fs, thread};
 
 use pi_fuzz::target::Target;
 use pi_fuzz::targets;
+use pi_proto::methods::PUBLIC_METHODS;
 
 fn corpus() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("corpus")
@@ -57,4 +58,85 @@ fn target_names_are_unique_and_every_corpus_has_a_target() {
         let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
         assert!(unique.contains(name.as_str()), "corpus/{name} belongs to no target");
     }
+}
+
+/// The targets for requests, each with the methods whose parser it runs.
+const FUZZED: &[(&str, &[&str])] = &[
+    ("create", &["Secrets/Create"]),
+    ("update", &["Secrets/Update", "History/UpdateAndPurge"]),
+    (
+        "delete",
+        &["Secrets/Delete", "History/DeleteAndPurge", "DryRuns/DeleteSecret", "DryRuns/DeleteAndPurge"],
+    ),
+    ("get_and_access", &["Secrets/Get", "Secrets/Access", "Secrets/AccessImage"]),
+    ("list", &["Secrets/List", "History/ListDeleted", "Pods/List"]),
+    ("watch", &["Secrets/Watch"]),
+    ("pod", &["Pods/Create"]),
+    ("bootstrap", &["Admin/Bootstrap"]),
+    (
+        "credentials",
+        &[
+            "Credentials/CreateCredential",
+            "Credentials/ListCredentials",
+            "Credentials/SetCredentialRoles",
+            "Tenants/ApplyCredential",
+        ],
+    ),
+    ("kubelets", &["Nodes/Register", "Nodes/ReportPod"]),
+];
+
+/// The methods without a target. Their requests have no documents, only short fields such as names,
+/// numbers, addresses and tokens.
+const NOT_FUZZED: &[&str] = &[
+    "Admin/Backup",
+    "Admin/GetHistory",
+    "Admin/SetHistory",
+    "Admin/SetQuota",
+    "Admin/Status",
+    "Audit/ListAuditRows",
+    "Credentials/DeleteCredential",
+    "Credentials/GetCaller",
+    "Credentials/SetCredentialDisabled",
+    "DryRuns/DeleteCredential",
+    "DryRuns/DeletePod",
+    "DryRuns/SetHistory",
+    "DryRuns/SetQuota",
+    "History/ListVersions",
+    "History/Rollback",
+    "Keys/GetRotation",
+    "Keys/RotateKey",
+    "Members/AddNode",
+    "Members/DrainNode",
+    "Members/FinalizeUpgrade",
+    "Members/InspectRegion",
+    "Members/MoveNode",
+    "Members/RemoveNode",
+    "Members/ReserveNode",
+    "Members/TransferLeader",
+    "Members/UndrainNode",
+    "Nodes/Delete",
+    "Nodes/Heartbeat",
+    "Nodes/List",
+    "Nodes/Watch",
+    "Pods/Delete",
+    "Pods/Get",
+    "Pods/Watch",
+    "Readers/ListReaders",
+    "Regions/GetRegion",
+    "Regions/ListRegions",
+    "Tenants/ListTenants",
+];
+
+#[test]
+fn every_method_has_a_target_or_is_known_to_have_none() {
+    let mut listed = BTreeSet::from_iter(NOT_FUZZED.iter().copied());
+    for (name, methods) in FUZZED {
+        assert!(targets::all().iter().any(|target| target.name == *name), "there is no target {name}");
+        listed.extend(methods.iter().copied());
+    }
+
+    for method in PUBLIC_METHODS.iter().filter_map(|path| path.rsplit('.').next()) {
+        assert!(listed.remove(method), "add {method} to a target and to FUZZED, or to NOT_FUZZED");
+    }
+    assert!(listed.is_empty(), "these methods do not exist: {listed:?}");
 }

@@ -1,12 +1,10 @@
-//! Divides the requests into reads and changes. A request that is not listed cannot be sent.
+//! Says which changes a region can validate. A change that is not listed cannot be sent.
 
-use pi_client::{admin, nodes, pods, regions, secrets};
-
-/// A request that changes nothing.
-pub(crate) trait Query {}
+use pi_client::{admin, nodes, pods, secrets};
+use pi_proto::requests::Mutation;
 
 /// A request that changes a region.
-pub(crate) trait Change: Clone {
+pub(crate) trait Change: Mutation + Clone {
     /// The form of the request that a region only validates, if it has one.
     fn validation(self) -> Option<Self> {
         None
@@ -15,28 +13,6 @@ pub(crate) trait Change: Clone {
 
 macro_rules! implement {
     ($name:ident $body:tt for $($request:ty,)*) => { $(impl $name for $request $body)* };
-}
-
-implement! { Query {} for
-    admin::BackupRequest,
-    admin::GetCallerRequest,
-    admin::GetHistoryRequest,
-    admin::GetRotationRequest,
-    admin::InspectRegionRequest,
-    admin::ListCredentialsRequest,
-    admin::ListTenantsRequest,
-    nodes::ListRequest,
-    pods::GetRequest,
-    pods::ListRequest,
-    pods::WatchRequest,
-    regions::GetRegionRequest,
-    secrets::AccessRequest,
-    secrets::GetRequest,
-    secrets::ListAuditRowsRequest,
-    secrets::ListRequest,
-    secrets::ListReadersRequest,
-    secrets::ListVersionsRequest,
-    secrets::WatchRequest,
 }
 
 implement! { Change {} for

@@ -3,3 +3,4 @@
 mod fields;
 mod problems;
 mod redact;
+mod requests;

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use pi_proto::problem::{History, Kind, Problem, Violations};
+use pi_proto::reason;
 use pi_proto::status::{Details, decode};
 use prost::{Message, encoding};
 use prost_types::field_descriptor_proto::Type;
@@ -144,4 +145,47 @@ fn every_kind_has_its_recorded_reason() {
         writeln!(lines, "{reason}: {}", names.join(", ")).unwrap();
     }
     assert_recorded("reasons.txt", &lines);
+}
+
+#[test]
+fn every_reason_settles_earlier_attempts_or_is_known_not_to() {
+    let leave_the_outcome_unknown = [
+        reason::NO_CREDENTIAL_FOR_IMAGE,
+        reason::SEVERAL_CREDENTIALS_FOR_IMAGE,
+        reason::MACHINE_ALIVE,
+        reason::REQUEST_TOO_OLD,
+        reason::REQUEST_FROM_FUTURE,
+        reason::UNKNOWN_METHOD,
+        reason::UNKNOWN_REGION,
+        reason::WRONG_REGION,
+        reason::NO_LEADER,
+        reason::REGION_UNAVAILABLE,
+        reason::OUTCOME_UNKNOWN,
+        reason::OVERLOADED,
+        reason::WATCH_TOO_OLD,
+        reason::UNAUTHENTICATED,
+        reason::PERMISSION_DENIED,
+        reason::RATE_LIMITED,
+        reason::LAST_OPERATOR,
+        reason::UPGRADE_NOT_FINAL,
+        reason::SHUTTING_DOWN,
+        reason::STORAGE_FULL,
+        reason::PAYLOAD_UNREADABLE,
+        reason::WRONG_PEER,
+        reason::NODE_REMOVED,
+        reason::OTHER_STORE,
+        reason::OTHER_GROUP,
+        reason::SEAL_UNAVAILABLE,
+        reason::AUDIT_UNAVAILABLE,
+        reason::ISSUER_UNAVAILABLE,
+        reason::ISSUER_MISMATCH,
+    ];
+
+    for reason in every_reason() {
+        assert_ne!(
+            reason::settles_earlier_attempts(Some(&reason)),
+            leave_the_outcome_unknown.contains(&reason.as_str()),
+            "list {reason} either in `settles_earlier_attempts` or in this test"
+        );
+    }
 }

@@ -1,6 +1,7 @@
 //! Checks that `Debug` hides the sensitive fields of messages.
 
 use bytes::Bytes;
+use pi_proto::admin::v1::BackupResponse;
 use pi_proto::raft::v1::{
     AppendRequest, Command, CreateSecret, Entry, SealedPayload, SnapshotFrame, command, entry, snapshot_frame,
 };
@@ -54,9 +55,6 @@ fn manifests_seeds_and_relayed_bytes_are_not_printed() {
 }
 
 #[test]
-fn the_descriptor_set_is_complete() {
-    let text = String::from_utf8_lossy(pi_proto::FILE_DESCRIPTOR_SET);
-    for name in ["secrets.proto", "regions.proto", "admin.proto", "raft.proto", "log.proto"] {
-        assert!(text.contains(name), "{name}");
-    }
+fn a_backup_is_not_printed() {
+    assert_hidden(&BackupResponse { data: CANARY.to_vec(), ..Default::default() });
 }
