@@ -29,7 +29,6 @@ use pi_runtime::rate::RateLimit;
 use pi_types::RegionName;
 use pi_types::limits::CREDENTIALS_MAX;
 
-pub(crate) use self::admit::Named;
 pub(crate) use self::call::Call;
 use self::clock::Clock;
 pub(crate) use self::dry_run::DryRun;
@@ -52,13 +51,9 @@ use crate::{Failure, Result};
 pub(crate) type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The body of a gRPC method: admits the request, calls `self.$handler(call, message)` and replies.
-/// `$named` extracts the secret or image that the request names, for the audit record of a denial.
 macro_rules! serve {
-    ($self:ident, $request:ident, $action:expr, $handler:ident) => {
-        serve!($self, $request, $action, $handler, |_| None)
-    };
-    ($self:ident, $request:ident, $action:expr, $handler:ident, $named:expr) => {{
-        let (mut call, message) = $self.core.admit($request, |it| &it.region, $action, $named).await?;
+    ($self:ident, $request:ident, $action:expr, $handler:ident) => {{
+        let (mut call, message) = $self.core.admit($request, $action).await?;
         let permit = $self.core.wait_for_permit(&mut call).await;
         let _permit = permit.map_err(|failure| $self.core.refuse(&call, &failure))?;
         let result = $self.$handler(&mut call, message).await;

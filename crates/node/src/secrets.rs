@@ -30,10 +30,9 @@ use tonic::Request;
 use zeroize::Zeroizing;
 
 use self::catalogs::Catalogs;
-use crate::core::{Call, Core, Named, Reply, serve};
+use crate::core::{Call, Core, Reply, serve};
 use crate::listing::{Messages, Watches};
 use crate::sealing::{self, Sealing};
-use crate::validate::Target;
 
 /// The context of the handlers in this directory.
 pub(crate) struct SecretService {
@@ -94,32 +93,19 @@ impl Secrets for SecretService {
     type WatchStream = Messages<WatchResponse>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Reply<CreateResponse> {
-        serve!(self, request, Action::CreateSecret, create_secret, |request| named(
-            &request.namespace,
-            &request.name
-        ))
+        serve!(self, request, Action::CreateSecret, create_secret)
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Reply<GetResponse> {
-        serve!(self, request, Action::GetSecret, get_secret, |request| named(
-            &request.namespace,
-            &request.name
-        ))
+        serve!(self, request, Action::GetSecret, get_secret)
     }
 
     async fn access(&self, request: Request<AccessRequest>) -> Reply<AccessResponse> {
-        serve!(self, request, Action::AccessSecret, access_secret, |request| named(
-            &request.namespace,
-            &request.name
-        ))
+        serve!(self, request, Action::AccessSecret, access_secret)
     }
 
     async fn access_image(&self, request: Request<AccessImageRequest>) -> Reply<AccessImageResponse> {
-        serve!(self, request, Action::AccessImage, image_login, |request| request
-            .image
-            .parse()
-            .ok()
-            .map(Named::Image))
+        serve!(self, request, Action::AccessImage, image_login)
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Reply<ListResponse> {
@@ -127,25 +113,14 @@ impl Secrets for SecretService {
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Reply<UpdateResponse> {
-        serve!(self, request, Action::UpdateSecret, update_secret, |request| named(
-            &request.namespace,
-            &request.name
-        ))
+        serve!(self, request, Action::UpdateSecret, update_secret)
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Reply<DeleteResponse> {
-        serve!(self, request, Action::DeleteSecret, delete_secret, |request| named(
-            &request.namespace,
-            &request.name
-        ))
+        serve!(self, request, Action::DeleteSecret, delete_secret)
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Reply<Self::WatchStream> {
         serve!(self, request, Action::WatchSecrets, watch_secrets)
     }
-}
-
-/// The secret that a request names, for the audit record if admission refuses the request.
-fn named(namespace: &str, name: &str) -> Option<Named> {
-    Target::read(namespace, name).ok().map(Named::Secret)
 }

@@ -43,27 +43,41 @@ enum Proposal {
     Unreported,
 }
 
+/// Names every kind, so that a new one does not compile until it is classified.
+#[rustfmt::skip]
 fn proposal(failure: &Failure, kind: &Kind, info: &RequestInfo) -> Proposal {
+    use Kind::*;
     match kind {
-        Kind::NotLeader(leader) => Proposal::NotMade { leader: Some(*leader) },
+        NotLeader(leader) => Proposal::NotMade { leader: Some(*leader) },
         // Names the leader, so that a gateway does not mistake overload for a loss of leadership.
-        Kind::TooLateToPropose(())
-        | Kind::TooManyRequests(_)
-        | Kind::TooManyProposals(())
-        | Kind::TooManyReads(())
-        | Kind::SecretContended(_)
-        | Kind::NodeWatchesFull(_)
-        | Kind::BackupRunning(()) => Proposal::NotMade { leader: info.leader },
+        TooLateToPropose(_) | TooManyRequests(_) | TooManyProposals(_) | TooManyReads(_)
+        | SecretContended(_) | NodeWatchesFull(_) | BackupRunning(_)
+        => Proposal::NotMade { leader: info.leader },
         // Another node may be able to answer.
-        Kind::NoLeader(())
-        | Kind::LeadershipUnconfirmed(())
-        | Kind::ShuttingDown(())
-        | Kind::NotBootstrapped(())
-        | Kind::MembersAbsent(_) => Proposal::NotMade { leader: None },
+        NoLeader(_) | LeadershipUnconfirmed(_) | ShuttingDown(_) | NotBootstrapped(_)
+        | MembersAbsent(_) => Proposal::NotMade { leader: None },
         // `Fatal` arises while reading, before any proposal. Match on the failure, because
         // `UnexpectedOutcome` maps to the same `Kind` but follows a proposal.
         _ if matches!(failure, Failure::Fatal(_)) => Proposal::NotMade { leader: None },
-        _ => Proposal::Unreported,
+        SecretExists(_) | SecretNotFound(_) | VersionNotFound(_) | HistoryOff(_) | SecretChanged(_)
+        | PodChanged(_) | PlacementChanged(_) | KeysChanged(_) | SecretQuota(_) | SeedsFull(_)
+        | PayloadUnreadable(_) | NoCredentialForImage(_) | SeveralCredentialsForImage(_) | PodExists(_)
+        | PodNotFound(_) | PodQuota(_) | MachineNotFound(_) | MachineNotRegistered(_) | MachineTaken(_)
+        | MachineTakenBy(_) | MachineAlive(_) | MachinesFull(_) | InvalidFields(_) | InvalidEnvelope(_)
+        | UnreadableMessage(_) | Compressed(_) | PayloadTooLarge(_) | MessageTooLarge(_) | UnknownMethod(_)
+        | UnknownRegion(_) | WrongRegion(_) | RegionRequired(_) | RequestForgotten(_) | RequestLate(_)
+        | RequestFromFuture(_) | RequestReused(_) | RequestTableFull(_) | Unauthenticated(_) | TokenTime(_)
+        | WrongCluster(_) | Denied(_) | NeedsOperator(_) | NeedsTenant(_) | RolesChanged(_) | OutOfScope(_)
+        | BeyondOwnRights(_) | IssuerUnavailable(_) | CredentialExists(_) | CredentialWasDeleted(_)
+        | CredentialNotFound(_) | RegionCredentialsFull(_) | TenantCredentialsFull(_) | LastOperator(_)
+        | SealUnavailable(_) | KeysUnusable(_) | AuditUnavailable(_) | RateLimited(_) | SlowWatcher(_)
+        | BackupAbandoned(_) | GatewayFull(_) | ConnectionLimit(_) | GroupIgnored(_) | TenantWatchesFull(_)
+        | SourceStreamsFull(_) | WatchTooOld(_) | LeaderUnreachable(_) | StatusUnreadable(_)
+        | StateUnreadable(_) | RegionUnreachable(_) | ReadBrokenOff(_) | WatchDeadline(_)
+        | RegionTimedOut(_) | RequestIncomplete(_) | CommitNotSeen(_) | ChangeUnanswered(_)
+        | ChangeBrokenOff(_) | StorageFull(_) | AlreadyBootstrapped(_) | NodeNotReady(_)
+        | ClientsUnserved(_) | QuorumAtRisk(_) | UpgradeNotFinal(_) | WrongPeer(_) | OtherStore(_)
+        | OtherGroup(_) | NodeRemoved(_) => Proposal::Unreported,
     }
 }
 

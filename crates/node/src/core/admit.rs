@@ -1,45 +1,52 @@
 //! The first and last steps of every request: `serve!` calls `admit` before the handler, and
-//! `reply`, which audits the outcome, after it. `admit` has four steps:
-//!
-//! 1. If the token is new to this node, wait for a turn to verify its signature.
-//! 2. Check the timeout header, the region, the token, the credential's rate limit, the permission
-//!    and the namespace, in that order. This uses the credentials that this node has applied.
-//! 3. If the refusal could come from an outdated copy of the credential, confirm that this node
-//!    leads, and repeat step 2. A credential that was created a moment ago must not be refused.
-//! 4. Audit a refusal, or return the `Call`, which is the handler's context.
+//! `reply`, which audits the outcome, after it.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use pi_net::ConnectInfo;
 use pi_proto::problem::Kind;
+use pi_proto::requests::Regional;
 use pi_proto::{metadata, timeout};
 use pi_types::RequestId;
 use pi_types::authorize::{Action, Caller};
-use pi_types::docker_config::ImageName;
 use serde_json::json;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::call::Change;
-use super::dry_run::only_validates;
 use super::identity::Identified;
-use super::scope::{Namespaced, check_scope};
+use super::scope::{Named, Namespaced, check_scope};
 use super::{Call, Core, DryRun, Reply};
 use crate::audit::{AuditContext, Notes};
 use crate::failure::RequestInfo;
 use crate::status::to_status;
-use crate::validate::Target;
 use crate::{Failure, Result};
 
 /// The node replies early by a tenth of the caller's timeout, but at most by this much. The caller
 /// then gets "outcome unknown, repeat with this id" instead of a bare timeout.
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 
-/// The secret or image that a request names, for the audit record if admission fails.
-pub(crate) enum Named {
-    Secret(Target),
-    Image(ImageName),
+/// A request during its admission.
+struct Arrival<'a, T> {
+    headers: &'a MetadataMap,
+    message: &'a T,
+    action: Action,
+    at: Instant,
+    /// The source address. See [`peer`].
+    peer: Option<IpAddr>,
+    /// Whether it has the mark [`DryRun`]. Handlers read the field `validate_only` themselves.
+    is_marked_dry_run: bool,
+}
+
+impl<T> Arrival<'_, T> {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    fn token(&self) -> Option<&str> {
+        self.header(metadata::AUTHORIZATION)
+    }
 }
 
 /// A request that admission refused.
@@ -57,120 +64,148 @@ impl<T: Into<Failure>> From<T> for NotAdmitted {
 
 impl Core {
     /// Admits a request and returns its message, or audits its refusal.
-    pub(crate) async fn admit<T: Namespaced + 'static>(
+    pub(crate) async fn admit<T: Regional + Namespaced>(
         &self,
-        mut request: Request<T>,
-        region_of: fn(&T) -> &str,
+        request: Request<T>,
         action: Action,
-        named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<(Call, T), Status> {
-        // A dry run is requested by this extension or by the message's field `validate_only`.
-        // Handlers read that field themselves, so only the extension is copied into the `Call`
-        // below.
-        let is_dry_run = request.extensions().get::<DryRun>().is_some();
-        // `server::limit` bounds the concurrent requests of all callers together, and has put this
-        // request's permit into the extensions. Dropping them releases it.
-        let (peer, permit) = (peer(&request), std::mem::take(request.extensions_mut()));
-        let (headers, region, arrived) = (request.metadata(), region_of(request.get_ref()), Instant::now());
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let peer = peer(&request);
+        let (headers, extensions, message) = request.into_parts();
+        let is_marked_dry_run = extensions.get::<DryRun>().is_some();
+        let arrival = Arrival {
+            headers: &headers,
+            message: &message,
+            action,
+            at: Instant::now(),
+            peer,
+            is_marked_dry_run,
+        };
         let now_ms = self.clock.now_ms();
-        let mut info = RequestInfo {
+        let mut info = self.request_info(&arrival, now_ms);
+
+        let checked = self.check_in_turn(&arrival, now_ms, &mut info).await;
+        // The extensions have this request's permit of `server::limit`, and one caller can hold all
+        // of those. Release it before any further wait, so that a flood waits in a fair queue and
+        // does not keep other callers out.
+        drop(extensions);
+
+        let admitted = match checked {
+            Err(refused) if self.may_be_outdated(&refused, action) => {
+                self.check_as_leader(&arrival, refused.caller, &mut info).await
+            }
+            checked => checked,
+        };
+        match admitted {
+            Ok(call) => Ok((call, message)),
+            Err(refused) => Err(self.audit_refusal(&arrival, refused, info)),
+        }
+    }
+
+    /// What errors and audit records can say about a request before any check.
+    fn request_info(&self, arrival: &Arrival<'_, impl Regional>, now_ms: i64) -> RequestInfo {
+        // The address of the gateway's client. An older gateway does not send it. The connection's
+        // address is no substitute, because it is the gateway's.
+        let client = arrival.header(metadata::AUDITED_ADDRESS).and_then(|it| it.parse::<IpAddr>().ok());
+        RequestInfo {
             region: self.region().to_string(),
             leader: self.replica.leader(),
-            peer,
-            // The address of the gateway's client, for the audit record. An older gateway does not
-            // send it. The connection's address is no substitute, because it is the gateway's.
-            client: header(metadata::AUDITED_ADDRESS)
-                .and_then(|it| it.parse().ok())
-                .map(|it: IpAddr| it.to_canonical()),
-            is_dry_run: is_dry_run || only_validates(request.get_ref()),
+            peer: arrival.peer,
+            client: client.map(|it| it.to_canonical()),
+            is_dry_run: arrival.is_marked_dry_run || arrival.message.validate_only(),
             clocks_differ_by: self.clock.differ_by(),
             time_ms: Some(now_ms),
             ..RequestInfo::default()
-        };
-
-        // Checking a signature is expensive. So a token that is not in the cache of verified tokens
-        // first waits in a fair queue, in the share of the caller that it claims to be.
-        let token = header(metadata::AUTHORIZATION);
-        let cached = token.and_then(|token| self.identities.identify_cached(token, now_ms));
-        let may_verify = async {
-            if cached.is_none()
-                && let Some(named) = token.and_then(|token| self.identities.claimed_holder(token))
-            {
-                self.wait_to_verify(named, action, self.deadline(arrived, timeout_of(headers)?)).await?;
-            }
-            Ok::<_, Failure>(())
-        };
-        let mut admitted = match may_verify.await {
-            Ok(()) => self.check(&request, region, action, arrived, cached, &mut info),
-            Err(failure) => Err(failure.into()),
-        };
-        // One caller can hold all permits of `server::limit`. Release this one before any further
-        // wait, so that a flood waits in a fair queue and does not keep other callers out.
-        drop(permit);
-
-        // A node that lags, was just elected or has not joined yet may lack the caller's
-        // credential. So before it refuses one, it waits until a majority has confirmed that it
-        // leads, and checks again. The exception is a *pristine* node, which belongs to no Raft
-        // group yet: during bootstrap, the configured operator is the only credential.
-        let is_bootstrapping = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
-        if !is_bootstrapping
-            && let Err(refused) = &admitted
-            && refused.failure.is_by_credential()
-        {
-            let caller = refused.caller.as_deref().unwrap_or(&Caller::Anonymous);
-            let confirmed = async {
-                let deadline = self.deadline(arrived, timeout_of(headers)?);
-                self.wait_to_refuse(caller, action, deadline).await
-            };
-            admitted = match confirmed.await {
-                Ok(()) => self.check(&request, region, action, arrived, None, &mut info),
-                Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
-            };
         }
-
-        // Audit a refusal, with as much as is known about the request. `shown_key` is the access
-        // key that the token claims, without verification.
-        let mut call = admitted.map_err(|NotAdmitted { failure, caller }| {
-            let status = to_status(&failure, &info);
-            // The header is untrusted text until it parses.
-            let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
-            info.request_id = request_id.map(str::to_owned);
-            let shown_key = token.and_then(|token| self.identities.shown_key(token));
-            let mut notes = Notes { shown_key, ..Notes::default() };
-            match named(request.get_ref()) {
-                Some(Named::Secret(target)) => info.secret = Some((target.namespace, target.name)),
-                Some(Named::Image(image)) => notes.detail = Some(json!({ "image": image.as_str() })),
-                None => {}
-            }
-            if let (Failure::OutOfScope { namespace, .. }, None) = (&failure, &info.secret) {
-                notes.detail.get_or_insert_default()["namespace"] = namespace.as_str().into();
-            }
-            let context = AuditContext { action, caller: caller.as_deref(), info: &info, notes: &notes };
-            self.audit.refused(context, &failure, &status);
-            status
-        })?;
-        call.is_dry_run = is_dry_run;
-        Ok((call, request.into_inner()))
     }
 
-    /// Runs the checks against what this node has applied. `cached` is the caller, if its token was
-    /// verified before. On success the call takes `info`.
+    /// Runs the checks. Verifying a signature is expensive, so a token that is new to this node
+    /// first waits in a fair queue, in the share of the caller that it claims to be.
+    async fn check_in_turn(
+        &self,
+        arrival: &Arrival<'_, impl Regional + Namespaced>,
+        now_ms: i64,
+        info: &mut RequestInfo,
+    ) -> Result<Call, NotAdmitted> {
+        let token = arrival.token();
+        let cached = token.and_then(|token| self.identities.identify_cached(token, now_ms));
+        if cached.is_none()
+            && let Some(holder) = token.and_then(|token| self.identities.claimed_holder(token))
+        {
+            let deadline = self.deadline(arrival.at, timeout_of(arrival.headers)?);
+            self.wait_to_verify(holder, arrival.action, deadline).await?;
+        }
+        self.check(arrival, cached, info)
+    }
+
+    /// Whether a refusal may come from an outdated copy of the credential. A node that lags, was
+    /// just elected or has not joined yet may lack one that was created a moment ago.
+    fn may_be_outdated(&self, refused: &NotAdmitted, action: Action) -> bool {
+        // During bootstrap, the configured operator is the only credential.
+        let is_bootstrapping = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
+        refused.failure.is_by_credential() && !is_bootstrapping
+    }
+
+    /// Waits until a majority has confirmed that this node leads, and runs the checks again.
+    async fn check_as_leader(
+        &self,
+        arrival: &Arrival<'_, impl Regional + Namespaced>,
+        caller: Option<Box<Caller>>,
+        info: &mut RequestInfo,
+    ) -> Result<Call, NotAdmitted> {
+        let deadline = self.deadline(arrival.at, timeout_of(arrival.headers)?);
+        let waiting = caller.as_deref().unwrap_or(&Caller::Anonymous);
+        let confirmed = self.wait_to_refuse(waiting, arrival.action, deadline).await;
+        confirmed.map_err(|failure| NotAdmitted { failure, caller })?;
+        self.check(arrival, None, info)
+    }
+
+    /// Audits a refusal with as much as is known about the request, and builds its status.
+    fn audit_refusal(
+        &self,
+        arrival: &Arrival<'_, impl Namespaced>,
+        NotAdmitted { failure, caller }: NotAdmitted,
+        mut info: RequestInfo,
+    ) -> Status {
+        let status = to_status(&failure, &info);
+
+        // The header is untrusted text until it parses.
+        let request_id = arrival.header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
+        info.request_id = request_id.map(str::to_owned);
+        // The access key that the token claims, without verification.
+        let shown_key = arrival.token().and_then(|token| self.identities.shown_key(token));
+        let mut notes = Notes { shown_key, ..Notes::default() };
+
+        match arrival.message.named() {
+            Some(Named::Secret(target)) => info.secret = Some((target.namespace, target.name)),
+            Some(Named::Image(image)) => notes.detail = Some(json!({ "image": image.as_str() })),
+            None => {}
+        }
+        if let (Failure::OutOfScope { namespace, .. }, None) = (&failure, &info.secret) {
+            notes.detail.get_or_insert_default()["namespace"] = namespace.as_str().into();
+        }
+
+        let context =
+            AuditContext { action: arrival.action, caller: caller.as_deref(), info: &info, notes: &notes };
+        self.audit.refused(context, &failure, &status);
+        status
+    }
+
+    /// Checks the timeout header, the region, the token and its caller, against the credentials
+    /// that this node has applied. `cached` is the caller, if its token was verified before. On
+    /// success the call takes `info`.
     fn check(
         &self,
-        request: &Request<impl Namespaced>,
-        region: &str,
-        action: Action,
-        arrived: Instant,
+        arrival: &Arrival<'_, impl Regional + Namespaced>,
         cached: Option<Identified>,
         info: &mut RequestInfo,
     ) -> Result<Call, NotAdmitted> {
-        let headers = request.metadata();
+        let Arrival { headers, message, action, at, .. } = *arrival;
         let timeout = timeout_of(headers)?;
-        let deadline = self.deadline(arrived, timeout);
+        let deadline = self.deadline(at, timeout);
         // A timeout that overflows the clock means no deadline.
-        let watch_until = timeout.and_then(|timeout| arrived.checked_add(without_margin(timeout)));
-        self.check_region(region)?;
+        let watch_until = timeout.and_then(|timeout| at.checked_add(without_margin(timeout)));
+        self.check_region(message.region())?;
+
         let token = headers.get(metadata::AUTHORIZATION).map(|value| value.to_str());
         let token = token.transpose().map_err(|_| pi_auth::Error::Malformed)?;
         let identified = match cached {
@@ -179,17 +214,19 @@ impl Core {
         };
         info.access_key = identified.credential.as_ref().map(|it| it.access_key_id);
         info.workload = identified.oidc_token.as_ref().map(|token| token.workload.clone());
+
         let request_id = self
-            .check_caller(&identified, request, action)
+            .check_caller(&identified, arrival)
             .map_err(|failure| NotAdmitted { failure, caller: Some(Box::new(identified.caller.clone())) })?;
         info.request_id = Some(request_id.to_string());
+
         Ok(Call {
             deadline,
             watch_until,
             request_id,
             identified,
             action,
-            is_dry_run: false,
+            is_dry_run: arrival.is_marked_dry_run,
             skip_audit: false,
             revision: None,
             notes: Notes::default(),
@@ -204,13 +241,12 @@ impl Core {
     fn check_caller(
         &self,
         identified: &Identified,
-        request: &Request<impl Namespaced>,
-        action: Action,
+        arrival: &Arrival<'_, impl Namespaced>,
     ) -> Result<RequestId> {
         self.identities.limit_rate(identified)?;
-        self.identities.authorize(&identified.caller, action)?;
-        check_scope(&identified.caller, request.get_ref())?;
-        Ok(request_id_of(request.metadata())?.unwrap_or_else(|| self.clock.new_request_id()))
+        self.identities.authorize(&identified.caller, arrival.action)?;
+        check_scope(&identified.caller, arrival.message)?;
+        Ok(request_id_of(arrival.headers)?.unwrap_or_else(|| self.clock.new_request_id()))
     }
 
     /// Refuses a request for another region, which a misconfigured gateway may send.

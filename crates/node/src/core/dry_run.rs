@@ -4,11 +4,6 @@
 //! A client asks for one with the field `validate_only`. For requests without that field, such as a
 //! delete, it calls the service `DryRuns`, which adds the `DryRun` mark and calls the real method.
 
-use std::any::Any;
-
-use pi_proto::admin::v1 as admin;
-use pi_proto::pods::v1 as pods;
-use pi_proto::secrets::v1 as secrets;
 use pi_raft::ProposeError;
 use pi_state::{Command, Header, Outcome, Response, query};
 use tonic::Request;
@@ -24,21 +19,6 @@ impl DryRun {
     pub(crate) fn mark<T>(mut request: Request<T>) -> Request<T> {
         request.extensions_mut().insert(Self);
         request
-    }
-}
-
-/// Whether a request has `validate_only` set. Admission uses this only for auditing. The handler
-/// reads the field itself, so a dry run whose type is missing here is still not executed.
-pub(super) fn only_validates(request: &dyn Any) -> bool {
-    macro_rules! any_of {
-        ($($request:ty),*) => {
-            $(request.downcast_ref::<$request>().is_some_and(|it| it.validate_only))||*
-        };
-    }
-    any_of! {
-        secrets::CreateRequest, secrets::UpdateRequest, pods::CreateRequest, admin::ApplyCredentialRequest,
-        admin::FinalizeUpgradeRequest, admin::ReserveNodeRequest, admin::AddNodeRequest, admin::RemoveNodeRequest,
-        admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::MoveNodeRequest
     }
 }
 

@@ -10,15 +10,25 @@ use pi_proto::regions::v1 as regions;
 use pi_proto::secrets::v1 as secrets;
 use pi_types::Namespace;
 use pi_types::authorize::Caller;
+use pi_types::docker_config::ImageName;
 use serde::Deserialize;
 
-use crate::validate::validated;
+use crate::validate::{Target, validated};
 use crate::{Failure, Result};
 
-/// A request that can tell which namespace it acts in.
+/// A request that can tell which namespace it acts in, and on what.
 pub(crate) trait Namespaced {
     /// `None` if it acts in no namespace, or lists or watches all that the caller may see.
     fn namespace(&self) -> Result<Option<Namespace>>;
+
+    /// What the request is about, for the audit record if admission refuses it.
+    fn named(&self) -> Option<Named>;
+}
+
+/// The secret or image that a request names.
+pub(crate) enum Named {
+    Secret(Target),
+    Image(ImageName),
 }
 
 /// Refuses a request for a namespace that the caller's credential does not cover.
@@ -35,36 +45,52 @@ pub(crate) fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<
 }
 
 /// Parses a request's `namespace` field. `None` if it is empty.
-fn named(text: &str) -> Result<Option<Namespace>> {
+fn optional(text: &str) -> Result<Option<Namespace>> {
     validated(|fields| Some(fields.optional(text)))
 }
 
-/// Implements `Namespaced` for each request type after `=>`, with the closure before it as the
-/// body.
+/// Parses a request's `namespace` field, where an empty one means the default namespace.
+fn or_default(text: &str) -> Result<Option<Namespace>> {
+    Ok(Some(optional(text)?.unwrap_or_default()))
+}
+
+/// Implements `Namespaced` for each request type after `=>`. The two closures are the bodies of
+/// `namespace` and `named`.
 macro_rules! namespaced {
-    (|$binding:pat_param| $namespace:expr => $($request:ty),*) => {
+    (|$first:pat_param| $namespace:expr, |$second:pat_param| $named:expr => $($request:ty),*) => {
         $(impl Namespaced for $request {
             fn namespace(&self) -> Result<Option<Namespace>> {
-                let $binding = self;
+                let $first = self;
                 $namespace
+            }
+
+            fn named(&self) -> Option<Named> {
+                let $second = self;
+                $named
             }
         })*
     };
 }
 
-// An empty namespace means the default one.
-namespaced!(|request| named(&request.namespace).map(|named| Some(named.unwrap_or_default())) =>
-    secrets::CreateRequest, secrets::GetRequest, secrets::AccessRequest, secrets::AccessImageRequest,
-    secrets::UpdateRequest, secrets::DeleteRequest, pods::GetRequest, pods::DeleteRequest,
-    secrets::ListVersionsRequest, secrets::RollbackRequest, secrets::ListReadersRequest,
-    secrets::ListAuditRowsRequest);
+// These are about one secret.
+namespaced!(
+    |it| or_default(&it.namespace),
+    |it| Target::read(&it.namespace, &it.name).ok().map(Named::Secret) =>
+    secrets::CreateRequest, secrets::GetRequest, secrets::AccessRequest, secrets::UpdateRequest,
+    secrets::DeleteRequest, secrets::ListVersionsRequest, secrets::RollbackRequest,
+    secrets::ListReadersRequest, secrets::ListAuditRowsRequest);
+
+namespaced!(|it| or_default(&it.namespace), |it| it.image.parse().ok().map(Named::Image) =>
+    secrets::AccessImageRequest);
+
+namespaced!(|it| or_default(&it.namespace), |_| None => pods::GetRequest, pods::DeleteRequest);
 
 // An empty namespace means all of them, and `listing` leaves out those beyond the scope.
-namespaced!(|request| named(&request.namespace) =>
+namespaced!(|it| optional(&it.namespace), |_| None =>
     secrets::ListRequest, secrets::WatchRequest, pods::ListRequest, pods::WatchRequest);
 
 // These are about the region, a machine or credentials. Only kubelets report on pods.
-namespaced!(|_| Ok(None) =>
+namespaced!(|_| Ok(None), |_| None =>
     regions::GetRegionRequest,
     nodes::RegisterRequest, nodes::HeartbeatRequest, nodes::WatchRequest, nodes::ReportPodRequest,
     nodes::ListRequest, nodes::DeleteRequest,
@@ -93,13 +119,13 @@ impl Namespaced for pods::CreateRequest {
         let Ok(Manifest { metadata }) = serde_json::from_str(&self.manifest) else { return Ok(None) };
         match metadata.namespace.filter(|own| !own.is_empty()) {
             Some(own) => Ok(own.parse().ok()),
-            None => Ok(Some(named(&self.namespace)?.unwrap_or_default())),
+            None => or_default(&self.namespace),
         }
+    }
+
+    fn named(&self) -> Option<Named> {
+        None
     }
 }
 
-impl Namespaced for Namespace {
-    fn namespace(&self) -> Result<Option<Namespace>> {
-        Ok(Some(self.clone()))
-    }
-}
+namespaced!(|it| Ok(Some(it.clone())), |_| None => Namespace);

@@ -264,8 +264,7 @@ async fn a_contended_update_proposes_again_only_with_a_permit() {
     let leader = leader().await;
     leader.prepare().await;
     let Services { core, secrets, .. } = &leader.services;
-    let (call, _) =
-        core.admit(update_request(0), |it| &it.region, Action::UpdateSecret, |_| None).await.unwrap();
+    let (call, _) = core.admit(update_request(0), Action::UpdateSecret).await.unwrap();
     let permits: Vec<_> =
         std::iter::from_fn(|| core.wait_for_large_permit(&call).now_or_never()?.ok()).collect();
     assert_eq!(permits.len(), 43, "a caller gets a third of the permits");

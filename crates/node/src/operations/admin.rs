@@ -34,7 +34,7 @@ impl Admin for Operations {
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Reply<StatusResponse> {
-        let (call, _) = self.core.admit(request, |it| &it.region, Action::ReadStatus, |_| None).await?;
+        let (call, _) = self.core.admit(request, Action::ReadStatus).await?;
         self.core.reply(&call, self.node_status()).await
     }
 

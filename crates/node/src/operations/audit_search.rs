@@ -27,7 +27,7 @@ use tonic::Request;
 
 use super::Operations;
 use crate::audit::search::unsearched;
-use crate::core::{Call, Named, Reply, View, serve};
+use crate::core::{Call, Reply, View, serve};
 use crate::validate::Target;
 use crate::{Failure, Result};
 
@@ -42,10 +42,7 @@ const TOKEN_BYTES_MAX: usize = 4_096;
 #[tonic::async_trait]
 impl Audit for Operations {
     async fn list_audit_rows(&self, request: Request<ListAuditRowsRequest>) -> Reply<ListAuditRowsResponse> {
-        let named = |request: &ListAuditRowsRequest| {
-            Target::read(&request.namespace, &request.name).ok().map(Named::Secret)
-        };
-        serve!(self, request, Action::SearchAudit, search_region, named)
+        serve!(self, request, Action::SearchAudit, search_region)
     }
 }
 

@@ -18,7 +18,7 @@ use tonic::Request;
 
 use super::Operations;
 use crate::core::readers::TENANT_ROWS_MAX;
-use crate::core::{Call, Core, Named, Reply, serve};
+use crate::core::{Call, Core, Reply, serve};
 use crate::validate::Target;
 use crate::{Failure, Result};
 
@@ -30,10 +30,7 @@ const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 #[tonic::async_trait]
 impl Readers for Operations {
     async fn list_readers(&self, request: Request<ListReadersRequest>) -> Reply<ListReadersResponse> {
-        let named = |request: &ListReadersRequest| {
-            Target::read(&request.namespace, &request.name).ok().map(Named::Secret)
-        };
-        serve!(self, request, Action::ListReaders, readers_of_region, named)
+        serve!(self, request, Action::ListReaders, readers_of_region)
     }
 }
 

@@ -31,7 +31,7 @@ use serde_json::json;
 use tonic::Request;
 
 use super::write::for_new_secret;
-use super::{SealedSecret, SecretService, named};
+use super::{SealedSecret, SecretService};
 use crate::core::{Call, Reply, View, check_retry, serve};
 use crate::listing::{List, Listed, Object as _};
 use crate::validate::Target;
@@ -40,7 +40,7 @@ use crate::{Failure, Result};
 #[tonic::async_trait]
 impl History for SecretService {
     async fn list_versions(&self, request: Request<ListVersionsRequest>) -> Reply<ListVersionsResponse> {
-        serve!(self, request, Action::ListVersions, versions, |it| named(&it.namespace, &it.name))
+        serve!(self, request, Action::ListVersions, versions)
     }
 
     async fn list_deleted(&self, request: Request<ListRequest>) -> Reply<ListDeletedResponse> {
@@ -48,15 +48,15 @@ impl History for SecretService {
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Reply<RollbackResponse> {
-        serve!(self, request, Action::RollbackSecret, roll_back, |it| named(&it.namespace, &it.name))
+        serve!(self, request, Action::RollbackSecret, roll_back)
     }
 
     async fn update_and_purge(&self, request: Request<UpdateRequest>) -> Reply<UpdateResponse> {
-        serve!(self, request, Action::UpdateSecret, purging_update, |it| named(&it.namespace, &it.name))
+        serve!(self, request, Action::UpdateSecret, purging_update)
     }
 
     async fn delete_and_purge(&self, request: Request<DeleteRequest>) -> Reply<DeleteResponse> {
-        serve!(self, request, Action::DeleteSecret, purging_delete, |it| named(&it.namespace, &it.name))
+        serve!(self, request, Action::DeleteSecret, purging_delete)
     }
 }
 
