@@ -11,114 +11,54 @@
 mod answer;
 mod attempt;
 mod call;
+mod leader_change;
+mod search;
 
 use std::time::Duration;
 
 use http::Response;
-use pi_runtime::backoff::Backoff;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tonic::Code;
 
 use self::attempt::{Attempt, attempt};
 pub(crate) use self::call::Call;
+use self::search::Search;
 use crate::body::{Body, status_response};
 use crate::frames::SendError;
+use crate::node::Node;
 use crate::refusal;
 
 /// Returns a node's answer, or an error after looking for a leader for `retry_for`.
 pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Response<Body> {
-    let Call { region, deadline, .. } = *call;
-    // `retry_for` counts from the first failure, not from the start. Otherwise a first attempt at a
-    // leader that hangs would leave no time to find the new one.
-    let mut search_ends = None;
-    let mut give_up_at = || *search_ends.get_or_insert_with(|| deadline.min(Instant::now() + retry_for));
+    let mut search = Search::new(call.region, call.deadline, retry_for);
     let mut failures = Failures::default();
-    // The addresses that failed since the last pause.
-    let mut avoid = Vec::new();
-    let mut pause = false;
-    let mut delays = None;
 
-    while region.route().state.is_reachable() {
-        // Back off when no node is left to try, or when the last answer calls for a pause.
-        let picked = if std::mem::take(&mut pause) { None } else { region.pick(&avoid) };
-        let Some(node) = picked else {
-            let delays = delays.get_or_insert_with(|| Backoff::default().iter(SmallRng::from_os_rng()));
-            let retry_at = Instant::now() + delays.next_delay();
-            if retry_at >= give_up_at() {
-                return failures.answer(call);
-            }
-
-            // End the pause early if a leader other than the known one appears, or if the region
-            // becomes unreachable.
-            let known = region.route().leader.id();
-            // Boxed, because it is rare and would enlarge every request's future.
-            _ = Box::pin(timeout_at(retry_at, region.until_should_leave(known))).await;
-            avoid.clear();
-            continue;
-        };
-
+    while let Some(node) = search.next_node().await {
         call.update_timeout();
         let outcome = attempt(call, &node).await;
         call.progress.end_attempt();
-        match outcome {
-            Ok(Attempt::Answered(answer)) => return answer,
-            // `call.unanswered` builds the error for a request that a node may have executed. For a
-            // change, that is OUTCOME_UNKNOWN.
-            Ok(Attempt::Late) => {
-                return call.unanswered(Code::DeadlineExceeded, "timed out waiting for a response");
-            }
-            // A bootstrap was refused because the node cannot reach all members. It is not retried.
-            Ok(Attempt::MembersAbsent(answer)) => {
-                return failures.broken.map_or(answer, |cause| call.unanswered(Code::Unavailable, &cause));
-            }
-            // A refusal that is not retried, such as that of a disabled credential. It is passed
-            // on, unless an earlier attempt may have changed something.
-            Ok(Attempt::NotAdmitted(code, answer)) => {
-                if call.only_reads() {
-                    return answer;
-                }
-                let Some(cause) = failures.broken else { return answer };
-                let cause = format!("{cause}. The retry was refused with gRPC status {code:?}");
-                return call.unanswered(Code::Unavailable, &cause);
-            }
-            // The node did not propose the request, usually because it is not the leader. Retry at
-            // the `leader` that it names, or at another node.
-            Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
-                failures.not_proposed = Some(Box::new(answer));
-                failures.is_redirect = leader.is_some() && !overloaded;
-                // Retrying at an overloaded leader would use up the region's request limit.
-                if overloaded && leader.is_none_or(|leader| leader == node.id) {
-                    return failures.answer(call);
-                }
 
-                // If this node seems to lead, the others would only send us back to it.
-                pause = leader == Some(node.id);
-                region.note_failure(node.id, leader);
-            }
-            Err(SendError::NotSent(cause)) => {
-                region.note_failure(node.id, None);
-                failures.not_sent = cause;
-            }
-            Err(SendError::Broken(cause)) => {
-                region.note_failure(node.id, None);
-                tracing::debug!(
-                    region = region.name(),
-                    node = node.address,
-                    cause,
-                    "request to a node was interrupted"
-                );
-                failures.broken = Some(cause);
-            }
+        match failures.decide(call, &node, outcome) {
+            Next::Answer(answer) => return answer,
+            Next::GiveUp => break,
+            Next::Retry { leader } => search.note_failure(&node, leader),
         }
-
-        if call.progress.is_cancelled() || give_up_at() <= Instant::now() {
-            return failures.answer(call);
+        if call.progress.is_cancelled() || search.ends_at() <= Instant::now() {
+            break;
         }
-        avoid.push(node.address.clone());
     }
     failures.answer(call)
+}
+
+/// What follows an attempt.
+#[expect(clippy::large_enum_variant, reason = "a box would cost every answer an allocation")]
+enum Next {
+    /// The client gets this response.
+    Answer(Response<Body>),
+    /// The client gets [`Failures::answer`].
+    GiveUp,
+    /// Another attempt: at the `leader` that the node has named, or at another node.
+    Retry { leader: Option<u64> },
 }
 
 /// The last failed attempt of each kind.
@@ -137,6 +77,45 @@ struct Failures {
 }
 
 impl Failures {
+    /// Decides what follows an attempt at `node`, and remembers its failure.
+    fn decide(&mut self, call: &Call<'_>, node: &Node, outcome: Result<Attempt, SendError>) -> Next {
+        // For a request that a node may have executed. A change gets OUTCOME_UNKNOWN.
+        let unanswered = |code, cause: &str| Next::Answer(call.unanswered(code, cause));
+
+        match outcome {
+            Ok(Attempt::Answered(answer)) => Next::Answer(answer),
+            Ok(Attempt::Late) => unanswered(Code::DeadlineExceeded, "timed out waiting for a response"),
+            Ok(Attempt::MembersAbsent(answer)) => match &self.broken {
+                Some(cause) => unanswered(Code::Unavailable, cause),
+                None => Next::Answer(answer),
+            },
+            Ok(Attempt::NotAdmitted(code, answer)) => match &self.broken {
+                Some(cause) if !call.only_reads() => {
+                    let cause = format!("{cause}. The retry was refused with gRPC status {code:?}");
+                    unanswered(Code::Unavailable, &cause)
+                }
+                _ => Next::Answer(answer),
+            },
+            Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
+                self.not_proposed = Some(Box::new(answer));
+                self.is_redirect = leader.is_some() && !overloaded;
+                // Retrying at an overloaded leader would use up the region's request limit.
+                let may_lead = leader.is_none_or(|leader| leader == node.id);
+                if overloaded && may_lead { Next::GiveUp } else { Next::Retry { leader } }
+            }
+            Err(SendError::NotSent(cause)) => {
+                self.not_sent = cause;
+                Next::Retry { leader: None }
+            }
+            Err(SendError::Broken(cause)) => {
+                let region = call.region.name();
+                tracing::debug!(region, node = node.address, cause, "request to a node was interrupted");
+                self.broken = Some(cause);
+                Next::Retry { leader: None }
+            }
+        }
+    }
+
     /// The error for the client when the gateway stops retrying.
     fn answer(self, call: &Call<'_>) -> Response<Body> {
         // For a read, a node's answer explains more than a lost attempt.

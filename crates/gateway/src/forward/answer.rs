@@ -20,14 +20,13 @@ use tokio::time::sleep_until;
 use tonic::Status;
 
 use super::call::Call;
+use super::leader_change::streams_from_old_leader;
 use crate::backlog::AnswerKind;
 use crate::body::{Body, status_trailers};
 use crate::frames::NodeFrames;
 use crate::headers::take_markers;
 use crate::node::Node;
 use crate::refusal;
-
-const BACKUP: &str = "/pi.admin.v1.Admin/Backup";
 
 /// The body of an answer whose `first` frame has data.
 pub(super) fn pass_on(call: &Call<'_>, node: &Node, first: Frame<Bytes>, mut frames: NodeFrames) -> Body {
@@ -65,9 +64,9 @@ fn until_ended(call: &Call<'_>, node: &Node) -> impl Future<Output = &'static st
     // Shutdown ends only streams. A unary answer may still finish.
     let shutdown = is_stream.then(|| call.shutdown.clone());
     // End a read when its node is deposed (it hangs while another node leads), so that a watch
-    // resumes at the new leader. A backup continues: it cannot resume elsewhere, and its data stays
-    // valid.
-    let deposed = (call.only_reads() && call.path != BACKUP).then(|| Arc::clone(&node.deposed));
+    // resumes at the new leader.
+    let follows_leader = call.only_reads() && !streams_from_old_leader(call.path.path());
+    let deposed = follows_leader.then(|| Arc::clone(&node.deposed));
     // The deadline still applies to a unary change, whose answer is short. The answer to a read may
     // be long and moves at the client's pace, so a deadline would cut off a slow client.
     let deadline = (!is_stream && !call.only_reads()).then_some(call.deadline);

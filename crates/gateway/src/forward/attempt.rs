@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 
 use super::answer::pass_on;
 use super::call::Call;
+use super::leader_change::waits_for_old_leader;
 use crate::body::{Body, headers_then_trailers, trailers_only};
 use crate::frames::SendError;
 use crate::headers::{NotProposed, take_markers};
@@ -29,11 +30,6 @@ const LAST_ANSWER_WAIT: Duration = Duration::from_millis(25);
 /// A gRPC library does not retry an error in trailers. That does no harm here: only errors about a
 /// request's content are so large, and a retry would fail in the same way.
 const TRAILERS_ONLY_BYTES_MAX: usize = 4_000;
-/// These requests change the leader themselves, so they keep waiting for their node when another
-/// one becomes the leader. A retry at the new leader would refuse the bootstrap, or transfer the
-/// leadership a second time.
-const CHANGING_THE_LEADER: [&str; 2] =
-    ["/pi.admin.v1.Admin/Bootstrap", "/pi.admin.v1.Members/TransferLeader"];
 
 /// How an attempt ended, unless it failed with a `SendError`.
 pub(super) enum Attempt {
@@ -81,7 +77,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Sen
 
 /// Resolves with the cause when the request should leave `node`, which may hang.
 async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
-    if CHANGING_THE_LEADER.contains(&call.path.path()) {
+    if waits_for_old_leader(call.path.path()) {
         return std::future::pending().await;
     }
 
@@ -137,21 +133,25 @@ fn classify(call: &Call<'_>, mut trailers: HeaderMap) -> Attempt {
         return Attempt::NotProposed { leader, overloaded, answer: trailers_only(trailers) };
     }
 
-    let bytes: usize = trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-    // Choose the form of the response. A client's gRPC library may retry a `trailers_only` error by
-    // itself, but never a `headers_then_trailers` one. `maybe_executed` chooses the latter if such
-    // a retry could apply a change twice.
-    let answer = match reason {
-        _ if bytes > TRAILERS_ONLY_BYTES_MAX => headers_then_trailers(trailers),
-        // REGION_UNAVAILABLE normally means that nothing was changed. But a node also returns it
-        // after a change, if the state machine's response does not match the command.
-        None | Some(reason::OUTCOME_UNKNOWN | reason::REGION_UNAVAILABLE) => call.maybe_executed(trailers),
-        Some(_) => trailers_only(trailers),
-    };
+    let answer = response(call, reason, trailers);
     let code = status.as_ref().map_or(Code::Unknown, Status::code);
     // A refusal *settles* the earlier attempts if it is their result too. Examples are invalid
     // content, which all attempts share, and a refusal that the state machine gave after looking up
     // the request id: it would have repeated the answer of an earlier success.
     let is_final = code == Code::Ok || reason::settles_earlier_attempts(reason);
     if is_final { Attempt::Answered(answer) } else { Attempt::NotAdmitted(code, answer) }
+}
+
+/// Chooses the form of a response without a message. A client's gRPC library may retry a
+/// `trailers_only` error by itself, but never a `headers_then_trailers` one. `maybe_executed`
+/// chooses the latter if such a retry could apply a change twice.
+fn response(call: &Call<'_>, reason: Option<&str>, trailers: HeaderMap) -> Response<Body> {
+    let bytes: usize = trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    match reason {
+        _ if bytes > TRAILERS_ONLY_BYTES_MAX => headers_then_trailers(trailers),
+        // REGION_UNAVAILABLE normally means that nothing was changed. But a node also returns it
+        // after a change, if the state machine's response does not match the command.
+        None | Some(reason::OUTCOME_UNKNOWN | reason::REGION_UNAVAILABLE) => call.maybe_executed(trailers),
+        Some(_) => trailers_only(trailers),
+    }
 }

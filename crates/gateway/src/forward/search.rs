@@ -1,0 +1,80 @@
+//! One request's search for the leader: which node to try next, when to pause, and when to stop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pi_runtime::backoff::{Backoff, Delays};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::time::{Instant, timeout_at};
+
+use crate::node::Node;
+use crate::region::Region;
+
+pub(super) struct Search<'a> {
+    region: &'a Region,
+    deadline: Instant,
+    retry_for: Duration,
+    ends_at: Option<Instant>,
+    /// The addresses that failed since the last pause.
+    avoid: Vec<String>,
+    must_pause: bool,
+    delays: Option<Delays<SmallRng>>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(region: &'a Region, deadline: Instant, retry_for: Duration) -> Self {
+        Self {
+            region,
+            deadline,
+            retry_for,
+            ends_at: None,
+            avoid: Vec::new(),
+            must_pause: false,
+            delays: None,
+        }
+    }
+
+    /// The node for the next attempt, after a pause if none is left to try. `None` if the region is
+    /// unreachable, or the search would end during the pause.
+    pub(super) async fn next_node(&mut self) -> Option<Arc<Node>> {
+        while self.region.route().state.is_reachable() {
+            if !self.must_pause
+                && let Some(node) = self.region.pick(&self.avoid)
+            {
+                return Some(node);
+            }
+
+            let delays = self.delays.get_or_insert_with(|| Backoff::default().iter(SmallRng::from_os_rng()));
+            let retry_at = Instant::now() + delays.next_delay();
+            if retry_at >= self.ends_at() {
+                break;
+            }
+            // Boxed, because it is rare and would enlarge every request's future.
+            Box::pin(self.pause_until(retry_at)).await;
+        }
+        None
+    }
+
+    /// Ends early if another leader appears, or if the region becomes unreachable.
+    async fn pause_until(&mut self, retry_at: Instant) {
+        let known = self.region.route().leader.id();
+        _ = timeout_at(retry_at, self.region.until_should_leave(known)).await;
+        self.avoid.clear();
+        self.must_pause = false;
+    }
+
+    /// Notes a failed attempt at `node`, which may have named a `leader`.
+    pub(super) fn note_failure(&mut self, node: &Node, leader: Option<u64>) {
+        self.region.note_failure(node.id, leader);
+        self.avoid.push(node.address.clone());
+        // If this node seems to lead, the others would only send us back to it.
+        self.must_pause = leader == Some(node.id);
+    }
+
+    /// When the search ends. `retry_for` counts from the first call, which follows a failure.
+    /// Otherwise a first attempt at a leader that hangs would leave no time to find the new one.
+    pub(super) fn ends_at(&mut self) -> Instant {
+        *self.ends_at.get_or_insert_with(|| self.deadline.min(Instant::now() + self.retry_for))
+    }
+}
