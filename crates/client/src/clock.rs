@@ -13,10 +13,8 @@ use pi_proto::status::Details;
 use pi_runtime::random;
 use pi_runtime::time::now_ms;
 use pi_types::RequestId;
+use pi_types::phrases::TOKEN_BEGINS_IN;
 use tonic::Code;
-
-/// Releases 0.1.0 and 0.2.0 report no time. Their refusal of a future token starts with this text.
-const RELEASED_TEXT: &str = "the token begins in ";
 
 /// A new id for one mutation, for callers that want to know it before the call. It contains this
 /// machine's time; [`crate::Client::new_request_id`] corrects a wrong clock.
@@ -91,8 +89,9 @@ fn is_correctable(ahead_ms: i64) -> bool {
     (ahead_ms / 1_000).abs() <= CORRECTION_S_MAX
 }
 
+/// Releases 0.1.0 and 0.2.0 report no time, so this reads their refusal of a future token.
 fn released_ahead_s(message: &str) -> Option<u16> {
-    message.strip_prefix(RELEASED_TEXT)?.split(' ').next()?.parse().ok()
+    message.strip_prefix(TOKEN_BEGINS_IN)?.split_whitespace().next()?.parse().ok()
 }
 
 pub(crate) fn kind(details: &Details) -> Option<&Kind> {

@@ -19,6 +19,7 @@ use pi_auth::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
 use pi_net::https::Url;
 use pi_runtime::files::read_bounded;
 use pi_types::ClusterName;
+use pi_types::phrases::ANY_ACCESS_KEY;
 use zeroize::Zeroizing;
 
 use self::command::Runner;
@@ -134,7 +135,7 @@ impl TokenSource for IssuerTokens {
     }
 
     fn token_before<'a>(&'a self, of: &'a Audience, deadline: Instant) -> TimelyTokenFuture<'a> {
-        let regional = move || self.audience(Some(of)).unwrap_or_else(|| format!("{of}/ACCESS_KEY"));
+        let regional = move || self.audience(Some(of)).unwrap_or_else(|| format!("{of}/{ANY_ACCESS_KEY}"));
         Box::pin(async move {
             match &self.issued.place {
                 TokenLocation::Variable(text) => parse(text.expose(), "PI_TOKEN"),

@@ -1,6 +1,8 @@
 //! The phrases that `pi-region` prints and `pi cluster` looks for. A cluster's machines may have
 //! other releases than the operator's, so none of them may change.
 
+/// Starts the error for an unexpected argument or an unrecognized subcommand. clap writes it.
+pub const USAGE_ERROR: &str = "error: un";
 /// Starts the line in which `generate` and `rotate` suggest the next command.
 pub const NEXT: &str = "Next:";
 /// Starts the output of a `generate` that has written nothing.
@@ -17,3 +19,21 @@ pub const ADDS_RETIRED_KEY: &str = "the file adds the retired seal key";
 pub const NOT_STARTED: &str = "is disabled, so it was not started";
 /// From `restore`: the key file or the KMS is unavailable.
 pub const KEY_NOT_CHECKED: &str = "cannot check whether the key opens the backup";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_phrases_do_not_change() {
+        assert_eq!(USAGE_ERROR, "error: un");
+        assert_eq!(NEXT, "Next:");
+        assert_eq!(NOTHING_CHANGED, "Nothing changed");
+        assert_eq!(GATEWAY_NAME, "gateway");
+        assert_eq!(NEEDS_RESTART, "needs a restart");
+        assert_eq!(UNTIL_RESTART, "until its next restart");
+        assert_eq!(ADDS_RETIRED_KEY, "the file adds the retired seal key");
+        assert_eq!(NOT_STARTED, "is disabled, so it was not started");
+        assert_eq!(KEY_NOT_CHECKED, "cannot check whether the key opens the backup");
+    }
+}

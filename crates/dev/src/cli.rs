@@ -175,7 +175,7 @@ pub fn main() -> ExitCode {
     let runtime = pi_runtime::build(Some(1)).map_err(Into::into);
     match runtime.and_then(|runtime| runtime.block_on(run(task))) {
         Ok(()) => ExitCode::SUCCESS,
-        failed => pi_runtime::server::exit_code("error", failed),
+        failed => pi_runtime::server::exit_code(sample::ERROR_LABEL, failed),
     }
 }
 

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use pi_net::monitor::MONITORING_ON;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +116,7 @@ impl Process {
     /// The plain HTTP address of `/metrics`; `None` until the process has logged it.
     pub fn monitor(&self) -> Option<String> {
         let log = std::fs::read_to_string(self.log()).ok()?;
-        let (_, last) = log.rsplit_once("monitoring on http://")?;
+        let (_, last) = log.rsplit_once(&format!("{MONITORING_ON} http://"))?;
         last.split_once('/').map(|(address, _)| address.to_owned())
     }
 

@@ -11,11 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_runtime::{errln, outln};
+use pi_types::phrases::error_prefix;
 use pi_types::terminal::shell_path;
 
 use crate::cluster::Cluster;
 use crate::process::Process;
 use crate::registry::{self, Registry};
+
+/// What `pi-dev` prints before an error, in place of its name.
+pub(crate) const ERROR_LABEL: &str = "error";
 
 const USER: &str = "bob";
 const PASSWORD: &str = "not-a-real-password";
@@ -52,7 +56,7 @@ pub(crate) fn start(cluster: &Cluster) -> Result<()> {
     if image.is_empty() {
         let stderr = owner.wait_with_output()?.stderr;
         let cause = String::from_utf8_lossy(&stderr);
-        bail!("cannot start the registry: {}", cause.trim().trim_start_matches("error: "));
+        bail!("cannot start the registry: {}", cause.trim().trim_start_matches(&error_prefix(ERROR_LABEL)));
     }
 
     errln!("The registry runs until the cluster stops. User: {USER}, password: {PASSWORD}");

@@ -21,7 +21,7 @@ use crate::fair_share::FairShares;
 use crate::headers::Size;
 use crate::node::Node;
 use crate::refusal;
-use crate::route::{CHECK_SEEDS, Leader, Route, State};
+use crate::route::{Leader, Route, State, seeds_advice};
 use crate::secure::Certificates;
 use crate::seeds::Seeds;
 use crate::token_limit::TokenLimits;
@@ -166,7 +166,8 @@ impl Region {
                 tracing::warn!(
                     region = self.name(),
                     node = address,
-                    "ignoring a server: {why}. {CHECK_SEEDS}"
+                    "ignoring a server: {why}. {}",
+                    seeds_advice()
                 );
             }
         });

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pi_types::phrases::{GATEWAY_NAME_SERVERS, SEEDS_SETTING};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -17,13 +18,18 @@ use crate::node::Node;
 const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
 /// Describes a region that is not [reachable](State::is_reachable).
 pub(crate) const UNREACHABLE: &str = "none of the region's nodes is reachable";
-/// The advice for a server that is no node of the region. `pi` recognizes it by "`seeds`".
-pub(crate) const CHECK_SEEDS: &str = "In the gateway's configuration, `seeds` must list the client addresses of this \
-     region's own nodes, and [tls] their CA. Check the DNS records of those addresses. If a setting is wrong, \
-     correct it and reload the gateway. With a cluster file, correct and deploy that instead";
 /// Describes a region whose nodes the gateway [ignores](State::Ignored).
 pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from before the region was \
      restored or recovered. The gateway ignores these nodes";
+
+/// The advice for a server that is no node of the region.
+pub(crate) fn seeds_advice() -> String {
+    format!(
+        "In the gateway's configuration, {SEEDS_SETTING} must list the client addresses of this region's own \
+         nodes, and [tls] their CA. Check the DNS records of those addresses. If a setting is wrong, correct \
+         it and reload the gateway. With a cluster file, correct and deploy that instead"
+    )
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Route {
@@ -140,9 +146,11 @@ impl Route {
         let dns_problems: Option<Vec<_>> =
             addresses.iter().map(|address| pi_net::dns::problem(address)).collect();
         match addresses.iter().find_map(|address| self.foreign_servers.get_key_value(*address)) {
-            Some((address, why)) => format!("{tried}. {address} runs, but is refused: {why}. {CHECK_SEEDS}"),
+            Some((address, why)) => {
+                format!("{tried}. {address} runs, but is refused: {why}. {}", seeds_advice())
+            }
             None if let Some([problem, ..]) = dns_problems.as_deref() => {
-                format!("{tried}: {problem}. Check the name, and the gateway's name servers")
+                format!("{tried}: {problem}. Check the name, and {GATEWAY_NAME_SERVERS}")
             }
             None => tried,
         }

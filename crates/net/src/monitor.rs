@@ -46,6 +46,9 @@ pub use guard::check_token_file;
 
 use crate::listen::or_pause;
 
+/// Starts the log line with the URL of the metrics. `pi-dev` reads the port from it.
+pub const MONITORING_ON: &str = "monitoring on";
+
 /// The key of the address in every server's configuration.
 const KEY: &str = "monitor_listen";
 /// Maximum number of open connections. A further one closes an old one, see [`make_room`].
@@ -133,7 +136,7 @@ pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
         );
     }
     let scheme = if guard.is_some() { "https" } else { "http" };
-    tracing::info!("monitoring on {scheme}://{}/metrics", socket.local_addr()?);
+    tracing::info!("{MONITORING_ON} {scheme}://{}/metrics", socket.local_addr()?);
     Ok(Some(Listener { socket, guard }))
 }
 

@@ -14,6 +14,7 @@ use pi_client::Hidden;
 use pi_client::settings::Settings;
 use pi_runtime::errln;
 use pi_types::docker_config::{self, ImageName, is_account_token, is_docker_hub};
+use pi_types::phrases::{LEFT_OUT, error_prefix};
 use pi_types::terminal::escaped;
 use pi_types::{DEFAULT_SERVER, SecretName};
 use serde::{Deserialize, Serialize};
@@ -97,7 +98,7 @@ fn not_found(fault: Fault) -> Fault {
 
 /// Reports a problem that does not fail the command.
 fn report(problem: &str) {
-    errln!("{NAME}: {}", escaped(&problem.replace('\n', " ")));
+    errln!("{}{}", error_prefix(NAME), escaped(&problem.replace('\n', " ")));
 }
 
 async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
@@ -260,7 +261,7 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
             Ok(credential) => _ = found.insert(name, credential.username),
             Err(fault @ (Fault::Unavailable(_) | Fault::UnknownRegion(_))) => return Err(fault),
             Err(fault) => {
-                report(&format!("{name} is left out: {}", fault.text()));
+                report(&format!("{name} {LEFT_OUT} {}", fault.text()));
                 left_out.push((name, fault.text().to_owned()));
             }
         }

@@ -38,6 +38,7 @@ use pi_net::dns;
 use pi_runtime::errln;
 use pi_runtime::files::read_bounded;
 use pi_runtime::tasks::on_thread;
+use pi_types::phrases::error_prefix;
 use pi_types::terminal::escaped_lines;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -154,7 +155,7 @@ fn end(name: &str, outcome: Result<Zeroizing<Vec<u8>>, Fault>) -> ExitCode {
         Ok(answer) if print(&answer) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(fault) => {
-            errln!("{name}: {}", escaped_lines(fault.text()));
+            errln!("{}{}", error_prefix(name), escaped_lines(fault.text()));
             ExitCode::FAILURE
         }
     }

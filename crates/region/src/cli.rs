@@ -168,4 +168,12 @@ mod tests {
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
     }
+
+    #[test]
+    fn pi_recognizes_the_error_for_an_unknown_argument() {
+        for unknown in ["later", "--later"] {
+            let error = Cli::command().try_get_matches_from(["pi-region", unknown]).unwrap_err().to_string();
+            assert!(error.starts_with(pi_cluster_file::phrases::USAGE_ERROR), "{error}");
+        }
+    }
 }

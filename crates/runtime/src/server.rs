@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use pi_types::phrases::error_prefix;
 
 use crate::shutdown::{self, CLOSING_MAX, Shutdown};
 use crate::{console, process, telemetry};
@@ -42,6 +43,6 @@ pub fn run(
 /// The exit code for a program's result. Prints an error, with its causes, to stderr.
 pub fn exit_code(program: &str, result: anyhow::Result<()>) -> ExitCode {
     let Err(error) = result.and_then(|()| console::check()) else { return ExitCode::SUCCESS };
-    console::eprint(format!("{program}: {error:#}\n"));
+    console::eprint(format!("{}{error:#}\n", error_prefix(program)));
     ExitCode::FAILURE
 }

@@ -7,6 +7,7 @@
 use pi_net::PeerIdentity;
 use pi_proto::raft::v1 as pb;
 use pi_raft::types::{GroupId, JoinedGroup, NodeId, StoreId};
+use pi_types::phrases::JOINED_WITH_STORE;
 use pi_types::{ClusterName, RegionName};
 
 use crate::error::Error;
@@ -122,7 +123,7 @@ fn check_store(node: NodeId, joined_with: StoreId, now: StoreId) -> Result<(), E
         return Ok(());
     }
     Err(Error::OtherStore(format!(
-        "node {node} became a member with store {joined_with} but now has store {now} (a store is a data \
+        "node {node} {JOINED_WITH_STORE} {joined_with} but now has store {now} (a store is a data \
          directory). Because its data directory was replaced, the node cannot vote or replicate. Put the \
          original directory back, or run `pi cluster replace-node {node}`"
     )))
@@ -131,8 +132,8 @@ fn check_store(node: NodeId, joined_with: StoreId, now: StoreId) -> Result<(), E
 /// The node that a refusal of [`check_store`] is about: the receiver or the sender. It is read from
 /// the text, because earlier versions send the id nowhere else.
 pub(crate) fn node_with_other_store(refusal: &str) -> Option<NodeId> {
-    let (subject, _) = refusal.split_once(" became a member with store ")?;
-    subject.rsplit(' ').next()?.parse().ok()
+    let (subject, _) = refusal.split_once(JOINED_WITH_STORE)?;
+    subject.split_whitespace().next_back()?.parse().ok()
 }
 
 /// Quotes a name from an unchecked request, cut to 64 characters for the log.

@@ -5,6 +5,8 @@
 //! suggests no command, because the caller may be a program. [`Error::cause`] is the exact reason,
 //! for audit, logs and metrics.
 
+use pi_types::phrases::{INVALID_CREDENTIAL, TOKEN_BEGINS_IN};
+
 use super::{Audience, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
 
 /// Why a token was refused. None quotes the token.
@@ -34,11 +36,11 @@ pub enum Error {
     #[error("the token's algorithm is not accepted: sign it with EdDSA (Ed25519)")]
     WrongAlgorithm,
     /// No credential has this access key.
-    #[error("invalid credential: check the access key and the secret key")]
+    #[error("{INVALID_CREDENTIAL}")]
     UnknownKey,
     /// Not signed by the credential's secret key.
     // Same text as `UnknownKey`, so that callers cannot probe which access keys exist.
-    #[error("invalid credential: check the access key and the secret key")]
+    #[error("{INVALID_CREDENTIAL}")]
     BadSignature,
     /// The signature is valid, but the credential is disabled.
     #[error("this credential is disabled: use another one, or ask an operator to enable it")]
@@ -75,7 +77,7 @@ pub enum Error {
     },
     /// The token is not valid yet, even allowing for clock skew.
     #[error(
-        "the token begins in {ahead_s} s, so it is not valid yet (the allowed clock skew is {SKEW_S_MAX} s)"
+        "{TOKEN_BEGINS_IN} {ahead_s} s, so it is not valid yet (the allowed clock skew is {SKEW_S_MAX} s)"
     )]
     NotYetValid {
         /// Seconds until `iat` or `nbf`, whichever is later.

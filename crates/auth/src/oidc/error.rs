@@ -5,6 +5,7 @@
 //! attacker, so audit, logs and metrics get only [`Error::cause`].
 
 use pi_types::credential::IssuerName;
+use pi_types::phrases::ANY_ACCESS_KEY;
 
 use super::TOKEN_BYTES_MAX;
 use crate::validity::{Audience, SKEW_S_MAX};
@@ -36,7 +37,7 @@ pub enum Error {
     },
     /// No audience selects a credential in this region.
     #[error(
-        "the token's audience is not accepted: it is {found}, expected {here}/ACCESS_KEY. Request a token \
+        "the token's audience is not accepted: it is {found}, expected {here}/{ANY_ACCESS_KEY}. Request a token \
          with this audience. If the issuer cannot set it, ask an operator to add the token's audience to \
          `audiences` of the issuer whose `url` is {issuer}"
     )]

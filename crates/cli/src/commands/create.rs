@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use pi_client::{Hidden, reason};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
+use pi_types::phrases::{MATCHES_NO_IMAGE, UNNAMED_ENTRY};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 
 use super::input::MetadataArgs;
@@ -199,9 +200,9 @@ async fn create(region: Region<'_>, secret: &NewSecret, expiry: Option<Expiry>) 
 
 /// Rewords a warning about an address that the user gave as an option, and not in a payload.
 fn naming_the_option(warning: &str, options: &PayloadArgs) -> String {
-    match warning.split_once("auths[entry 1]: matches no image") {
+    match warning.split_once(&format!("[{UNNAMED_ENTRY} 1]: {MATCHES_NO_IMAGE}")) {
         Some((_, cause)) if options.docker_username.is_some() => {
-            format!("--docker-server matches no image{cause}")
+            format!("--docker-server {MATCHES_NO_IMAGE}{cause}")
         }
         _ => warning.to_owned(),
     }

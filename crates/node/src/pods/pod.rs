@@ -2,6 +2,7 @@
 
 use pi_proto::pods::v1::{Pod, PodStatus, WatchResponse};
 use pi_state::{PodMeta, Read, query};
+use pi_types::phrases::{MACHINE_SILENT, POD_RELEASED, POD_UNBOUND, POD_UNKNOWN};
 use pi_types::{PodName, RegionName, TenantId};
 
 use crate::Result;
@@ -10,10 +11,10 @@ use crate::listing::{Change, Changes, Filter, Head, Item, Object, Page, Place};
 /// Pairs of a phrase that the state machine stores and the one that callers see. The first cannot
 /// change, because nodes of every release must store the same bytes.
 const REWORDED: [(&str, &str); 4] = [
-    ("has not been heard of", "has stopped sending heartbeats"),
-    ("what became of the pod is unknown", "the pod's status is unknown"),
-    ("waits to be bound to a machine", "waiting to be scheduled on a machine"),
-    ("waits to be bound to another", "waiting to be scheduled on another machine"),
+    (MACHINE_SILENT, "has stopped sending heartbeats"),
+    (POD_UNKNOWN, "the pod's status is unknown"),
+    (POD_UNBOUND, "waiting to be scheduled on a machine"),
+    (POD_RELEASED, "waiting to be scheduled on another machine"),
 ];
 
 /// Rewords the message of a stored status, condition or event.

@@ -33,6 +33,7 @@ use pi_types::credential::Role;
 use pi_types::docker_config::{
     Address, Age, Catalog, Offer, Overlooked, PERSONAL_LOGINS, PayloadChange, removed_dates,
 };
+use pi_types::phrases::REMOVED_DATE;
 use pi_types::terminal::shell_word;
 use pi_types::{Namespace, SecretName};
 
@@ -238,7 +239,7 @@ impl SecretService {
             _ => "To set one, store the login again with --expires".to_owned(),
         };
         format!(
-            "the expiry date of the login for {} was removed, because the new login has none. {remedy}",
+            "{REMOVED_DATE} {} was removed, because the new login has none. {remedy}",
             address.unwrap_or("a registry")
         )
     }

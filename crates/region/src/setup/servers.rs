@@ -12,6 +12,7 @@ use pi_cluster_file::{Cluster, Gateway, Node, Region};
 use pi_node::config::Config;
 use pi_runtime::config;
 use pi_types::RegionName;
+use pi_types::phrases::error_prefix;
 use toml::{Table, Value, toml};
 
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, Program, ROOT, SEAL_FILE, Server, setting};
@@ -159,7 +160,7 @@ fn check_gateway_config(origin: &str, table: &Table) -> Result<()> {
 
     let output = child.wait_with_output()?;
     let error = String::from_utf8_lossy(&output.stderr).replace(INPUT, origin);
-    ensure!(output.status.success(), "{}", error.trim_start_matches("pi-gateway: ").trim_end());
+    ensure!(output.status.success(), "{}", error.trim_start_matches(&error_prefix("pi-gateway")).trim_end());
     Ok(())
 }
 

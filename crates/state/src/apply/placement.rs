@@ -9,6 +9,7 @@
 
 use pi_types::Uid;
 use pi_types::credential::NodeName;
+use pi_types::phrases::{MACHINE_SILENT, POD_RELEASED, POD_UNKNOWN};
 use pi_types::pod::{Condition, ConditionStatus, Event, EventKind, POD_SCHEDULED, Phase, Status};
 
 use super::pods::PodPath;
@@ -51,7 +52,7 @@ impl Txn<'_> {
                     return Ok(Outcome::PodSet { pod, changed: false });
                 }
                 mark_lost(&mut pod.status, node);
-                (EventKind::Warning, "NodeLost", format!("machine {node} has not been heard of"))
+                (EventKind::Warning, "NodeLost", format!("machine {node} {MACHINE_SILENT}"))
             }
             Placement::Released(node) => {
                 self.release_pod(path, &mut pod, node)?;
@@ -105,7 +106,7 @@ impl Txn<'_> {
         self.overlay.insert(UNBOUND_PODS, path, &Empty)?;
         // If the kubelet still runs, its watch must report that the pod is gone.
         self.machines_touched.insert(node.clone());
-        pod.status = self.waiting(&format!("machine {node} was deleted; waits to be bound to another"));
+        pod.status = self.waiting(&format!("machine {node} was deleted; {POD_RELEASED}"));
         Ok(())
     }
 
@@ -142,7 +143,7 @@ impl Txn<'_> {
 fn mark_lost(status: &mut Status, node: &NodeName) {
     status.phase = Phase::Unknown;
     status.reason = "NodeLost".to_owned();
-    status.message = format!("machine {node} has not been heard of; what became of the pod is unknown");
+    status.message = format!("machine {node} {MACHINE_SILENT}; {POD_UNKNOWN}");
     if status.check().is_err() {
         // The kubelet's texts and this message exceed the size limit. Drop the outdated texts.
         status.containers.clear();

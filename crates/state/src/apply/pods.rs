@@ -4,6 +4,7 @@
 //! reported pod is bound to the kubelet's machine. [`super::placement`] binds pods.
 
 use pi_types::limits::{POD_CONTAINERS_MAX, POD_EVENTS_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS_MAX};
+use pi_types::phrases::POD_UNBOUND;
 use pi_types::pod::{Condition, Event, POD_SCHEDULED, Status};
 use pi_types::{Namespace, PodName, TenantId, Uid};
 
@@ -38,7 +39,7 @@ impl Txn<'_> {
             revision: self.entry_revision,
             create_time_ms: self.now_ms,
             update_time_ms: self.now_ms,
-            status: self.waiting("waits to be bound to a machine"),
+            status: self.waiting(POD_UNBOUND),
         };
 
         // A new pod stays in the index of pending pods until the scheduler binds it.

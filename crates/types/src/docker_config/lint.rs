@@ -11,6 +11,7 @@ use super::go_url::{self, GoUrl};
 use super::image::{HUB, HUB_ALIASES, HUB_KEY, ImageName};
 use super::read::{self, RawEntry};
 use super::{FIELD, IDENTITY_TOKEN_USER, Summary, date_member};
+use crate::phrases::MATCHES_NO_IMAGE;
 use crate::{DEFAULT_SERVER, Invalid};
 
 /// The characters with which users join several addresses. No image name contains them.
@@ -210,7 +211,7 @@ fn key_warning(entry: &RawEntry) -> Option<String> {
     let is_placeholder = !url.host.contains(['.', ':']) && !url.host.eq_ignore_ascii_case("localhost");
     let Some(Misspelled { why, right }) = misspelled(scheme, &url).filter(|_| !is_placeholder) else {
         let url = GoUrl { host: url.host.to_ascii_lowercase(), ..url };
-        return impossible(&url).map(|why| format!("{path}: matches no image, because {why}"));
+        return impossible(&url).map(|why| format!("{path}: {MATCHES_NO_IMAGE}, because {why}"));
     };
     let advice = if read::is_address(&right) { format!(". Use {right:?}") } else { String::new() };
     Some(format!("{path}: kubelets will not use this entry for any image, because {why}{advice}"))

@@ -13,6 +13,7 @@ use super::address::is_account_token;
 use super::go_url::{HOST_LABEL_BYTES_MAX, without_scheme};
 use super::{FIELD, IDENTITY_TOKEN_USER, date_member};
 use crate::document::{self, Node, Text};
+use crate::phrases::{LOGINS_PATH, UNNAMED_ENTRY};
 use crate::{Invalid, limits};
 
 pub(super) struct Document {
@@ -100,9 +101,8 @@ pub(super) fn registry_entries(bytes: &[u8]) -> Result<Vec<RawEntry>, Invalid> {
 }
 
 fn read_auths(auths: &[(Text, Node)]) -> Result<Vec<RawEntry>, Invalid> {
-    let auths_path = format!("{FIELD}.auths");
-    check_duplicates(&auths_path, auths)?;
-    let path = |at, key| format!("{auths_path}[{}]", shown_key(key, at));
+    check_duplicates(LOGINS_PATH, auths)?;
+    let path = |at, key| format!("{LOGINS_PATH}[{}]", shown_key(key, at));
     auths.iter().enumerate().map(|(at, (key, node))| read_entry(key, path(at, key), node)).collect()
 }
 
@@ -255,7 +255,7 @@ fn check_duplicates(path: &str, fields: &[(Text, Node)]) -> Result<(), Invalid> 
 /// Names a key for a message. Only addresses and known fields are quoted. Other keys are named by
 /// position, because they may contain a password.
 pub(super) fn shown_key(key: &str, at: usize) -> String {
-    if is_safe_to_show(key) { format!("{key:?}") } else { format!("entry {}", at + 1) }
+    if is_safe_to_show(key) { format!("{key:?}") } else { format!("{UNNAMED_ENTRY} {}", at + 1) }
 }
 
 /// Whether a key is a plain address or a known field, and so cannot contain a password.

@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_health::disk::Levels;
 use pi_node::config::Checked;
 use pi_runtime::files;
+use pi_types::phrases::error_prefix;
 use serde::{Deserialize, Serialize};
 
 use super::scratch::{Created, Scratch};
@@ -159,7 +160,7 @@ fn restore_as_node(config: &Path, machine: &dyn Machine) -> Result<String> {
     ensure!(
         output.status.success(),
         "{} ({})",
-        error.trim().trim_start_matches("pi-region: "),
+        error.trim().trim_start_matches(&error_prefix("pi-region")),
         output.status
     );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

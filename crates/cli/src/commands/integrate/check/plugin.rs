@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use pi_runtime::platform::PROGRAM_DIR;
+use pi_types::phrases::error_prefix;
 use pi_types::terminal::shell_word;
 use serde::Deserialize;
 use tokio::process::Command;
@@ -165,8 +166,8 @@ fn parse_stderr(stderr: &str) -> (Vec<String>, Explanation) {
                 explanation = parsed;
             }
             Err(_) => {
-                let names = ["docker-credential-pi: ", "pi-credential-provider: "];
-                let text = names.iter().find_map(|name| line.strip_prefix(name));
+                let names = ["docker-credential-pi", "pi-credential-provider"];
+                let text = names.iter().find_map(|name| line.strip_prefix(&error_prefix(name)));
                 lines.push(text.unwrap_or(line).to_owned());
             }
         }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use pi_cluster_file::Host;
+use pi_cluster_file::phrases::USAGE_ERROR;
 use pi_types::terminal::shell_word;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
@@ -58,9 +59,6 @@ const NO_SUDO: i32 = 126;
 const NO_PROGRAM: i32 = 127;
 const NO_CONNECTION: i32 = 255;
 const UNKNOWN_ARGUMENT: i32 = 2;
-/// Starts the message of `pi-region` about an unexpected argument or an unrecognized subcommand.
-/// The exit code alone is not enough, because a login script may exit with 2, too.
-const USAGE: &str = "error: un";
 /// How `ssh` names the other side of a connection through a jump host.
 const PROXY_FAILED: &str = "UNKNOWN port 65535";
 
@@ -161,7 +159,8 @@ impl Machine<'_> {
         let printed = Printed::from(&output);
         match output.status.code() {
             Some(0) => Ok(Some(printed)),
-            Some(UNKNOWN_ARGUMENT) if words[0] == NODE && printed.err.contains(USAGE) => Ok(None),
+            // The exit code alone is not enough, because a login script may exit with 2, too.
+            Some(UNKNOWN_ARGUMENT) if words[0] == NODE && printed.err.contains(USAGE_ERROR) => Ok(None),
             Some(NO_CONNECTION) if printed.err.contains(PROXY_FAILED) => {
                 let printed = self.unshared_failure().await.unwrap_or(printed);
                 Err(Failure::local(self.explain(words[0], Some(NO_CONNECTION), &printed)))
