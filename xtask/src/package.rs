@@ -196,8 +196,9 @@ impl Options {
             options.bin_dirs.is_empty() || options.bin_dirs.len() == options.targets.len(),
             "give one --bin-dir for each --target, in the same order\n\n{USAGE}"
         );
+        let builds_servers = options.contents == Contents::Everything && options.bin_dirs.is_empty();
         ensure!(
-            !options.is_tuned || options.contents == Contents::Everything && options.bin_dirs.is_empty(),
+            !options.is_tuned || builds_servers,
             "--tuned builds the servers, so it cannot be combined with --clients or --bin-dir\n\n{USAGE}"
         );
         Ok(options)

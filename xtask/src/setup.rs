@@ -213,9 +213,9 @@ fn libclang() -> bool {
 
 /// `libclang-cpp.so.14` is a different library, which can be installed without libclang.
 fn is_libclang(name: &str) -> bool {
-    name == "libclang.so"
-        || name.starts_with("libclang.so.")
-        || name.starts_with("libclang-") && !name.starts_with("libclang-cpp") && name.contains(".so")
+    let has_version_in_stem =
+        name.starts_with("libclang-") && !name.starts_with("libclang-cpp") && name.contains(".so");
+    name == "libclang.so" || name.starts_with("libclang.so.") || has_version_in_stem
 }
 
 #[cfg(test)]

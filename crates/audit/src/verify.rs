@@ -261,10 +261,11 @@ impl<'a> Walk<'a> {
         for at in 1.. {
             line.clear();
             reader.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line)?;
+            // Only the last segment may end within a line.
+            let may_be_torn = is_last && line.len() < LINE_BYTES_MAX;
             let link = match line.strip_suffix(b"\n") {
                 Some(content) => Link::read(content),
-                // Only the last segment may end within a line.
-                None if line.is_empty() || is_last && line.len() < LINE_BYTES_MAX => {
+                None if line.is_empty() || may_be_torn => {
                     self.report.torn_bytes = line.len() as u64;
                     break;
                 }

@@ -37,7 +37,8 @@ impl Stages {
     #[must_use]
     pub fn holding(&self, held: &[String]) -> Self {
         // If `held` is empty, the server has lost its key file, which retires no key.
-        let has_ended = |stage| stage == Retired || !held.is_empty() && !matches!(stage, Spare | New);
+        let may_retire = |stage| !held.is_empty() && !matches!(stage, Spare | New);
+        let has_ended = |stage| stage == Retired || may_retire(stage);
         let ended = self.0.iter().filter(|(_, stage)| has_ended(**stage));
         let mut stages: BTreeMap<_, _> = ended.map(|(id, _)| (id.clone(), Retired)).collect();
 

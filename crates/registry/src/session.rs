@@ -82,7 +82,11 @@ impl<'a> Session<'a> {
         let is_listed = url.host_str().zip(url.port_or_known_default()).is_some_and(|(host, port)| {
             self.connections.is_insecure(host) || self.connections.is_insecure(&format!("{host}:{port}"))
         });
-        url.scheme() == "https" || url.scheme() == "http" && (self.base.scheme() == "http" || is_listed)
+        match url.scheme() {
+            "https" => true,
+            "http" => self.base.scheme() == "http" || is_listed,
+            _ => false,
+        }
     }
 
     /// Whether the registry has responded in this session.

@@ -43,8 +43,8 @@ impl Log {
     pub fn check(&self, problems: &mut Problems) {
         let Some(level) = &self.level else { return };
         // The parser would take a misspelt level for a module's name, and log nothing.
-        let is_known =
-            |part: &str| part.contains('=') || !part.is_empty() && part.parse::<LevelFilter>().is_ok();
+        let is_level = |part: &str| !part.is_empty() && part.parse::<LevelFilter>().is_ok();
+        let is_known = |part: &str| part.contains('=') || is_level(part);
         if !level.split(',').all(is_known) || self.filter().is_err() {
             let expected = "error, warn, info, debug, trace, or a filter such as `info,pi_raft=debug`";
             problems.push(Problem::found("log.level", level, expected));

@@ -124,7 +124,8 @@ struct InFlight {
 impl Window {
     /// An empty window accepts a request of any size.
     fn has_room(&self, bytes: usize) -> bool {
-        self.sent.is_empty() || self.sent.len() < IN_FLIGHT_MAX && self.bytes + bytes <= IN_FLIGHT_BYTES_MAX
+        let is_within_limits = self.sent.len() < IN_FLIGHT_MAX && self.bytes + bytes <= IN_FLIGHT_BYTES_MAX;
+        self.sent.is_empty() || is_within_limits
     }
 
     fn push(&mut self, range: Range, bytes: usize) {

@@ -98,7 +98,8 @@ impl Crate {
 fn is_public(item: &Value) -> bool {
     // An implementation for all types says nothing about this one.
     let is_blanket = item["inner"]["impl"]["blanket_impl"].is_object();
-    item.is_null() || !is_blanket && matches!(item["visibility"].as_str(), Some("public" | "default"))
+    let is_visible = !is_blanket && matches!(item["visibility"].as_str(), Some("public" | "default"));
+    item.is_null() || is_visible
 }
 
 fn collect_ids(value: &Value, ids: &mut Vec<String>) {

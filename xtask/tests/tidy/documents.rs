@@ -103,12 +103,13 @@ fn messages_name_documents_that_an_installed_machine_has() {
     {
         for line in text.lines().take_while(|line| *line != "mod tests {") {
             // Comments on the options of `pi` are its help.
-            let is_printed =
-                !line.trim().starts_with("//") || path.contains("/args/") && line.contains("///");
+            let is_help = path.contains("/args/") && line.contains("///");
+            let is_printed = !line.trim().starts_with("//") || is_help;
             let mut pages =
                 line.split("/usr/share/doc/pi-secrets/").skip(1).filter_map(|it| it.split_once(".md"));
             let is_missing = pages.any(|(page, _)| !root().join(format!("docs/{page}.md")).exists());
-            if is_missing || is_printed && line.contains("docs/") && !line.contains("<!--") {
+            let names_the_checkout = is_printed && line.contains("docs/") && !line.contains("<!--");
+            if is_missing || names_the_checkout {
                 wrong.push(format!("{path}: {}", line.trim()));
             }
         }

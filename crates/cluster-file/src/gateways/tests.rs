@@ -77,7 +77,8 @@ fn in_every_state_a_serving_gateway_is_changed_only_while_the_others_are_not_bro
     for list in lists(&Vec::from_iter(&states)) {
         let all = Vec::from_iter(list.into_iter().cloned());
         let is_any_serving = all.iter().any(|it| !it.served.is_empty() || !it.answer.serves().is_empty());
-        let is_harmed = all.iter().any(|it| has_lost(it) || has_never_served(it) && is_any_serving);
+        let lags_behind = |it: &State| has_never_served(it) && is_any_serving;
+        let is_harmed = all.iter().any(|it| has_lost(it) || lags_behind(it));
 
         let is_right = match next(&all) {
             Next::Change(index) => !all[index].is_changed && (has_never_served(&all[index]) || !is_harmed),

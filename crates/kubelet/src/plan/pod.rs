@@ -341,15 +341,20 @@ impl Planner {
         let Some(pod) = self.pods.get_mut(key) else { return };
         let missing = pod.missing(&self.secrets);
         let is_fetching = missing.iter().any(|(_, cause)| *cause == Cause::Pending);
-        pod.start(missing.is_empty() || pod.bound.without_secrets && !is_fetching, &mut self.actions);
+        let pulls_anyway = pod.bound.without_secrets && !is_fetching;
+        pod.start(missing.is_empty() || pulls_anyway, &mut self.actions);
+
         // The report waits while the status is unclear: while the kubelet looks for an image
         // locally, or while a fetch that the status depends on is unanswered. Otherwise a local
         // image would be reported as being pulled, and an existing secret as missing.
-        let is_checking_locally = |image: &Image| {
-            matches!(image.step, Step::Checking(_)) || image.step == Step::Pulling && !image.has_begun
+        let is_checking_locally = |image: &Image| match image.step {
+            Step::Checking(_) => true,
+            Step::Pulling => !image.has_begun,
+            _ => false,
         };
-        let is_status_pending = pod.images.iter().any(is_checking_locally)
-            || is_fetching && (pod.bound.without_secrets || !pod.has_all_images());
+        let depends_on_secrets = pod.bound.without_secrets || !pod.has_all_images();
+        let awaits_fetch = is_fetching && depends_on_secrets;
+        let is_status_pending = pod.images.iter().any(is_checking_locally) || awaits_fetch;
         if pod.outbox.sent_status.is_some() || pod.outbox.is_paused || is_status_pending {
             return;
         }

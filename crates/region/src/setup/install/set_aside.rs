@@ -41,13 +41,13 @@ impl EarlierNode {
         let installed_id = installed.and_then(|config| config.get("node_id")?.as_integer());
 
         // A damaged or new disk has no readable marker. Its files are the installed node's.
-        let has_files = data_dir.exists() && RocksStore::check_empty(&data_dir).is_err()
-            || audit_dir.as_deref().is_some_and(|dir| !trail_files(dir).is_empty());
+        let has_data = data_dir.exists() && RocksStore::check_empty(&data_dir).is_err();
+        let has_files = has_data || audit_dir.as_deref().is_some_and(|dir| !trail_files(dir).is_empty());
         let marker = fs::read(data_dir.join(MARKER_FILE)).unwrap_or_default();
         let has_only_remains = has_files && serde_json::from_slice::<serde_json::Value>(&marker).is_err();
         let owns_data = |owner: &Expect| {
-            Marker::check(&data_dir, owner).is_ok()
-                || has_only_remains && installed_id == Some(owner.node_id.cast_signed())
+            let owns_remains = has_only_remains && installed_id == Some(owner.node_id.cast_signed());
+            Marker::check(&data_dir, owner).is_ok() || owns_remains
         };
 
         let others = removed.iter().filter(|id| **id != config.identity.node_id);

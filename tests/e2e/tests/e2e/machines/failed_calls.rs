@@ -85,7 +85,8 @@ impl Site {
         for _ in 0..3 {
             let code = self.run_failing(command, machine).await.code;
             let calls = self.machines.calls(machine).len() - calls_before;
-            assert!(fault.has_fired() || code == 0 && calls <= index, "no call of {calls} has failed");
+            let needed_fewer_calls = code == 0 && calls <= index;
+            assert!(fault.has_fired() || needed_fewer_calls, "no call of {calls} has failed");
 
             if code == 0 {
                 drop(fault);

@@ -196,9 +196,10 @@ impl<'a> Gateways<'a> {
     /// Starts the turn of an unchanged gateway that serves nothing, or whose systemd unit has
     /// stopped. Unlike `next`, it does not wait for the gateways that were changed before.
     pub(super) fn next_idle(&mut self, is_stopped: impl Fn(&Host) -> bool) -> Option<&'a Host> {
-        let index = self
-            .all()
-            .position(|(it, state)| state.is_idle() || !state.is_changed && is_stopped(&it.host))?;
+        let index = self.all().position(|(it, state)| {
+            let is_unchanged_and_stopped = !state.is_changed && is_stopped(&it.host);
+            state.is_idle() || is_unchanged_and_stopped
+        })?;
         Some(self.take_turn(index))
     }
 

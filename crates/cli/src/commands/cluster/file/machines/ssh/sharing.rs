@@ -60,10 +60,9 @@ async fn choose(host: &Host, cluster_file: &Path) -> Option<Vec<String>> {
     let has = |settings: &str, start: &str| settings.lines().any(|line| line.starts_with(start));
     // `ssh` uses the first value that it reads, so the user's files override our default. They turn
     // sharing off with `ControlMaster no`, or with `ControlPath none`, for which `ssh -G` prints no
-    // path. The second test also requires a `controlmaster` line, because a failed `ssh -G` prints
-    // nothing at all.
-    let is_turned_off = has(&with_default, "controlmaster false")
-        || has(&with_default, "controlmaster ") && !has(&with_default, "controlpath ");
+    // path. A failed `ssh -G` prints nothing at all.
+    let has_no_path = has(&with_default, "controlmaster ") && !has(&with_default, "controlpath ");
+    let is_turned_off = has(&with_default, "controlmaster false") || has_no_path;
     if has(&own, "controlpath ") || is_turned_off {
         return None;
     }
