@@ -108,21 +108,27 @@ async fn verify_all(session: &Session, secret: &Id, verifier: &Verifier) -> Tall
         let region = session.region(name);
         verifier.untested(payload).iter().for_each(|line| region.note(line));
 
-        let before = tally;
         let checks = verifier.verify_stored(payload, secret, name, cx.now_ms());
-        for checked in fanout::wait_for(cx, "the registries", checks).await {
+        let checks = fanout::wait_for(cx, "the registries", checks).await;
+        for checked in require_a_test(checks, &secret.name) {
             match checked {
-                Ok(Verified { line, was_tried: false }) => region.line(&line),
-                tried => _ = tally.record(cx, region.label(), tried.map(|it| region.line(&it.line))),
+                Ok(Verified { line, was_tried }) => {
+                    region.line(&line);
+                    tally.done += usize::from(was_tried);
+                }
+                Err(failure) => _ = tally.record::<()>(cx, region.label(), Err(failure)),
             }
-        }
-
-        if tally == before {
-            let untested = Failure::local(format!("no login of secret \"{}\" could be tested", secret.name));
-            tally.record::<()>(cx, region.label(), Err(untested));
         }
     }
     tally
+}
+
+/// Adds a failure to the checks of one secret if none of them has tested a login or has failed.
+fn require_a_test(mut checks: Vec<Result<Verified>>, name: &str) -> Vec<Result<Verified>> {
+    if checks.iter().all(|checked| matches!(checked, Ok(Verified { was_tried: false, .. }))) {
+        checks.push(Err(Failure::local(format!("no login of secret \"{name}\" could be tested"))));
+    }
+    checks
 }
 
 fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {
@@ -264,6 +270,11 @@ impl Verifier {
             Failure::local(format!("{shown}: {}", explain(&refused, expired_for, image, subject, &shown)))
         })?;
 
+        Ok(self.describe(checked, login, image, now_ms))
+    }
+
+    /// Puts into words what a registry's answer proves about a login.
+    fn describe(&self, checked: Checked, login: &Entry, image: Option<&Image>, now_ms: i64) -> Verified {
         let was_tried = matches!(checked, Checked::Accepted | Checked::Unproven(_));
         let works = match (checked, image.map(Image::qualified_repository)) {
             (Checked::Redirected(remark) | Checked::Unproven(remark), _) => remark,
@@ -282,7 +293,7 @@ impl Verifier {
         let end_ms = login.expire_time_ms().filter(|end_ms| *end_ms > now_ms);
         let end =
             end_ms.map_or(String::new(), |end_ms| format!("; it expires {}", output::end(end_ms, now_ms)));
-        Ok(Verified { line: format!("{shown}: {works}{end}"), was_tried })
+        Verified { line: format!("{}: {works}{end}", shown(login)), was_tried }
     }
 
     async fn check(
@@ -410,6 +421,17 @@ fn registry_of(login: &Entry, image_option: &str) -> Result<String, Refused> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_fails_once_if_no_login_was_tested() {
+        let passed = |was_tried| Ok(Verified { line: String::new(), was_tried });
+        let failures = |checks| require_a_test(checks, "app").iter().filter(|it| it.is_err()).count();
+
+        assert_eq!(failures(vec![]), 1);
+        assert_eq!(failures(vec![passed(false), passed(false)]), 1);
+        assert_eq!(failures(vec![passed(false), passed(true)]), 0);
+        assert_eq!(failures(vec![passed(false), Err(Failure::local("refused"))]), 1);
+    }
 
     #[test]
     fn an_image_without_a_tag_does_not_default_to_latest() {

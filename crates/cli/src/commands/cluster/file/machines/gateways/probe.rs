@@ -2,17 +2,13 @@
 //! operator's CAs, and under the names that clients dial. `pi cluster deploy` and `restart` do this
 //! before and after they change a gateway, and `restore` does it in its checks.
 //!
-//! A gateway has its *own* certificate, from the cluster's CA. It may also have a *public* one
-//! (`tls.user_certificate`), typically from a public CA. It presents the public one, unless the
-//! client dials a DNS name that only its own has. So one check can need several handshakes.
-//!
-//! For example, the gateway on `gw1.internal` has a public certificate for `pi.example.com`. To ask
-//! it *under* one of these names means to connect to its own address, and to use that name in the
-//! TLS handshake. A check under `gw1.internal` alone would miss an expired public certificate.
+//! This file connects and asks. `probe/rules.rs` chooses the names, and judges the results.
 //!
 //! The *configuration of `pi`* is the operator's client configuration, whose CAs stand in for those
 //! of all clients. The *cluster file* is the operator's list of gateways and nodes. The
 //! certificates that the gateways should have are in its directory.
+
+mod rules;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +17,6 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use hyper_util::rt::TokioIo;
-use pi_auth::pki::Description;
 use pi_auth::{Token, bearer};
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse};
 use pi_client::settings::{Authority, Side};
@@ -33,12 +28,14 @@ use pi_proto::regions::v1::regions_client::RegionsClient;
 use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
 use pi_runtime::causes;
 use pi_runtime::host::without_port;
+use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Extensions, Request};
 
+use self::rules::{Certificates, HandshakeError, Verdict};
 use super::super::dial::{self, Connection};
 use super::trust::{self, Trust};
 use crate::commands::cluster::file::{ClusterFile, read_pem};
@@ -68,14 +65,6 @@ pub(super) struct ProbeResult {
     pub has_old_certificate: bool,
 }
 
-/// Why a handshake has failed.
-enum HandshakeError {
-    /// The certificate is valid, but only for other names.
-    WrongName(GatewayState),
-    /// Any other failure.
-    Other(GatewayState),
-}
-
 impl<'a> Probe<'a> {
     /// Trusts the CAs in the configuration of `pi`. If that does not exist yet, or names no CA, it
     /// trusts the cluster's CAs from the directory `keys`.
@@ -102,42 +91,29 @@ impl<'a> Probe<'a> {
     /// checks the local file before the gateway is changed: first the chain, then the names.
     /// `state` has what the command has seen of this gateway so far.
     pub(super) async fn check_certificate(&self, gateway: &Gateway, state: &State, cx: &Context) -> Result {
-        let (pem, path) = (self.file.user_certificate(gateway), self.file.user_certificate_path(gateway));
-        let Some((trust, path)) = self.trust.as_ref().zip(path).filter(|_| !pem.is_empty()) else {
+        let Some((trust, path)) = self.trust.as_ref().zip(self.file.user_certificate_path(gateway)) else {
             return Ok(());
         };
-        // If every gateway had an unknown issuer at the start of the command, `pi` probably lacks a
-        // CA that the clients have. `unverified` then holds the chain that this gateway presented.
-        // If the file has that same chain, nothing changes for clients.
-        if state.unverified == Some(trust::bytes_of(&trust::certificates(&pem))) {
-            return Ok(());
-        }
-
+        let certificates = self.certificates(gateway);
         let refused =
             |cause| Failure::local(format!("{}: clients would refuse {path}: {cause}", gateway.host));
 
-        // If `pi` trusts only the cluster's CA, even a good certificate of a public CA fails here.
-        // So a failure then only warns.
-        match trust.verify(&trust::certificates(&pem)) {
-            Err(error) if trust.has_external_ca() => return Err(refused(trust::explain(&error))),
-            Err(_) => cx.warn_once(&format!(
+        match certificates.judge_public(trust, state.unverified.as_deref()) {
+            Verdict::NothingNew => return Ok(()),
+            Verdict::Refused(cause) => return Err(refused(cause)),
+            Verdict::Unverifiable => cx.warn_once(&format!(
                 "cannot check {path}, because the configuration of `pi` trusts only the cluster's CA. Add the \
                  certificate's CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
             )),
-            Ok(()) => {}
+            Verdict::Trusted => {}
         }
-        if self.names(gateway).any(|name| trust::has_name(&pem, name.as_str())) {
+        if self.names(gateway).any(|name| certificates.is_public_for(name)) {
             return Ok(());
         }
 
-        // The new public certificate has none of the names that clients dial. That is harmless in
-        // two cases:
-        // - No client can connect now, so there is nothing to break.
-        // - Clients dial a DNS name and get the gateway's own certificate, recognized by its
-        //   `PeerIdentity`. They keep getting it. A client that dials an IP address sends no name
-        //   in the handshake, and would get the public one.
+        // It has none of the names that clients dial. If no client can connect, nothing can break.
         let Ok((name, stream)) = self.connect_as_client(trust, gateway).await else { return Ok(()) };
-        if name.ip().is_none() && PeerIdentity::from_connection(stream.get_ref().1).is_some() {
+        if rules::keeps_own_certificate(&name, PeerIdentity::from_connection(stream.get_ref().1).as_ref()) {
             return Ok(());
         }
         Err(refused(format!(
@@ -145,11 +121,17 @@ impl<'a> Probe<'a> {
         )))
     }
 
+    /// Reads the gateway's certificates from the cluster's directory.
+    fn certificates(&self, gateway: &Gateway) -> Certificates {
+        let public = self.file.user_certificate_path(gateway).map(|_| self.file.user_certificate(gateway));
+        Certificates { own: self.file.own_certificate(gateway), public }
+    }
+
     /// The names that clients dial, first those of the public certificate.
     fn names<'s>(&'s self, gateway: &'s Gateway) -> impl Iterator<Item = &'s Host> {
-        let pem = self.file.user_certificate(gateway);
+        let certificates = self.certificates(gateway);
         let mut names = Vec::from_iter(self.shared_names.iter().chain([&gateway.host]));
-        names.sort_by_key(|name| !trust::has_name(&pem, name.as_str()));
+        names.sort_by_key(|name| !certificates.is_public_for(name));
         names.into_iter()
     }
 
@@ -169,21 +151,22 @@ impl<'a> Probe<'a> {
     async fn try_to_ask(&self, gateway: &Gateway) -> Result<ProbeResult, GatewayState> {
         let no_ca = || GatewayState::Unknown("the configuration of `pi` has no valid CA".to_owned());
         let trust = self.trust.as_ref().ok_or_else(no_ca)?;
+        let certificates = self.certificates(gateway);
 
         // Test the public certificate in a separate handshake, because `connect_as_client` may use
         // a name that gets the gateway's own. A wrong name is no fault here: the name is from the
         // local file, which the gateway may load only at its next restart.
         let mut has_old_certificate = false;
-        if let Some(name) = self.public_name(gateway).filter(|_| trust.has_external_ca()) {
+        if let Some(name) = certificates.public_name().filter(|_| trust.has_external_ca()) {
             match self.handshake(trust, gateway, &name).await {
-                Ok(stream) => has_old_certificate = self.presents_old_certificate(gateway, &stream),
+                Ok(stream) => has_old_certificate = certificates.is_old(presented(&stream)),
                 Err(HandshakeError::WrongName(_)) => {}
                 Err(HandshakeError::Other(answer)) => return Err(answer),
             }
         }
 
         let (_, stream) = self.connect_as_client(trust, gateway).await?;
-        has_old_certificate |= self.presents_old_certificate(gateway, &stream);
+        has_old_certificate |= certificates.is_old(presented(&stream));
         let (regions, version) = self.regions(stream).await?;
         Ok(ProbeResult { answer: GatewayState::Regions(regions), version, has_old_certificate })
     }
@@ -196,19 +179,19 @@ impl<'a> Probe<'a> {
     /// if a step fails, or if the public certificate has another fault than an unknown issuer.
     async fn ask_despite_issuer(&self, gateway: &Gateway, cause: &str) -> Option<ProbeResult> {
         let trust = self.trust.as_ref()?;
+        let certificates = self.certificates(gateway);
         let stream = self.handshake(trust, gateway, gateway.host.as_str()).await.ok()?;
-        let has_old_own = self.presents_old_certificate(gateway, &stream);
+        let has_old_own = certificates.is_old(presented(&stream));
         let (regions, version) = self.regions(stream).await.ok()?;
 
-        let name = self.public_name(gateway).or_else(|| self.names(gateway).next().map(Host::to_string))?;
+        let name = certificates.public_name().or_else(|| self.names(gateway).next().map(Host::to_string))?;
         let connection = dial::connect(&gateway.address(), self.file.machine(&gateway.host)).await.ok()?;
         let chain = timeout(ANSWER_TIMEOUT, trust.presented(connection, &name)).await.ok()?;
         if !trust.has_unknown_issuer(&chain) {
             return None;
         }
 
-        let in_file = trust::certificates(&self.file.user_certificate(gateway));
-        let has_old_certificate = has_old_own || !in_file.is_empty() && in_file != chain;
+        let has_old_certificate = has_old_own || certificates.is_old_public(&chain);
         let answer =
             GatewayState::UnknownIssuer { cause: cause.to_owned(), chain: trust::bytes_of(&chain), regions };
         Some(ProbeResult { answer, version, has_old_certificate })
@@ -244,12 +227,6 @@ impl<'a> Probe<'a> {
         response.ok().map(tonic::Response::into_inner)
     }
 
-    /// A name for which `tls.user_certificate` is valid. It skips URIs, and fills in a wildcard.
-    fn public_name(&self, gateway: &Gateway) -> Option<String> {
-        let names = Description::first(&self.file.user_certificate(gateway))?.names;
-        names.iter().find(|name| !name.contains("://")).map(|name| name.replace('*', "any"))
-    }
-
     /// Tries each of `names`, and returns the first whose certificate is accepted, with its
     /// connection. If all are refused, it returns the first refusal.
     async fn connect_as_client(
@@ -259,24 +236,16 @@ impl<'a> Probe<'a> {
     ) -> Result<(Host, TlsStream<Connection>), GatewayState> {
         let mut refusal = None;
         for name in self.names(gateway) {
-            let answer = match self.handshake(trust, gateway, name.as_str()).await {
+            match self.handshake(trust, gateway, name.as_str()).await {
                 Ok(stream) => return Ok((name.clone(), stream)),
-                Err(HandshakeError::WrongName(answer)) => answer,
-                // `pi` trusts no public CA. A later name may get the gateway's own certificate.
-                Err(HandshakeError::Other(answer @ GatewayState::Untrusted(_)))
-                    if !trust.has_external_ca() =>
-                {
-                    answer
-                }
-                Err(HandshakeError::Other(answer)) => return Err(answer),
-            };
-            refusal.get_or_insert(answer);
+                Err(error) if error.may_pass_under_another_name(trust) => _ = refusal.get_or_insert(error),
+                Err(error) => return Err(error.into_answer()),
+            }
         }
-        Err(refusal.expect("a gateway has a host"))
+        Err(refusal.expect("a gateway has a host").into_answer())
     }
 
-    /// Opens a TLS connection under `name`. A refused connection counts as `Down`. Any other
-    /// failure to connect counts as `Unknown`, because clients may have a route that `pi` lacks.
+    /// Opens a TLS connection under `name`.
     async fn handshake(
         &self,
         trust: &Trust,
@@ -284,44 +253,19 @@ impl<'a> Probe<'a> {
         name: &str,
     ) -> Result<TlsStream<Connection>, HandshakeError> {
         let address = gateway.address();
-        let connection =
-            dial::connect(&address, self.file.machine(&gateway.host)).await.map_err(|error| {
-                let cause = format!("cannot connect to {address} from here or from its machine: {error}");
-                HandshakeError::Other(if let dial::Error::Refused = error {
-                    GatewayState::Down(cause)
-                } else {
-                    GatewayState::Unknown(cause)
-                })
-            })?;
+        let connection = dial::connect(&address, self.file.machine(&gateway.host)).await;
+        let connection = connection.map_err(|error| HandshakeError::of_dial(&address, &error))?;
 
-        let done = timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await;
-        done.map_err(|_| HandshakeError::Other(no_response()))?.map_err(|error| {
-            // An error that wraps no `rustls::Error` comes from the connection, not from TLS.
-            let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
-                return HandshakeError::Other(GatewayState::Down(format!(
-                    "the TLS handshake failed: {error}"
-                )));
-            };
-            let answer = GatewayState::Untrusted(format!("TLS fails for {name}: {}", trust::explain(cause)));
-            if trust::is_for_other_names(cause) {
-                HandshakeError::WrongName(answer)
-            } else {
-                HandshakeError::Other(answer)
-            }
-        })
+        match timeout(ANSWER_TIMEOUT, trust.handshake(connection, name)).await {
+            Ok(done) => done.map_err(|error| HandshakeError::of_tls(name, &error)),
+            Err(_) => Err(HandshakeError::Other(no_response())),
+        }
     }
+}
 
-    /// Whether the gateway presents none of the certificates that the cluster's directory has for
-    /// it. False if one of them cannot be read here. It compares whole chains, because a new file
-    /// may differ only in an intermediate certificate.
-    fn presents_old_certificate(&self, gateway: &Gateway, stream: &TlsStream<Connection>) -> bool {
-        let mut expected = vec![self.file.own_certificate(gateway)];
-        expected
-            .extend(self.file.user_certificate_path(gateway).map(|_| self.file.user_certificate(gateway)));
-
-        let presented = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        expected.iter().all(|pem| !pem.is_empty() && trust::certificates(pem) != presented)
-    }
+/// The chain that the gateway has presented.
+fn presented(stream: &TlsStream<Connection>) -> &[CertificateDer<'static>] {
+    stream.get_ref().1.peer_certificates().unwrap_or_default()
 }
 
 fn no_response() -> GatewayState {
