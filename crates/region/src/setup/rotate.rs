@@ -85,8 +85,8 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
         advice += &format!("Save a new copy of {}.\n", rotation.directory.keys.dir.display());
     }
     let generated = rotation.directory.generate(&generating)?;
-    if is_final_check {
-        return Ok(generated + &ca::check_retired(&rotation)?);
+    if is_final_check && let Some(limit) = options.wait {
+        return Ok(generated + &ca::check_retired(&rotation, limit)?);
     }
 
     let text = generated + &advice + &rotation.install();

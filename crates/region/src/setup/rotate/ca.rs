@@ -4,7 +4,7 @@
 mod abandon;
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use pi_auth::pki::{self, Description};
@@ -13,7 +13,7 @@ use pi_cluster_file::layout::Pair;
 use pi_runtime::files;
 use pi_types::text::paste_hint;
 
-use super::running::{self, Running};
+use super::running::{self, Poller, Running};
 use super::{Rotation, Step};
 use crate::setup::certificates::PEM_END;
 use crate::setup::disk;
@@ -65,14 +65,14 @@ pub(super) fn is_retired(rotation: &Rotation<'_>) -> Result<bool> {
 }
 
 /// Waits until no server of any region trusts another CA than the one in `keys`.
-pub(super) fn check_retired(rotation: &Rotation<'_>) -> Result<String> {
+pub(super) fn check_retired(rotation: &Rotation<'_>, limit: Duration) -> Result<String> {
     let cas = Cas::read(rotation)?;
     let id = cas.trusted[0].about.ca_id();
     let check =
         |running: &Running| cas.check(running, "trusts an old CA", |server| server.trusted_cas == [id]);
 
     for region in rotation.directory.cluster.regions.keys() {
-        if let Err(unready) = running::poll(rotation, region, check)? {
+        if let Err(unready) = Poller::new(rotation, region)?.poll(limit, check) {
             bail!("the rotation is not finished: {unready}\n{}Then repeat the command", rotation.install());
         }
     }

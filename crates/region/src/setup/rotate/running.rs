@@ -6,13 +6,16 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use pi_client::admin::{GetRotationRequest, InspectRegionRequest, Loaded, Member, SealingSeed};
+use pi_client::admin::{
+    GetRotationRequest, InspectRegionRequest, InspectRegionResponse, Loaded, Member, SealingSeed,
+};
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{CallOptions, Client, ConfigFile};
 use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::{Cluster, Region};
 use pi_runtime::errln;
 use pi_types::RegionName;
+use tokio::runtime::Runtime;
 
 use super::Rotation;
 
@@ -42,6 +45,31 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// Fails unless exactly the nodes of the cluster file have reported their keys. Has no seeds.
+    fn read(inspected: InspectRegionResponse, region: &Region) -> Result<Self> {
+        let mut running = Self::default();
+        for node in inspected.nodes {
+            let id = node.member.unwrap_or_default().id;
+            let status =
+                node.status.with_context(|| format!("node {id} does not answer. Start or replace it"))?;
+            let loaded =
+                status.loaded.with_context(|| format!("node {id} is older than 0.5.0. Upgrade it"))?;
+
+            running.nodes.insert(id, loaded);
+            running.seal_keys.insert(id, status.seal.unwrap_or_default().key_ids);
+            for report in status.gateways {
+                running.gateways.entry(report.name).or_default().push(report.loaded.unwrap_or_default());
+            }
+        }
+        ensure!(
+            running.nodes.keys().eq(region.nodes.keys()),
+            "it has the nodes {:?}, but the cluster file has {:?}. Finish that change first",
+            running.nodes.keys(),
+            region.nodes.keys()
+        );
+        Ok(running)
+    }
+
     /// What each node and each gateway has loaded.
     pub(super) fn servers(&self) -> impl Iterator<Item = &Loaded> {
         self.nodes.values().chain(self.gateways.values().flatten())
@@ -62,57 +90,90 @@ pub(super) struct Unready {
     has_answered: bool,
 }
 
-/// Like [`poll`], before a step. Its error says how to continue.
+impl Unready {
+    /// How to continue. `install` says how the servers get the previous step.
+    fn advice(&self, install: &str) -> String {
+        let name = &self.region;
+        if self.cause.is::<Outdated>() {
+            format!(
+                "{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node"
+            )
+        } else if self.has_answered {
+            format!("{install}Then repeat the command. {FORCE}")
+        } else {
+            format!("{IF_OUTDATED}. Otherwise repeat the command when all servers answer. {FORCE}")
+        }
+    }
+}
+
+/// Accepts a region's answer if it passes `check`.
+fn judge(
+    region: &RegionName,
+    answer: Result<Running>,
+    check: impl Fn(&Running) -> Result<()>,
+) -> Result<Running, Unready> {
+    let unready = |cause, has_answered| Unready { region: region.clone(), cause, has_answered };
+    let running = answer.map_err(|cause| unready(cause, false))?;
+    check(&running).map_err(|cause| unready(cause, true))?;
+    Ok(running)
+}
+
+/// Waits before a step until a region passes `check`. `None` with `--force`, which does not ask.
 pub(super) fn wait_until(
     rotation: &Rotation<'_>,
     name: &RegionName,
     check: impl Fn(&Running) -> Result<()>,
-) -> Result<Running> {
-    poll(rotation, name, check)?.map_err(|unready| {
-        let advice = if unready.cause.is::<Outdated>() {
-            format!("{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node")
-        } else if unready.has_answered {
-            format!("{}Then repeat the command. {FORCE}", rotation.install())
-        } else {
-            format!("{IF_OUTDATED}. Otherwise repeat the command when all servers answer. {FORCE}")
-        };
+) -> Result<Option<Running>> {
+    let Some(limit) = rotation.options.wait else { return Ok(None) };
+
+    let running = Poller::new(rotation, name)?.poll(limit, check).map_err(|unready| {
+        let advice = unready.advice(&rotation.install());
         anyhow!("this step is not safe yet, so nothing was changed: {unready}\n{advice}")
-    })
+    })?;
+    Ok(Some(running))
 }
 
-/// Asks a region until `check` passes, or the time of `--wait` is up. Returns the last answer,
-/// which is empty with `--force`.
-pub(super) fn poll(
-    rotation: &Rotation<'_>,
-    name: &RegionName,
-    check: impl Fn(&Running) -> Result<()>,
-) -> Result<Result<Running, Unready>> {
-    let Some(limit) = rotation.options.wait else { return Ok(Ok(Running::default())) };
-    let region = &rotation.directory.cluster.regions[name];
+/// Asks one region repeatedly.
+pub(super) struct Poller<'a> {
+    region: &'a Region,
+    client: Client,
+    runtime: Runtime,
+}
 
-    pi_runtime::build(Some(1))?.block_on(async {
-        let client = connect(rotation.directory.file, &rotation.directory.cluster, name)
+impl<'a> Poller<'a> {
+    pub(super) fn new(rotation: &'a Rotation<'_>, name: &RegionName) -> Result<Self> {
+        let directory = &rotation.directory;
+        let runtime = pi_runtime::build(Some(1))?;
+        let client = runtime
+            .block_on(async { connect(directory.file, &directory.cluster, name) })
             .context("cannot ask the servers whether this step is safe")?;
-        let started = Instant::now();
-        let mut noted = String::new();
-        loop {
-            let answer = ask(&client, region).await;
-            let has_answered = answer.is_ok();
-            let unready = match answer.and_then(|running| check(&running).map(|()| running)) {
-                Ok(running) => return Ok(Ok(running)),
-                Err(cause) => Unready { region: name.clone(), cause, has_answered },
-            };
-            if started.elapsed() >= limit {
-                return Ok(Err(unready));
-            }
+        Ok(Self { region: &directory.cluster.regions[name], client, runtime })
+    }
 
-            if unready.to_string() != noted {
-                noted = unready.to_string();
-                errln!("waiting: {noted}");
+    /// Asks until an answer passes `check`, or for `limit`. Prints each new cause of the wait.
+    pub(super) fn poll(
+        &self,
+        limit: Duration,
+        check: impl Fn(&Running) -> Result<()>,
+    ) -> Result<Running, Unready> {
+        self.runtime.block_on(async {
+            let started = Instant::now();
+            let mut noted = String::new();
+            loop {
+                let answer = ask(&self.client, self.region).await;
+                let cause = match judge(&self.region.name, answer, &check) {
+                    Err(unready) if started.elapsed() < limit => unready.to_string(),
+                    result => return result,
+                };
+
+                if cause != noted {
+                    errln!("waiting: {cause}");
+                    noted = cause;
+                }
+                tokio::time::sleep(POLL_EVERY).await;
             }
-            tokio::time::sleep(POLL_EVERY).await;
-        }
-    })
+        })
+    }
 }
 
 /// Asks a region once for its members.
@@ -159,27 +220,31 @@ fn connect(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Client
 
 async fn ask(client: &Client, region: &Region) -> Result<Running> {
     let request = InspectRegionRequest { region: region.name.to_string() };
-    let mut running = Running::default();
-    for node in client.inspect_region(request, CallOptions::default()).await?.nodes {
-        let id = node.member.unwrap_or_default().id;
-        let status =
-            node.status.with_context(|| format!("node {id} does not answer. Start or replace it"))?;
-        let loaded = status.loaded.with_context(|| format!("node {id} is older than 0.5.0. Upgrade it"))?;
-
-        running.nodes.insert(id, loaded);
-        running.seal_keys.insert(id, status.seal.unwrap_or_default().key_ids);
-        for report in status.gateways {
-            running.gateways.entry(report.name).or_default().push(report.loaded.unwrap_or_default());
-        }
-    }
-    ensure!(
-        running.nodes.keys().eq(region.nodes.keys()),
-        "it has the nodes {:?}, but the cluster file has {:?}. Finish that change first",
-        running.nodes.keys(),
-        region.nodes.keys()
-    );
+    let inspected = client.inspect_region(request, CallOptions::default()).await?;
+    let mut running = Running::read(inspected, region)?;
 
     let request = GetRotationRequest { region: region.name.to_string() };
     running.seeds = client.get_rotation(request, CallOptions::default()).await?.seeds;
     Ok(running)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_servers_that_answer_with_known_keys_are_advised_to_get_the_previous_step() {
+        let advice = |answer, check: fn(&Running) -> Result<()>| {
+            judge(&"eu".parse().unwrap(), answer, check).err().map(|unready| unready.advice("Deploy. "))
+        };
+        let answer = || Ok(Running::default());
+        assert_eq!(advice(answer(), |_| Ok(())), None);
+
+        let behind = advice(answer(), |_| Err(anyhow!("node 1 lacks the key"))).unwrap();
+        assert!(behind.starts_with("Deploy. ") && behind.ends_with(FORCE), "{behind}");
+        let down = advice(Err(anyhow!("no answer")), |_| Ok(())).unwrap();
+        assert!(down.starts_with(IF_OUTDATED) && down.ends_with(FORCE), "{down}");
+        let outdated = advice(answer(), |_| Err(Outdated(String::new()).into())).unwrap();
+        assert!(outdated.starts_with(IF_OUTDATED) && !outdated.contains(FORCE), "{outdated}");
+    }
 }

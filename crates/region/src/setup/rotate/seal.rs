@@ -146,7 +146,8 @@ impl<'a> SealFile<'a> {
             }
             Ok(())
         })?;
-        Ok(unwanted(&running))
+        // With `--force`, only the new key is known.
+        Ok(unwanted(&running.unwrap_or_default()))
     }
 
     /// Waits for `check`, unless a node encrypts with a key that this file lacks.

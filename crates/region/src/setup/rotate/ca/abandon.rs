@@ -14,7 +14,7 @@ use pi_cluster_file::layout::Pair;
 use super::Cas;
 use crate::setup::disk;
 use crate::setup::import::EMERGENCIES;
-use crate::setup::rotate::running::{self, Outdated};
+use crate::setup::rotate::running::{self, Outdated, Running};
 use crate::setup::rotate::{NO_ROTATION, Step};
 use crate::setup::stages::{Rotated, ca_id};
 use crate::setup::steps_back::{Action, StepsBack};
@@ -73,7 +73,7 @@ impl Cas<'_> {
                 Ok(())
             })?;
 
-            for server in running.servers() {
+            for server in running.iter().flat_map(Running::servers) {
                 in_use.trusted.extend(&server.trusted_cas);
                 in_use.signing.extend(&server.signing_cas);
             }
