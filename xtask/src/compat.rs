@@ -40,7 +40,7 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
             .programs(),
         _ => {
             bail!(
-                "name at most one release: cargo xtask compat [COMMIT|DIR]. CHANGELOG.md and docs/changelog-archive.md list the commits"
+                "name at most one release: cargo xtask compat [COMMIT|DIR]. CHANGELOG.md and CHANGELOG-archive.md list the commits"
             )
         }
     };

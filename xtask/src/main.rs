@@ -50,17 +50,17 @@ Tasks:
   cross arm64|macos   test the packages for arm64 in an emulator, or compile the clients for macOS
   bench [-- ARGS…]    release build, then the benchmark beside other systems (docs/benchmarks.md)
   fuzz [TARGET] [--cost] [--seconds N] [--seed N]
-                      fuzz the decoders with libFuzzer, N seconds each (docs/testing.md).
+                      fuzz the decoders with libFuzzer, N seconds each (tests/fuzz).
                       --cost searches for the costliest valid requests instead
   chaos [--minutes N] [--seed N] [--fault NAME]
-                      a cluster under load and faults, every answer checked (docs/testing.md)
+                      a cluster under load and faults, every answer checked (tests/chaos)
   chart [--keep] [--helm3] [STAGE…]
-                      the region's Helm chart on a real Kubernetes, under load (docs/testing.md)
+                      the region's Helm chart on a real Kubernetes, under load (tests/README.md)
   sim [--seeds N] [--first-seed S] [--planted BUG]
                       simulated worlds, one a seed, every answer checked (docs/testing.md)
   planted [--dir DIR] [NAME…]
                       patch bugs into a copy of the source; the simulation must catch each
-  mutants [ARGS…]     the share of cargo-mutants' changes that the tests catch (docs/testing.md)
+  mutants [ARGS…]     the share of cargo-mutants' changes that the tests catch (tests/README.md)
   setup               install what all tasks need (Debian, as root), or say what to install
 
 Each task first installs what it needs. Set CARGO_TARGET_DIR to keep the build outside the checkout.";

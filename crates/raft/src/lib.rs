@@ -10,7 +10,7 @@
 //! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
 //! (`pi-state`), authorization and errors for clients (`pi-node`).
 //!
-//! **Invariants** (more are in `OVERVIEW.md` and `docs/internals/raft-pitfalls.md`):
+//! **Invariants** (more are in `OVERVIEW.md` and `crates/raft/PITFALLS.md`):
 //! - When a caller learns that a credential is disabled, it is already disabled on the node that
 //!   answered (`credentials.rs`).
 

@@ -5,7 +5,7 @@
 //! entries and the state's pairs are opaque bytes here. `position` has both stores' rules for log
 //! indexes. `high_water` records the log's end outside RocksDB, to detect lost entries.
 //!
-//! **Invariants** (more are in `OVERVIEW.md` and `docs/internals/raft-pitfalls.md`):
+//! **Invariants** (more are in `OVERVIEW.md` and `crates/raft/PITFALLS.md`):
 //! - A snapshot contains only the state. A node's vote, log and marker are never copied with it.
 
 #![warn(unreachable_pub)]

@@ -6,7 +6,7 @@
 //! Not here: consensus, elections, storage and the bytes of entries and votes (`pi_raft`),
 //! handshakes and certificates (`pi_net`).
 //!
-//! **Invariants** (more are in `OVERVIEW.md` and `docs/internals/raft-pitfalls.md`):
+//! **Invariants** (more are in `OVERVIEW.md` and `crates/raft/PITFALLS.md`):
 //! - Nothing that a peer sends stops a node.
 
 #![warn(unreachable_pub)]

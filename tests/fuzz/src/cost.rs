@@ -4,7 +4,7 @@
 //! a template, `|` separates the fields of a request. Each field repeats its `<unit>` until it has
 //! its size, and `#` in a unit is the number of the repetition.
 //!
-//! `content.rs` and `transport.rs` have the cases. `docs/testing.md` lists their RPCs.
+//! `content.rs` and `transport.rs` have the cases.
 
 mod content;
 mod mutate;

@@ -53,7 +53,8 @@ pub fn client(programs: &Programs, usr: &Path) -> Result<()> {
     }
     write(&usr.join("share/doc/pi/copyright"), copyright::compose(programs, Contents::Clients)?)?;
     // The manual's index, `docs/README.md`, is installed as the README.
-    documents(usr, &["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"])?;
+    documents(usr, &["CHANGELOG.md", "CHANGELOG-archive.md"])?;
+    documents(usr, &["CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"])?;
     documents(usr, &["deploy/README.md", "deploy/kubernetes"])?;
 
     charts(&usr.join(INSTALLED_CHARTS))?;
@@ -180,8 +181,10 @@ fn documents(usr: &Path, paths: &[&str]) -> Result<()> {
 fn relinked(file: &str, page: &str) -> String {
     let up = |levels: usize| format!("]({}", "../".repeat(levels));
     let depth = file.matches('/').count();
+    let page = without_links_to(&(up(depth) + "crates/"), page);
+    let page = without_links_to(&(up(depth) + "tests/"), &page);
     if file.starts_with("docs/") {
-        without_links_to(&(up(depth) + "crates/"), page).replace(&up(depth), &up(depth - 1))
+        page.replace(&up(depth), &up(depth - 1))
     } else {
         page.replace(&(up(depth) + "docs/"), &up(depth))
     }
@@ -215,5 +218,6 @@ mod tests {
         let page =
             "([`crates/a.rs`](../crates/a.rs)), [log](../CHANGELOG.md), [b](../crates/b.rs), [c](c.md)";
         assert_eq!(relinked("docs/page.md", page), "(`crates/a.rs`), [log](CHANGELOG.md), b, [c](c.md)");
+        assert_eq!(relinked("CHANGELOG.md", "[a](tests/a.md), [b](docs/b.md)"), "a, [b](b.md)");
     }
 }

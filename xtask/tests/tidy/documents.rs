@@ -34,7 +34,7 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 /// `docs/operating/upgrading.md` sends operators to the first two.
 #[test]
 fn every_release_in_the_changelog_has_the_same_headings() {
-    let pages = ["CHANGELOG.md", "docs/changelog-archive.md"].map(read);
+    let pages = ["CHANGELOG.md", "CHANGELOG-archive.md"].map(read);
     for release in pages.iter().flat_map(|page| page.split("\n## ").skip(1)) {
         let headings: Vec<_> = release.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         assert_eq!(headings, ["Incompatible changes", "Upgrade", "Changes"], "{:?}", release.lines().next());
@@ -79,7 +79,7 @@ fn tests_that_guard_a_rule_exist() {
     };
 
     let mut wrong = Vec::new();
-    for path in ["docs/internals/safeguards.md", "docs/internals/threat-model.md"] {
+    for path in ["tests/SAFEGUARDS.md", "docs/internals/threat-model.md"] {
         let page = read(path);
         let spans = rows(&page)
             .filter_map(|cells| cells.last().copied())

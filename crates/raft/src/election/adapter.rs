@@ -7,7 +7,7 @@
 //! A `Vote` is a term and the node voted for. It is `committed` once that node has won, and then
 //! identifies the leader. A *hand-over* is a planned transfer of leadership.
 //!
-//! Every workaround for openraft's elections is here. `docs/internals/raft-pitfalls.md` has the
+//! Every workaround for openraft's elections is here. `crates/raft/PITFALLS.md` has the
 //! details, under the numbers in parentheses.
 //!
 //! - openraft's timers are also its deadlines for requests, which a slow disk would miss (P15).
