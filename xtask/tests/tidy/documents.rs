@@ -41,12 +41,14 @@ fn every_release_in_the_changelog_has_the_same_headings() {
     }
 }
 
-/// The decision records have an index of their own.
+/// The decision records have an index of their own. `bad-days.md` only forwards the readers whom
+/// released programs send there.
 #[test]
 fn the_index_lists_every_page_of_the_manual() {
     let index = read("docs/README.md");
     let pages = documents().into_iter().filter_map(|(path, _)| Some(path.strip_prefix("docs/")?.to_owned()));
     let pages = pages.filter(|page| page != "README.md" && !page.starts_with("adr/"));
+    let pages = pages.filter(|page| page != "operating/bad-days.md");
     report("docs/README.md", pages.filter(|page| !index.contains(&format!("]({page})"))).collect());
 }
 
