@@ -326,8 +326,8 @@ impl Config {
         problems.absolute("data_dir", &self.data_dir);
 
         // TLS and the advertised addresses are checked against the listeners that parse.
-        let client_listen = problems.keep(listen("client_listen", &self.client_listen));
-        let raft_listen = problems.keep(listen("raft_listen", &self.raft_listen));
+        let client_listen = problems.keep(listen("client_listen", &self.client_listen, 7101));
+        let raft_listen = problems.keep(listen("raft_listen", &self.raft_listen, 7102));
         let listeners = [("client_listen", client_listen), ("raft_listen", raft_listen)];
         let valid: Vec<_> = listeners.iter().filter_map(|&(key, address)| Some((key, address?))).collect();
         let mode = problems.keep(pi_net::config::check(self.tls.as_ref(), self.insecure_plaintext, &valid));
@@ -477,8 +477,8 @@ const REACHABLE: &str =
 /// A listener's key in the configuration, and its address if that is valid.
 type Listener = (&'static str, Option<SocketAddr>);
 
-fn listen(key: &'static str, text: &str) -> Result<SocketAddr, Problem> {
-    text.parse().map_err(|_| Problem::found(key, text, "IP:port, such as 127.0.0.1:7101"))
+fn listen(key: &'static str, text: &str, usual_port: u16) -> Result<SocketAddr, Problem> {
+    text.parse().map_err(|_| Problem::found(key, text, format!("IP:port, such as 127.0.0.1:{usual_port}")))
 }
 
 /// Parses an entry of `raft.moved`.
