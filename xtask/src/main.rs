@@ -33,7 +33,7 @@ Tasks:
   dev [-- ARGS…]      build, start a two-region cluster on this machine and show it at work
                       (ARGS go to `pi-dev up`, such as --dir DIR)
   test                the quick tests; reuses the build of dev, needs no root
-  test --all          every check and test, as in CI, with optimised programs
+  test --all          every check and test, as in CI, with optimised servers
   test [--all] [--nocapture] [--seed N] FILTER…
                       only the tests with FILTER in their name; N replaces their recorded seeds
   search --minutes N  properties, model, simulation and chaos with new seeds

@@ -28,7 +28,7 @@ const SLOWEST: usize = 10;
 /// The command line of the task.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
-    /// `--all`: use optimised programs, and run every check and test.
+    /// `--all`: use optimised servers, and run every check and test.
     all: bool,
     /// Run only the tests whose names contain one of these texts, and no other check.
     filters: Vec<String>,
@@ -147,7 +147,7 @@ pub fn run_with_variables(filters: &[&str], variables: &[(&str, &OsStr)]) -> Res
 /// Names the released programs for the tests in `tests/e2e/tests/e2e/compat`.
 fn use_release(jobs: &mut [Job], released: &Path) {
     for job in jobs {
-        job.command.env("PI_RELEASED_BIN_DIR", released);
+        job.command.env(pi_test_report::RELEASED_BIN_DIR, released);
     }
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use pi_dev::{Registry, eventually};
-use pi_test_support::disk::may_not_mount;
+use pi_test_support::privileges::may_not_mount;
 
 use crate::Supervised;
 use crate::command::run;

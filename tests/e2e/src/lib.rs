@@ -9,8 +9,8 @@
 //!
 //! A function that returns no `Result` panics if it fails or times out.
 //!
-//! Binaries come from `PI_BIN_DIR` or the test's target directory, so run
-//! `cargo build --workspace --bins` first.
+//! Programs come from `PI_BIN_DIR`, or else from the test's target directory, where
+//! `cargo test --workspace` builds them.
 
 pub mod canary;
 mod certificates;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use pi_dev::{bin_dir, eventually};
+use pi_test_support::privileges::may_not_mount;
 
 use crate::command::{output_of, succeed};
 use crate::generated::GATEWAY;
@@ -35,8 +36,8 @@ pub struct Machines {
 impl Machines {
     /// Starts the machines. Skips the test without root or `sshd`.
     pub async fn start() -> Option<Self> {
-        if !rustix::process::geteuid().is_root() || !Path::new(SSHD).exists() {
-            pi_test_report::skip("it needs root and the package openssh-server");
+        if may_not_mount().is_some() || !Path::new(SSHD).exists() {
+            pi_test_report::skip("it needs root outside of a container, and the package openssh-server");
             return None;
         }
         let cluster = Generated::empty().unwrap();

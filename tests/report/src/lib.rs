@@ -4,6 +4,7 @@
 //! process's standard error directly. `cargo xtask test` repeats their lines at its end.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 
 /// Starts a line about a check that did not run. Shell scripts print the same word.
 pub const SKIPPED: &str = "SKIPPED ";
@@ -11,6 +12,10 @@ pub const SKIPPED: &str = "SKIPPED ";
 pub const NOTE: &str = "NOTE ";
 /// The variable that replaces the recorded seed of every test. `cargo xtask test --seed` sets it.
 pub const SEED: &str = "PI_TEST_SEED";
+/// The variable in which xtask names the directory of the static clients that it has just linked.
+pub const STATIC_BIN_DIR: &str = "PI_STATIC_BIN_DIR";
+/// The variable in which xtask names the directory of a release's programs.
+pub const RELEASED_BIN_DIR: &str = "PI_RELEASED_BIN_DIR";
 
 /// The seed of the calling test: the value of [`SEED`], or else `recorded`. It is reported too.
 ///
@@ -40,6 +45,27 @@ pub fn lacks(programs: &[&str]) -> bool {
         skip(&format!("the program {name} is not installed"));
     }
     missing.is_some()
+}
+
+/// The directory in [`STATIC_BIN_DIR`]. Without the variable, this reports a [`skip`], because
+/// static clients from an earlier run may be stale.
+#[must_use]
+pub fn static_clients_or_skip() -> Option<PathBuf> {
+    dir_or_skip(STATIC_BIN_DIR, "it needs the static clients, which `cargo xtask test NAME` links")
+}
+
+/// The directory in [`RELEASED_BIN_DIR`]. Without the variable, this reports a [`skip`].
+#[must_use]
+pub fn release_or_skip() -> Option<PathBuf> {
+    dir_or_skip(RELEASED_BIN_DIR, "it needs the previous release, which `cargo xtask test --all` builds")
+}
+
+fn dir_or_skip(variable: &str, reason: &str) -> Option<PathBuf> {
+    let dir = std::env::var_os(variable);
+    if dir.is_none() {
+        skip(reason);
+    }
+    dir.map(PathBuf::from)
 }
 
 /// Reports each skip in `output`, which a program or script of the calling test has printed.

@@ -12,10 +12,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
+use crate::privileges::may_not_mount;
 use crate::run;
 
-/// The capability that mounting requires (capabilities(7)).
-const CAP_SYS_ADMIN: u32 = 21;
 /// The file that fills the disk.
 const FILLER: &str = "filler";
 
@@ -23,15 +22,6 @@ const FILLER: &str = "filler";
 pub(crate) fn free_bytes(mount: &Path) -> Result<u64> {
     let stat = statvfs(mount)?;
     Ok(stat.f_bavail * stat.f_frsize)
-}
-
-/// The reason why this process cannot mount, if any.
-pub fn may_not_mount() -> Option<&'static str> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let rights = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let rights = rights.and_then(|rights| u64::from_str_radix(rights.trim(), 16).ok()).unwrap_or(0);
-    (rights >> CAP_SYS_ADMIN & 1 == 0)
-        .then_some("this process may not mount: run as root, outside of a container")
 }
 
 /// A mounted loop device; unmounted on drop. Drop it after the processes that use it.
@@ -49,7 +39,8 @@ impl Disk {
         if !Path::new("/dev/loop-control").exists() {
             return Some("this machine has no loop devices");
         }
-        may_not_mount()
+        let cannot_format = || run(Command::new("mkfs.ext4").arg("-V")).is_err();
+        may_not_mount().or_else(|| cannot_format().then_some("the package e2fsprogs is not installed"))
     }
 
     /// Fails if the program for [`Self::cut_power`] is missing.

@@ -4,6 +4,7 @@
 //! - Faults: a TCP [`proxy`], a [`store`], a [`disk`], a full [`tmpfs`], and system calls
 //!   ([`kernel`], [`preload`]).
 //! - Time: [`until`], [`wait_for`], [`retry`] and [`ignore_pauses`].
+//! - The [`privileges`] without which a test reports a skip.
 //!
 //! This crate depends on neither the node nor RocksDB, so that it is cheap to build.
 
@@ -15,6 +16,7 @@ pub mod kernel;
 pub mod node;
 mod pauses;
 pub mod preload;
+pub mod privileges;
 pub mod proxy;
 pub mod store;
 pub mod tmpfs;

@@ -21,6 +21,8 @@ pub struct Program {
     executable: PathBuf,
     /// The directory of the servers and clients that its tests start.
     bin_dir: PathBuf,
+    /// The directory of the static clients, if this run has linked them.
+    static_dir: Option<PathBuf>,
 }
 
 /// Some tests of a program, by parts of their names. The default selects all.
@@ -57,17 +59,17 @@ impl Program {
         let targets = ["--bins", "--examples", "--tests", "--bench=*", profile.option()];
         step::build(&targets)?;
         let artifacts = step::artifacts(&mut step::build_command(&targets))?;
-        link_static_clients(&artifacts, &step::bin_dir(profile.dir())?)?;
-        Self::list_in(&artifacts, profile)
+        let static_dir = link_static_clients(&artifacts, &step::bin_dir(profile.dir())?)?;
+
+        let programs = Self::list_in(&artifacts, profile)?.into_iter();
+        Ok(programs.map(|program| Self { static_dir: static_dir.clone(), ..program }).collect())
     }
 
-    /// Runs this command of cargo without optimisation, as the step `what`. Returns the test
-    /// programs that it has built.
-    pub fn build_quickly(what: &str, command: &[&str]) -> Result<Vec<Self>> {
-        let build =
-            || step::cargo(&[command, &["--workspace", "--locked", Profile::Quick.option()]].concat());
+    /// Runs this command of cargo as the step `what`. Returns the test programs that it has built.
+    pub fn build(what: &str, command: &[&str], profile: Profile) -> Result<Vec<Self>> {
+        let build = || step::cargo(&[command, &["--workspace", "--locked", profile.option()]].concat());
         step::run(what, &mut build())?;
-        Self::list_in(&step::artifacts(&mut build())?, Profile::Quick)
+        Self::list_in(&step::artifacts(&mut build())?, profile)
     }
 
     fn list_in(artifacts: &[Value], profile: Profile) -> Result<Vec<Self>> {
@@ -91,6 +93,7 @@ impl Program {
             tests: Vec::new(),
             executable: text("/executable")?.into(),
             bin_dir: bin_dir.to_owned(),
+            static_dir: None,
         };
         let ignored = program.list(&["--ignored"])?;
         program.tests = program.list(&[])?;
@@ -124,6 +127,7 @@ impl Program {
         let mut command = Command::new(&self.executable);
         command.current_dir(&package).env("CARGO_MANIFEST_DIR", &package).stdin(Stdio::null());
         command.env("PI_BIN_DIR", &self.bin_dir);
+        command.envs(self.static_dir.iter().map(|dir| (pi_test_report::STATIC_BIN_DIR, dir)));
         command
     }
 
@@ -135,20 +139,22 @@ impl Program {
             tests: tests.iter().map(|&test| test.to_owned()).collect(),
             executable: "true".into(),
             bin_dir: PathBuf::new(),
+            static_dir: None,
         }
     }
 }
 
-/// Fills the directory `static` beside the programs. Without it, the tests that need it skip.
-fn link_static_clients(artifacts: &[Value], bin_dir: &Path) -> Result<()> {
+/// Fills the directory `static` beside the programs, and returns it. Returns `None` if this
+/// machine cannot link statically.
+fn link_static_clients(artifacts: &[Value], bin_dir: &Path) -> Result<Option<PathBuf>> {
     let dir = bin_dir.join("static");
     step::remove_dir(&dir)?;
 
     match Target::native().and_then(|target| static_clients::require_glibc(target).map(|()| target)) {
-        Ok(target) => static_clients::link(artifacts, target, &dir),
+        Ok(target) => static_clients::link(artifacts, target, &dir).map(|()| Some(dir)),
         Err(error) => {
             eprintln!("warning: the static clients will not be tested: {error:#}");
-            Ok(())
+            Ok(None)
         }
     }
 }

@@ -5,12 +5,13 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::program::{Program, Selection};
 use super::{Options, runner, select};
+use crate::stages;
+use crate::step::{self, Profile};
 use crate::summary::Summary;
-use crate::{stages, step};
 
 /// The packages without quick tests. `xtask/tests/tidy` checks that leaving them out changes no
 /// feature of a dependency, which would compile it a second time.
@@ -82,22 +83,42 @@ pub(super) fn build() -> Result<Vec<Program>> {
     Ok(programs)
 }
 
+/// Checks that the quick tests compile in `profile`, without running them. `programs` are those of
+/// [`Program::build_all`], which lack only the quick end-to-end tests.
+///
+/// # Errors
+/// The build failed, or a listed program or test does not exist.
+pub(super) fn check(mut programs: Vec<Program>, profile: Profile) -> Result<()> {
+    programs.extend(Program::build("build the quick end-to-end tests", &["build", "--test=quick"], profile)?);
+    check_names(&programs)
+}
+
+fn check_names(programs: &[Program]) -> Result<()> {
+    for (name, _) in OUTSIDE_CRATES.iter().chain(LEFT_OUT) {
+        let program = programs.iter().find(|program| program.name() == *name);
+        let program = program
+            .with_context(|| format!("there is no test program {name}. Update xtask/src/test/quick.rs"))?;
+        selection(program)?;
+    }
+    Ok(())
+}
+
 fn build_integration_tests() -> Result<Vec<Program>> {
     let tests = integration_tests()?;
 
-    // Without `--bins`, cargo would leave out the programs of packages without integration tests.
-    let mut build = vec!["build", "--bins"];
+    // Cargo also builds the programs of these tests' packages.
+    let mut build = vec!["build"];
     build.extend(tests.iter().flat_map(|name| ["--test", name]));
     build.extend(NOT_BUILT);
 
     step::announce_slow_build();
-    Program::build_quickly("build the integration tests", &build)
+    Program::build("build the integration tests", &build, Profile::Quick)
 }
 
 /// The programs in `crates/` are only a `main`, so their unit tests are in their libraries.
 fn build_unit_tests() -> Result<Vec<Program>> {
     let build = ["test", "--no-run", "--quiet", "--lib", "--bin=xtask"];
-    Program::build_quickly("build the unit tests", &[&build[..], &NOT_BUILT].concat())
+    Program::build("build the unit tests", &[&build[..], &NOT_BUILT].concat(), Profile::Quick)
 }
 
 /// The names of the integration tests in `crates/` and in [`OUTSIDE_CRATES`].
@@ -167,6 +188,15 @@ mod tests {
 
         assert_eq!(audit.count(&quick), 1);
         assert!(quick.options().any(|option| option == "--skip=defaults::"));
+    }
+
+    #[test]
+    fn the_check_names_a_listed_program_or_test_that_is_gone() {
+        let error =
+            |target| check_names(&[Program::example("tests/e2e", target, &["a"])]).unwrap_err().to_string();
+
+        assert!(error("renamed").starts_with("there is no test program tests/e2e quick."));
+        assert!(error("quick").starts_with("tests/e2e quick has no test usage::"));
     }
 
     #[test]

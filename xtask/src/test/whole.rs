@@ -3,24 +3,20 @@
 //! Every check that compiles runs beside the tests, in the CPU time that they leave. The tests
 //! that start the previous release come last, because it is built beside the others.
 
-use std::path::Path;
-
 use anyhow::Result;
 
 use super::program::{Program, Selection};
 use super::runner::{self, Job};
-use super::{Options, job, use_release};
+use super::{Options, job, quick, use_release};
 use crate::step::{self, Profile};
 use crate::summary::Summary;
 use crate::{compat, stages, verify};
 
 const PROFILE: Profile = Profile::Optimised;
 
-/// Parts of the names of the tests that start programs of the previous release.
+/// Parts of the names of the tests that start programs of the previous release. A test that is
+/// missing here reports a skip.
 const WITH_RELEASE: [&str; 2] = ["compat::", "several_regions::clients::"];
-/// The release's directory for all other tests. A test that is missing above fails with this path,
-/// and does not silently use the current programs.
-const NO_RELEASE: &str = "/add-this-test-to-WITH_RELEASE-in-xtask";
 
 /// Runs every check and test.
 ///
@@ -28,13 +24,17 @@ const NO_RELEASE: &str = "/add-this-test-to-WITH_RELEASE-in-xtask";
 /// A build or a check failed. `summary` has the failed tests.
 pub(super) fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     verify::sources(summary)?;
-    let (mut first, mut last) = divide(&Program::build_all(PROFILE)?, options);
+    let programs = Program::build_all(PROFILE)?;
+    let (first, mut last) = divide(&programs, options);
 
-    use_release(&mut first, Path::new(NO_RELEASE));
     let mut checks = Summary::default();
     let (ran, released) = stages::beside(
         || stages::timed("tests", || runner::run(first, summary)),
-        || lints().and_then(|()| compat::check_previous_release(PROFILE, &mut checks)),
+        || {
+            lints()?;
+            quick::check(programs, PROFILE)?;
+            compat::check_previous_release(PROFILE, &mut checks)
+        },
     );
     summary.add_checks(checks);
     ran?;

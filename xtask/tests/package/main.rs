@@ -56,8 +56,7 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
         pi_test_report::skip("dpkg-dev is not installed");
         return;
     }
-    if !dir.run(r#"[ -d "$PI_BIN_DIR/static" ]"#).status.success() {
-        pi_test_report::skip("the static clients are missing: `cargo xtask test` links them");
+    if pi_test_report::static_clients_or_skip().is_none() {
         return;
     }
     // Full compression would take minutes. The umask must not show in the packages.
@@ -242,6 +241,9 @@ fn named_documents_exist(dir: &Scratch) {
 
 #[test]
 fn invalid_options_and_missing_programs_are_named_and_leave_no_files() {
+    if pi_test_report::lacks(&["dpkg-shlibdeps"]) {
+        return;
+    }
     let dir = Scratch::new("no-packages");
     for (options, error) in [
         ("--bin-dir . --output x", "unknown option \"--output\""),
@@ -276,6 +278,9 @@ const PACK: &str = r#""$CARGO_MANIFEST_DIR/../deploy/image/pack.sh" . pi-secrets
 
 #[test]
 fn a_program_of_another_architecture_is_never_packed() {
+    if pi_test_report::lacks(&["dpkg-shlibdeps"]) {
+        return;
+    }
     let dir = Scratch::new("architectures");
     let other_machine = if cfg!(target_arch = "x86_64") { r"\xb7" } else { r"\x3e" };
     dir.ok(STAND_INS);

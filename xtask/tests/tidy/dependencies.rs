@@ -160,6 +160,18 @@ fn the_quick_tests_enable_the_same_features_as_all_tests() {
     report("the quick tests want fewer features of these", of_quick.difference(&of_all).cloned().collect());
 }
 
+/// `cargo test` builds a package's programs only for its integration tests. Without one, the
+/// end-to-end tests would start a missing or stale program.
+#[test]
+fn every_package_with_a_program_has_an_integration_test() {
+    let has = |package: &Value, kind: &str| array(package, "targets").iter().any(|it| it["kind"][0] == kind);
+    let untested = our_packages().into_iter().filter(|package| has(package, "bin") && !has(package, "test"));
+    report(
+        "add a test in `tests/` to these packages",
+        untested.map(|it| text(it, "name").to_owned()).collect(),
+    );
+}
+
 #[test]
 fn every_dependency_is_explained() {
     let page = read("docs/dependencies.md");

@@ -70,20 +70,6 @@ fn the_rule_for_tests_allows_only_parents_and_modules_without_tests() {
     }
 }
 
-/// Only the quick tests compile `quick.rs`, so `--all` would not notice a missing module.
-#[test]
-fn the_quick_end_to_end_tests_list_every_module_that_they_import() {
-    let sources = &crates()["tests/e2e/tests/e2e"];
-    let names = sources["crate::quick"].lines().filter_map(|it| it.strip_prefix("mod ")?.strip_suffix(';'));
-    let listed: Vec<String> = names.map(|name| format!("crate::{name}")).collect();
-    assert!(!listed.is_empty() && listed.iter().all(|module| sources.contains_key(module)), "{listed:?}");
-
-    let is_listed = |module: &str| listed.iter().any(|outer| is_within(module, outer));
-    let imports = sources.keys().filter(|it| is_listed(it)).flat_map(|module| imports_of(module, sources));
-    let missing = imports.filter(|import| !is_listed(import)).map(str::to_owned);
-    report("add these modules to tests/e2e/tests/e2e/quick.rs", missing.collect());
-}
-
 fn crate_of(files: &[(&str, &str)]) -> Sources {
     files.iter().flat_map(|(module, text)| modules_in(module, text)).collect()
 }

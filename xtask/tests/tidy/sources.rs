@@ -139,16 +139,18 @@ fn every_package_has_the_workspaces_lints() {
 /// `test = false` saves minutes of compilation, but silently skips the program's tests.
 #[test]
 fn programs_with_test_false_contain_no_tests() {
+    let root = root().canonicalize().expect("it exists");
     let sources = sources();
     let mut wrong = Vec::new();
     for package in our_packages() {
         let targets = array(package, "targets");
         let has_library = targets.iter().any(|target| target["kind"][0] == "lib");
         for program in targets.iter().filter(|target| target["kind"][0] == "bin" && target["test"] == false) {
-            let main = Path::new(text(program, "src_path"));
+            let main = Path::new(text(program, "src_path")).canonicalize().expect("it exists");
             // Without a library, all modules in the directory belong to the program.
-            let own = if has_library { main } else { main.parent().expect("a file is in a directory") };
-            let own = own.strip_prefix(root()).expect("ours").to_str().expect("ours");
+            let own =
+                if has_library { main.as_path() } else { main.parent().expect("a file is in a directory") };
+            let own = own.strip_prefix(&root).expect("ours").to_str().expect("ours");
             let files: Vec<_> = sources.iter().filter(|(path, _)| path.starts_with(own)).cloned().collect();
             assert!(!files.is_empty(), "{own}");
             wrong.extend(matches(&files, |line| line.contains("#[test]") || line.contains("#[tokio::test")));

@@ -6,6 +6,7 @@ use std::process::Command;
 use pi_chaos::nemesis::Kind;
 use pi_chaos::run::Plan;
 use pi_dev::bin_dir;
+use pi_test_support::privileges::may_not_inspect;
 
 /// The first digits of the commit's id, so that each commit has its own faults and keeps them. A
 /// source tree without git has the seed 1.
@@ -17,6 +18,11 @@ fn seed_of_commit() -> u64 {
 
 #[test]
 fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
+    // To cut a link, the proxies must see which node owns a connection.
+    if let Some(reason) = may_not_inspect() {
+        return pi_test_report::skip(reason);
+    }
+
     let seed = pi_test_report::seed(seed_of_commit());
     let faults: Vec<String> = Plan::bounded(seed).faults.into_iter().map(Kind::name).collect();
     pi_test_report::note(&format!("the seed selects: {}", faults.join(", ")));
@@ -24,7 +30,7 @@ fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
     // A child process gets its own mount namespace, so its disks vanish when it exits.
     let mut chaos = Command::new(bin_dir().unwrap().join("pi-chaos"));
     chaos.args(["--bounded", "--seed", &seed.to_string()]);
-    let output = chaos.output().expect("cargo build --workspace --bins has been run");
+    let output = chaos.output().unwrap();
 
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));

@@ -390,7 +390,8 @@ async fn crash(cluster: &mut TestCluster, role: Role, region: &str, node: u64) {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
     assert_eq!(core.split_whitespace().collect::<Vec<_>>()[4..6], ["0", "0"], "{core}");
-    let cwd = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap();
+    // The process has inherited this directory.
+    let cwd = std::env::current_dir().unwrap();
     let cores = || {
         let of = |dir: &Path| {
             let entries = std::fs::read_dir(dir).unwrap().flatten();

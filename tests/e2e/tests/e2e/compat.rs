@@ -1,7 +1,7 @@
 //! Runs the programs of a release together with the current ones.
 //!
 //! `cargo xtask compat` and `cargo xtask test --all` name the release's folder in
-//! `PI_RELEASED_BIN_DIR`. Without the variable, the current programs stand in for the release.
+//! `PI_RELEASED_BIN_DIR`. Without the variable, the tests are skipped.
 //!
 //! The checks use only commands and fields of 0.1.0, so they apply to every release. The known
 //! incompatibilities are listed in [`build::Gap`].
@@ -33,7 +33,8 @@ async fn use_clients(site: &mut Site, clients: &Build) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_clients_work_with_current_servers() {
-    let (released, current) = (Build::released(), Build::current());
+    let Some(released) = Build::released() else { return };
+    let current = Build::current();
     let mut site = Site::start("old-clients", 1, |role| match role {
         Role::Region => &current,
         Role::Gateway | Role::Kubelet => &released,
@@ -49,7 +50,8 @@ async fn released_clients_work_with_current_servers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn current_clients_work_with_released_servers() {
-    let (released, current) = (Build::released(), Build::current());
+    let Some(released) = Build::released() else { return };
+    let current = Build::current();
     let mut site = Site::start("old-servers", 1, |role| match role {
         Role::Region | Role::Gateway => &released,
         Role::Kubelet => &current,

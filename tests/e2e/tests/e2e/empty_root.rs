@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use pi_auth::pki::{Ca, Validity, issue};
-use pi_dev::{Role, bin_dir};
+use pi_dev::Role;
 use pi_e2e::command::{succeed, with_input};
 use pi_e2e::request::provider_request;
 use pi_e2e::{CommandOutput, Registry, Supervised, TestCluster, US, canary, one_node, shared, tenant};
@@ -38,11 +38,7 @@ impl Root {
             return None;
         }
 
-        let clients = bin_dir().unwrap().join("static");
-        if !clients.is_dir() {
-            pi_test_report::skip("the static clients are missing: `cargo xtask test` links them");
-            return None;
-        }
+        let clients = pi_test_report::static_clients_or_skip()?;
 
         let keys = cluster.tenant_keys(&tenant("empty-root")).await.unwrap();
         let env = BTreeMap::from([

@@ -66,6 +66,9 @@ async fn the_commands_of_the_readme_work() {
 
 #[tokio::test]
 async fn the_commands_of_the_tutorial_and_the_guides_work_on_one_cluster() {
+    if pi_test_report::lacks(&["curl", "openssl"]) {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("tour");
     let ports = Reservation::new(&dir).await.unwrap();

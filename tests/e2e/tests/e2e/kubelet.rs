@@ -9,6 +9,7 @@ use pi_e2e::kubelet::{EXAMPLE_POD, Fixture, USER, events};
 use pi_e2e::process::audit_trail;
 use pi_e2e::tokens::token_client;
 use pi_e2e::{Pi, Registry, US, assert_has, eventually, one_node, pi_region, request, tenant};
+use pi_test_support::privileges::may_not_inspect;
 use rustix::process::Signal;
 
 fn condition(pod: &pods::Pod) -> &pods::Condition {
@@ -295,6 +296,10 @@ fn written(pid: u32) -> (u64, u64, u64) {
 /// number; each tenant has five.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_traffic_does_not_grow_with_the_number_of_waiting_pods() {
+    if let Some(reason) = may_not_inspect() {
+        return pi_test_report::skip(reason);
+    }
+
     const WINDOW: Duration = Duration::from_secs(5);
     let pods = std::env::var("PI_E2E_PODS").ok().and_then(|it| it.parse().ok()).unwrap_or(100_usize);
     let shape = |spec: &mut Spec| {

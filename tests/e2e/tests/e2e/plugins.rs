@@ -20,6 +20,7 @@ use pi_e2e::command::{path_with_programs, with_input};
 use pi_e2e::request::{provider_request, store};
 use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, request, shared, tenant};
 use pi_test_support::preload;
+use pi_test_support::privileges::may_not_mount;
 use pi_types::docker_config::Keyring;
 use pi_types::document::Node;
 use serde::Deserialize;
@@ -189,6 +190,10 @@ fn has_engine() -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn skopeo_podman_and_docker_pull_with_the_current_password() {
+    // Podman mounts when it unpacks an image.
+    if let Some(reason) = may_not_mount() {
+        return pi_test_report::skip(reason);
+    }
     if pi_test_report::lacks(&["podman"]) {
         return;
     }

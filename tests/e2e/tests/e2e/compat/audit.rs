@@ -11,7 +11,8 @@ const READ: [&str; 4] = ["secret", "get", "regcred", "--reveal"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_names_older_nodes_and_then_finds_their_records() {
-    let (released, current) = (Build::released(), Build::current());
+    let Some(released) = Build::released() else { return };
+    let current = Build::current();
     let mut site = Site::start("old-records", 1, |_| &released).await;
     let (operator, pi) = (site.operator(&released), site.admin(&tenant("old"), &current).await);
     let is_older = operator.run(&["secret", "audit", "--help"]).await.unwrap().code != 0;

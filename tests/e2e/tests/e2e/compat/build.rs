@@ -4,9 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use pi_dev::bin_dir;
-
-/// The variable that names the folder of the released programs.
-const RELEASED_BIN_DIR: &str = "PI_RELEASED_BIN_DIR";
+use pi_test_report::RELEASED_BIN_DIR;
 
 /// Something that a release cannot do. The tests assert that it refuses cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,20 +45,16 @@ impl Build {
         Self { name: "current", dir: bin_dir().unwrap().canonicalize().unwrap(), gaps: &[] }
     }
 
-    /// The programs of the release, or the current ones if no release is named.
-    pub fn released() -> Self {
-        let stand_in = || {
-            pi_test_report::note("both sides are this build. For a release: cargo xtask compat");
-            bin_dir().unwrap()
-        };
-        let named = std::env::var_os(RELEASED_BIN_DIR).map_or_else(stand_in, PathBuf::from);
+    /// The programs of the release. Reports a skip if no release is named.
+    pub fn released() -> Option<Self> {
+        let named = pi_test_report::release_or_skip()?;
         for program in ["pi", "pi-dev", "pi-region", "pi-gateway", "pi-kubelet"] {
             assert!(named.join(program).is_file(), "{RELEASED_BIN_DIR} is {named:?}, which lacks {program}");
         }
 
         let dir = named.canonicalize().unwrap();
         let gaps = if is_0_1_0(&dir) { GAPS_OF_0_1_0 } else { &[] };
-        Self { name: "released", dir, gaps }
+        Some(Self { name: "released", dir, gaps })
     }
 
     pub fn dir(&self) -> &Path {

@@ -37,7 +37,7 @@ impl Site {
             symlink(build_of(role).program(role.program()), files.path().join(role.program())).unwrap();
         }
 
-        let released = Build::released();
+        let released = Build::released().expect("the test has a release");
         println!("{name}: {released:?}");
         let pi_dev = released.program("pi-dev");
         let cluster = TestCluster::start_by(name, &pi_dev, files.path(), gateways).await.unwrap();

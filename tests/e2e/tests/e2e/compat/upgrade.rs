@@ -26,7 +26,8 @@ const SCRIPT_PAUSE: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_with_leader_kills_loses_no_write_and_fails_no_call() {
-    let (released, current) = (Build::released(), Build::current());
+    let Some(released) = Build::released() else { return };
+    let current = Build::current();
     let mut site = Site::start("rolling", GATEWAYS.len(), |_| &released).await;
     configure_raft(&mut site, &released).await;
     let stock = Stock::create(&site, &released).await;

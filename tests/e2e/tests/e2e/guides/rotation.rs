@@ -68,6 +68,9 @@ copy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_the_guide_every_holder_pulls_without_the_old_password() {
+    if pi_test_report::lacks(&["jq"]) {
+        return;
+    }
     if let Some(reason) = ControlPlane::skip_reason() {
         return pi_test_report::skip(reason);
     }

@@ -82,6 +82,9 @@ fn expired_token() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
+    if pi_test_report::lacks(&["docker"]) {
+        return;
+    }
     let right = password("right");
     let registry = Registry::start(&[(USER, &right)]).await.unwrap();
     registry.push("team/app", "v1", 100).await.unwrap();

@@ -25,9 +25,8 @@ async fn current_and_released_clients_reach_both_regions_through_either_gateway(
         cluster.store(EU_GATEWAY, "--all-regions", "first-password").await;
         watch.await_logged("regcred").await;
 
-        // As in `compat.rs`, the current programs stand in if no release is named.
-        let released = std::env::var_os("PI_RELEASED_BIN_DIR").map_or(bin_dir().unwrap(), Into::into);
-        let builds = [bin_dir().unwrap(), released].map(|dir| format!("PATH={}:$PATH", dir.display()));
+        let dirs = [bin_dir().unwrap()].into_iter().chain(pi_test_report::release_or_skip());
+        let builds = Vec::from_iter(dirs.map(|dir| format!("PATH={}:$PATH", dir.display())));
         for (build, path) in builds.iter().enumerate() {
             for (gateway, other) in [(US_GATEWAY, EU_GATEWAY), (EU_GATEWAY, US_GATEWAY)] {
                 let password = format!("password-{build}-{gateway}");
@@ -51,13 +50,14 @@ async fn current_and_released_clients_reach_both_regions_through_either_gateway(
         // The credential's file lists both gateways.
         let get =
             format!("echo registry.test | PI_CONFIG=acme.yaml PI_REGION={US},{EU} docker-credential-pi get");
+        let newest = format!("password-{}", builds.len() - 1);
         cluster.stop_node(US, 1);
         for path in &builds {
-            assert_has(&cluster.ok(&format!("export {path}; {get}")).await, &["password-1"]);
+            assert_has(&cluster.ok(&format!("export {path}; {get}")).await, &[&newest]);
         }
         cluster.stop(US);
         for path in &builds {
-            assert_has(&cluster.ok(&format!("export {path}; {get}")).await, &["password-1"]);
+            assert_has(&cluster.ok(&format!("export {path}; {get}")).await, &[&newest]);
         }
         let partial = cluster.fails(&format!("echo last-password | PI_CONFIG=acme.yaml {ROTATE}")).await;
         assert_has(&partial, &[US]);
