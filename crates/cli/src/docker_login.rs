@@ -4,6 +4,7 @@
 
 mod cause;
 mod config;
+mod entries;
 mod exchange;
 mod helper;
 
@@ -19,6 +20,7 @@ use crate::failure::{Failure, Result};
 
 use config::Auth;
 pub(crate) use config::DockerConfig;
+use entries::{Entries, name_of};
 pub(crate) use exchange::Exchange;
 pub(crate) use helper::HelperAnswer;
 use helper::{HelperFailure, Helpers};
@@ -72,7 +74,7 @@ pub(crate) async fn read(cx: &Context, server: Option<&str>) -> Result<(Vec<Logi
         )));
     }
 
-    let mut sources = Sources { variable: variable.unwrap_or_default(), config, notes, ..Sources::default() };
+    let mut sources = Sources { notes, ..Sources::new(variable.unwrap_or_default(), config) };
     let lookups = match server {
         Some(server) => vec![sources.lookup_for(server)],
         None => sources.all_lookups().await?,
@@ -142,23 +144,36 @@ enum Search {
 /// All sources of Docker credentials.
 #[derive(Default)]
 struct Sources {
-    variable: Vec<(String, Auth)>,
-    config: DockerConfig,
+    variable: Entries<Auth>,
+    auths: Entries<Auth>,
+    /// The names of the helpers for single registries.
+    own_helpers: Entries<String>,
+    /// The name of the default helper, or empty.
+    store: String,
     helpers: Helpers,
     notes: Vec<String>,
     left_out: LeftOut,
 }
 
 impl Sources {
+    fn new(variable: Vec<(String, Auth)>, config: DockerConfig) -> Sources {
+        Sources {
+            variable: Entries::new(variable),
+            auths: Entries::new(config.auths),
+            own_helpers: Entries::new(config.helpers),
+            store: config.store,
+            ..Sources::default()
+        }
+    }
+
     /// The registry keys in `DOCKER_AUTH_CONFIG` and `config.json`.
     fn keys(&self) -> impl Iterator<Item = &str> {
-        let auths = self.variable.iter().chain(&self.config.auths).map(|(key, _)| key.as_str());
-        auths.chain(self.config.helpers.iter().map(|(key, _)| key.as_str()))
+        self.variable.keys().chain(self.auths.keys()).chain(self.own_helpers.keys())
     }
 
     /// Builds the lookup for a registry, or for a path within one.
     fn lookup_for(&self, server: &str) -> Lookup {
-        let name = registry(server).unwrap_or_else(|| server.to_owned());
+        let name = name_of(server);
         let mut levels = vec![self.spellings(&name, Some(server))];
         let mut part = name.as_str();
         while let Some((above, _)) = part.rsplit_once('/') {
@@ -174,21 +189,22 @@ impl Sources {
     /// Returns the keys to try, in order: Docker's canonical key, configured keys, the user's
     /// spelling, and an `https://` URL, which some helpers require.
     fn spellings(&self, name: &str, typed: Option<&str>) -> Vec<String> {
+        let auths = self.variable.named(name).iter().chain(self.auths.named(name));
         let mut spellings = vec![canonical_key(name)];
-        let used = self.keys().filter(|key| registry(key).as_deref() == Some(name)).map(str::to_owned);
-        let with_scheme = format!("https://{name}");
-        for key in used.chain(typed.map(str::to_owned)).chain([with_scheme]) {
-            if !spellings.contains(&key) {
-                spellings.push(key);
-            }
-        }
+        spellings.extend(auths.map(|(key, _)| key.clone()));
+        spellings.extend(self.own_helpers.named(name).iter().map(|(key, _)| key.clone()));
+        spellings.extend(typed.map(str::to_owned));
+        spellings.push(format!("https://{name}"));
+
+        let mut seen = BTreeSet::new();
+        spellings.retain(|key| seen.insert(key.clone()));
         spellings
     }
 
     /// Builds a lookup for every registry in the variable, the file or the credential store.
     async fn all_lookups(&mut self) -> Result<Vec<Lookup>> {
         let mut keys: BTreeSet<String> = self.keys().map(str::to_owned).collect();
-        let store = &self.config.store;
+        let store = &self.store;
         if !store.is_empty() {
             match self.helpers.list(store).await {
                 Ok(listed) => keys.extend(listed),
@@ -208,7 +224,7 @@ impl Sources {
         // Deduplicate by registry and path, preferring Docker's canonical key.
         let mut servers: BTreeMap<String, String> = BTreeMap::new();
         for key in keys {
-            let name = registry(&key).unwrap_or_else(|| key.clone());
+            let name = name_of(&key);
             let is_canonical = key == canonical_key(&name);
             let server = servers.entry(name).or_insert_with(|| key.clone());
             if is_canonical {
@@ -242,9 +258,8 @@ impl Sources {
         }
 
         // Next is the registry's own helper, or else the default credential store.
-        let own_helper = |key: &String| self.config.helpers.iter().find(|(registry, _)| registry == key);
-        let own_helper = spellings.iter().find_map(own_helper);
-        let helper = own_helper.map_or(&self.config.store, |(_, helper)| helper).clone();
+        let own_helper = spellings.iter().find_map(|key| self.own_helpers.get(key));
+        let helper = own_helper.map_or(&self.store, |(_, helper)| helper).clone();
         let mut missing = None;
         if !helper.is_empty() {
             for key in spellings {
@@ -261,7 +276,7 @@ impl Sources {
         }
 
         // Docker would stop at the helper, but `config.json` may still have a login that is wanted.
-        let Some((key, auth)) = entry(&self.config.auths, spellings) else {
+        let Some((key, auth)) = entry(&self.auths, spellings) else {
             return Ok(Search::NotFound(missing));
         };
 
@@ -286,9 +301,7 @@ impl Sources {
         Auth {
             username: Zeroizing::new(answer.username),
             password: Zeroizing::new(answer.secret.expose().to_owned()),
-            email: entry(&self.config.auths, spellings)
-                .map(|(_, auth)| auth.email.clone())
-                .unwrap_or_default(),
+            email: entry(&self.auths, spellings).map(|(_, auth)| auth.email.clone()).unwrap_or_default(),
             has_registry_token: false,
             is_malformed: false,
         }
@@ -296,37 +309,32 @@ impl Sources {
 
     /// Adds notes if the credential comes from another path, or shadows different credentials.
     fn note_source(&mut self, lookup: &Lookup, used: &str, source: &str, credential: &Login) {
-        let name = registry(used);
-        if name != registry(&lookup.server) {
+        let name = name_of(used);
+        if name != name_of(&lookup.server) {
             self.notes.push(format!(
                 "no Docker login found for {}; using the login for {used} instead",
                 lookup.server
             ));
         }
 
-        for (auths, place) in [(&self.variable, VARIABLE), (&self.config.auths, CONFIG_FILE)] {
-            let is_other = |(key, auth): &&(String, Auth)| {
+        for (auths, place) in [(&self.variable, VARIABLE), (&self.auths, CONFIG_FILE)] {
+            let is_other = |(_, auth): &&(String, Auth)| {
                 let differs = *auth.username != credential.username || auth.password != credential.password;
-                registry(key) == name && !auth.is_empty() && differs
+                !auth.is_empty() && differs
             };
             let left_out = |(key, _): &(String, Auth)| {
                 format!("skipped entry {key} in {place}: Docker uses entry {used} in {source} instead")
             };
-            self.notes.extend(auths.iter().filter(is_other).map(left_out));
+            self.notes.extend(auths.named(&name).iter().filter(is_other).map(left_out));
         }
     }
 
     /// The fallback for a registry that has entries only for paths within it. Docker picks an
     /// arbitrary one. This function requires that there is exactly one.
     fn single_path_entry(&mut self, lookup: &Lookup) -> Result<Login, String> {
-        let prefix = format!("{}/", registry(&lookup.server).unwrap_or_default());
-        let is_path = |(key, auth): &&(String, Auth)| {
-            registry(key).is_some_and(|name| name.starts_with(&prefix))
-                && !auth.is_empty()
-                && !is_account_token(key)
-        };
-
-        let entries: Vec<_> = self.variable.iter().chain(&self.config.auths).filter(is_path).collect();
+        let name = name_of(&lookup.server);
+        let paths = self.variable.below(&name).chain(self.auths.below(&name));
+        let entries = Vec::from_iter(paths.filter(|(key, auth)| !auth.is_empty() && !is_account_token(key)));
         match entries.as_slice() {
             [] => Err("Docker has no login or credential helper for this registry".to_owned()),
             [(key, auth)] => {
@@ -369,8 +377,8 @@ fn canonical_key(name: &str) -> String {
 }
 
 /// Returns the first non-empty entry in the order of `spellings`, or else the first empty one.
-fn entry<'a>(auths: &'a [(String, Auth)], spellings: &[String]) -> Option<&'a (String, Auth)> {
-    let known = || spellings.iter().filter_map(|key| auths.iter().find(|(registry, _)| registry == key));
+fn entry<'a>(auths: &'a Entries<Auth>, spellings: &[String]) -> Option<&'a (String, Auth)> {
+    let known = || spellings.iter().filter_map(|key| auths.get(key));
     known().find(|(_, auth)| !auth.is_empty()).or_else(|| known().next())
 }
 
@@ -417,7 +425,7 @@ mod tests {
 
     fn sources(text: &str) -> Sources {
         let config = DockerConfig::parse(text).unwrap_or_else(|why| panic!("{why}"));
-        Sources { config, ..Sources::default() }
+        Sources::new(Vec::new(), config)
     }
 
     #[test]
