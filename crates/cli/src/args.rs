@@ -6,20 +6,24 @@
 //! has the examples of both, and [`help`] lays out the help pages.
 
 pub(crate) mod examples;
+mod fields;
 mod format;
 pub(crate) mod help;
 mod ignored;
+mod moment;
 mod options;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use pi_client::Hidden;
 use pi_types::duration::{self, NotADuration};
 
+pub(crate) use fields::FieldSelector;
 pub(crate) use format::{Format, formats, object_formats, output_file, secret_formats};
-pub(crate) use ignored::{IgnoredInChanges, IgnoredInReads};
+pub(crate) use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
+pub(crate) use moment::Moment;
 pub(crate) use options::{
     ChangeOptions, ChangeOutput, DataOutput, DeleteOptions, DryRun, InvalidDryRun, ManifestFiles, SelectArgs,
     ServerDryRun,
@@ -63,7 +67,8 @@ pub(crate) struct GlobalArgs {
     #[arg(short = 'u', long, global = true, value_name = "NAME")]
     pub user: Option<String>,
     /// Namespace to use
-    #[arg(short = 'n', long, global = true, value_name = "NAMESPACE")]
+    // xargs may repeat the option. `root::slips` refuses different values.
+    #[arg(short = 'n', long, global = true, value_name = "NAMESPACE", action = ArgAction::Append)]
     pub namespace: Option<String>,
     /// Name of the context to use from the configuration file
     #[arg(long, global = true, value_name = "NAME")]

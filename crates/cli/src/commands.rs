@@ -23,13 +23,16 @@ mod locate;
 mod machine;
 mod man;
 mod mistakes;
+mod namespace;
 mod outdated;
 mod pod;
 mod precheck;
 mod read;
 mod readers;
 mod region;
+mod replace;
 mod rotate;
+mod run;
 mod secret;
 mod send;
 pub(crate) mod sync;
@@ -37,6 +40,7 @@ mod update;
 mod verb;
 mod verify;
 mod version;
+pub(crate) mod wait;
 mod watch;
 
 use std::path::PathBuf;
@@ -54,9 +58,12 @@ use self::machine::MachineCommand;
 use self::pod::PodCommand;
 use self::read::{ReadOptions, Style};
 use self::region::RegionCommand;
+use self::replace::ReplaceArgs;
+use self::run::RunArgs;
 use self::secret::SecretCommand;
 use self::sync::SyncArgs;
 use self::verb::Verb;
+use self::wait::WaitArgs;
 use crate::args::{DataOutput, DeleteOptions, ManifestFiles, SelectArgs, help};
 use crate::context::Context;
 use crate::failure::Result;
@@ -77,6 +84,12 @@ pub(crate) enum Command {
     /// Credentials and quotas need files of their own, and use the operator's context by default. A
     /// disabled credential stays disabled.
     Apply(ApplyArgs),
+    /// Replace secrets or pods with their manifests
+    ///
+    /// A secret loses the logins, labels and annotations that its manifest omits, except Pi's own
+    /// annotations. The command fails if the secret is missing, or has changed since the manifest's
+    /// resourceVersion. Pods require --force.
+    Replace(ReplaceArgs),
     /// Show what a manifest of credentials and quotas would change
     ///
     /// The exit code is 0 without differences, and 7 with differences.
@@ -84,13 +97,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         files: ManifestFiles,
     },
-    /// Show secrets, pods, credentials, quotas, tenants or issuers
+    /// Show secrets, pods, events, namespaces and other objects
     ///
-    /// The last four use the operator's context by default. For credentials and quotas, -o yaml
-    /// prints manifests for `pi apply`.
+    /// Credentials, quotas, tenants and issuers use the operator's context by default. For
+    /// credentials and quotas, -o yaml prints manifests for `pi apply`.
     Get {
-        /// "secrets", "pods", "credentials", "quotas", "tenants" or "issuers", optionally followed
-        /// by names. TYPE/NAME also works
+        /// "secrets", "pods", "events", "namespaces", "credentials", "quotas", "tenants" or
+        /// "issuers", optionally followed by names. TYPE/NAME also works
         #[arg(value_name = "TYPE [NAME]")]
         resources: Vec<String>,
         #[command(flatten)]
@@ -117,6 +130,18 @@ pub(crate) enum Command {
     },
     /// Set or remove labels of secrets
     Label(LabelArgs),
+    /// Create a pod that pulls an image, as `kubectl run` does
+    ///
+    /// Pi starts no container. The command does not wait for the pull: use `pi wait` for that.
+    Run(RunArgs),
+    /// Wait until a pod's images are pulled, or for another condition
+    ///
+    /// Pi runs no containers, so a pod never becomes Ready. ImagesPulled also holds for an image
+    /// that the machine already had. To test a password, create a new pod with the policy Always.
+    ///
+    /// After a timeout, the error gives the pod's cause, and the exit code is 1. It is 3 if only
+    /// some regions succeed. Requires the "read" role.
+    Wait(WaitArgs),
     /// Show the regions of the cluster
     #[command(alias = "regions", subcommand)]
     Region(RegionCommand),
@@ -215,19 +240,23 @@ pub(crate) async fn run(command: Command, root: fn() -> clap::Command, cx: &Cont
         Command::Pod(command) => pod::run(command, cx).await,
         Command::Create(args) => create::run_kubectl(args, cx).await,
         Command::Apply(args) => {
-            let verb = if args.force { Verb::Replace } else { Verb::Apply };
+            let verb = if args.force { Verb::ForceApply } else { Verb::Apply };
+            apply::run(verb, &args.files.paths, args.change, &args.verify, cx).await
+        }
+        Command::Replace(args) => {
+            let verb = if args.force { Verb::ForceReplace } else { Verb::Replace };
             apply::run(verb, &args.files.paths, args.change, &args.verify, cx).await
         }
         Command::Diff { files } => access::diff(&files.paths, cx).await,
-        Command::Get { resources, read } => match access::Listing::from_words(&resources)? {
-            Some(listing) => listing.print(&read, cx).await,
-            None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, cx).await,
-        },
+        Command::Get { resources, read } => get(&resources, read, cx).await,
         Command::Describe { resources, select } => {
             read::describe(input::one_kind(&resources)?, &select, cx).await
         }
         Command::Delete { files, delete, .. } if !files.is_empty() => {
             delete::files(&files, &delete, cx).await
+        }
+        Command::Delete { resources, .. } if namespace::is_type(input::first_type(&resources)) => {
+            Err(namespace::refuse_deletion(&resources, cx))
         }
         Command::Delete { resources, delete, .. } => {
             let mut kinds = input::resources(&resources)?;
@@ -236,6 +265,8 @@ pub(crate) async fn run(command: Command, root: fn() -> clap::Command, cx: &Cont
             delete::run(&kinds, &delete, cx).await
         }
         Command::Label(args) => label::run(&args, cx).await,
+        Command::Run(args) => run::run(&args, cx).await,
+        Command::Wait(args) => wait::run(&args, cx).await,
         Command::Region(RegionCommand::List { output }) => region::list(output, cx).await,
         Command::Info { output, stale } => region::info(output.format, stale, cx).await,
         Command::Credential(command) => api_credential::run(command, cx).await,
@@ -251,5 +282,15 @@ pub(crate) async fn run(command: Command, root: fn() -> clap::Command, cx: &Cont
         Command::Options => print(help::global_options(root())),
         Command::InternalMan { dir } => man::write(root(), &dir),
         Command::InternalDocs => print(docs::reference(&root())),
+    }
+}
+
+/// `pi get`, for each type that it shows.
+async fn get(words: &[String], read: ReadOptions, cx: &Context) -> Result {
+    match (access::Listing::from_words(words)?, input::first_type(words)) {
+        (Some(listing), _) => listing.print(&read, cx).await,
+        (None, word) if namespace::is_type(word) => namespace::get(words, &read, cx).await,
+        (None, word) if read::events::is_type(word) => read::events::get(words, &read, cx).await,
+        (None, _) => read::get(input::one_kind(words)?, read, Style::Kubectl, cx).await,
     }
 }

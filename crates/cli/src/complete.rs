@@ -14,12 +14,14 @@ use pi_client::settings::Side;
 
 use crate::args::GlobalArgs;
 use crate::commands::completion::VARIABLE;
+use crate::commands::wait;
 use crate::config::{self, Config};
 use crate::context::Context;
 use crate::failure::Result;
 use crate::object::Kind;
 use crate::root::Cli;
 use crate::session::{self, Filter, Session};
+use crate::unsupported::NAMESPACE_WORDS;
 
 const TIMEOUT: Duration = Duration::from_millis(900);
 
@@ -40,6 +42,8 @@ fn completer(path: &[&str], argument: &str) -> Option<fn(&str) -> Vec<String>> {
         ([_, "create"], "names") => return None,
         (["secret", _], "name" | "names") | (_, "image_pull_secrets") => |_| names(Kind::Secret),
         (["pod", _], "name" | "names") => |_| names(Kind::Pod),
+        (["wait"], "goals") => |_| wait::common_goals(),
+        (["get"], "resources") => shown_resources,
         (_, "resources") | (["label"], "words") => resources,
         _ => return None,
     })
@@ -96,6 +100,19 @@ fn resources(current: &str) -> Vec<String> {
     }
     let kind = typed().iter().skip(1).find_map(|word| Kind::from_word(word.to_str()?));
     kind.map_or_else(|| vec!["secrets".to_owned(), "pods".to_owned()], names)
+}
+
+/// Like [`resources`], with the types that only `pi get` takes.
+fn shown_resources(current: &str) -> Vec<String> {
+    let typed = typed();
+    let earlier = Vec::from_iter(typed.iter().rev().skip(1).filter_map(|word| word.to_str()));
+    if current.contains('/') || earlier.iter().any(|word| Kind::from_word(word).is_some()) {
+        resources(current)
+    } else if earlier.iter().any(|word| NAMESPACE_WORDS.contains(word)) {
+        namespaces()
+    } else {
+        ["secrets", "pods", "events", "namespaces"].map(str::to_owned).into()
+    }
 }
 
 fn names(kind: Kind) -> Vec<String> {

@@ -260,6 +260,13 @@ impl Context {
         let _ = writeln!(self.streams.borrow_mut().err, "{}", escaped_lines(&self.changes.corrected(text)));
     }
 
+    /// Like [`Context::note`], but only if standard error is a terminal.
+    pub(crate) fn note_on_terminal(&self, line: &str) {
+        if self.err_is_terminal {
+            self.note(line);
+        }
+    }
+
     /// If standard error is a terminal, overwrites its last line with a text of the same length.
     pub(crate) fn show_progress(&self, text: &str) {
         if self.err_is_terminal && !text.is_empty() {

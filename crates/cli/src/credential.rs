@@ -11,9 +11,10 @@ use clap::Args;
 use pi_client::Hidden;
 use pi_types::docker_config::{IDENTITY_TOKEN_USER, LIST_SEPARATORS, Login, Logins, missing_auth_warning};
 use pi_types::text::{self, NotText};
-use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
+use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, duration};
 use zeroize::Zeroizing;
 
+use crate::args::Moment;
 use crate::context::{Context, SECRET_INPUT_BYTES_MAX, read_file};
 use crate::docker_login::{self, LeftOut};
 use crate::failure::{Failure, Result};
@@ -60,7 +61,7 @@ pub(crate) struct PayloadArgs {
     /// Copy the logins saved by `docker login`. Add --docker-server to select one registry
     #[arg(long, conflicts_with_all = ["docker_username", "password", "docker_email"])]
     pub from_docker_config: bool,
-    /// When the login expires: 2030-03-01, a timestamp, 90d or "never"
+    /// When the login expires: 2030-03-01, a time, 90d, 2w or "never"
     #[arg(long, value_name = "TIME")]
     pub expires: Option<String>,
 }
@@ -69,8 +70,14 @@ pub(crate) struct PayloadArgs {
 pub(crate) fn read_expiry(args: &PayloadArgs, cx: &Context) -> Result<(Option<Expiry>, Context)> {
     let Some(typed) = &args.expires else { return Ok((None, cx.clone())) };
     let expiry = Expiry::parse(typed, cx.now_ms())?;
-    let cx = expiry.date().map_or_else(|| cx.clone(), |date| expiry::with_fixed_date(typed, &date, cx));
-    Ok((Some(expiry), cx))
+    let Some(date) = expiry.date() else { return Ok((Some(expiry), cx.clone())) };
+
+    // A user may take `3m` for three months.
+    if let Some(Moment::After(life)) = Moment::parse(typed) {
+        let span = duration::span(life.as_millis().try_into().unwrap_or(i64::MAX));
+        cx.note(&format!("note: the login expires in {span}, at {date}"));
+    }
+    Ok((Some(expiry), expiry::with_fixed_date(typed, &date, cx)))
 }
 
 /// Whether any credential option other than `--expires` was given.

@@ -54,7 +54,7 @@ const OMITTED: [KnownOption; 6] = [
 ];
 /// Options with container arguments or variables, which may be secret. A command line that has one
 /// is never shown.
-const CONTAINER: [&str; 2] = ["--", "--env"];
+const CONTAINER: [&str; 3] = ["--", "--env", "--overrides"];
 /// Short flags without a value, which can be combined with another option: `-As ADDRESS`.
 const SWITCHES: &str = "Awyh";
 
@@ -134,6 +134,11 @@ impl CommandLine {
         let command =
             self.command.as_ref().map(|command| command.replace(&apart, &new).replace(&joined, &new));
         Self { command, ..self.clone() }
+    }
+
+    /// A copy that never shows the command.
+    pub(crate) fn hidden(&self) -> Self {
+        Self { command: None, ..self.clone() }
     }
 
     /// The whole command for another gateway, without its regions.

@@ -77,12 +77,23 @@ impl Template {
         text
     }
 
+    /// Whether the template is one path into the object, without text or ranges.
+    pub(crate) fn is_one_path(&self) -> bool {
+        let mut parts = self.0.iter().filter(|part| !matches!(part, Part::Text(text) if text.is_empty()));
+        matches!((parts.next(), parts.next()), (Some(Part::Path(path)), None) if !path.steps.is_empty())
+    }
+
+    /// The values that the paths outside of ranges match.
+    pub(crate) fn values<'v>(&self, root: &'v Value) -> impl Iterator<Item = &'v Value> {
+        self.0.iter().flat_map(move |part| match part {
+            Part::Path(path) => path.find(root, root),
+            Part::Text(_) | Part::Range(..) => Vec::new(),
+        })
+    }
+
     /// Returns the first matching value, which is the sort key for `--sort-by`.
     pub(crate) fn first<'v>(&self, root: &'v Value) -> Option<&'v Value> {
-        self.0.iter().find_map(|part| match part {
-            Part::Path(path) => path.find(root, root).into_iter().next(),
-            Part::Text(_) | Part::Range(..) => None,
-        })
+        self.values(root).next()
     }
 }
 
@@ -130,7 +141,7 @@ fn render(parts: &[Part], root: &Value, at: &Value, text: &mut String) {
 }
 
 /// Formats a string without quotes, null as empty, and other values as JSON.
-fn to_text(value: &Value) -> String {
+pub(crate) fn to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),

@@ -38,6 +38,7 @@ mod prompt;
 mod root;
 mod runner;
 mod session;
+mod unsupported;
 mod user_file;
 
 use std::env::ArgsOs;

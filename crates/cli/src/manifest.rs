@@ -1,10 +1,11 @@
-//! Reads secrets, pods, credentials and quotas from YAML or JSON manifests. All documents are
-//! validated before any request is sent. Errors name the file, document and field, but never quote
-//! a password or a key.
+//! Reads secrets, pods, namespaces, credentials and quotas from YAML or JSON manifests. All
+//! documents are validated before any request is sent. Errors name the file, document and field,
+//! but never quote a password or a key.
 
 pub mod access;
 mod field;
 pub mod import;
+mod namespace;
 mod scalar;
 mod secret;
 mod source;
@@ -19,11 +20,13 @@ use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
 use self::access::Declaration;
 use self::field::Field;
+use self::namespace::NamespaceDocument;
 use self::source::MANIFEST_BYTES_MAX;
 use crate::context::Context;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
 use crate::object::{self, Kind, Object};
+use crate::unsupported;
 
 pub use source::ManifestFile;
 
@@ -43,9 +46,16 @@ pub enum Manifests<T = Document> {
     Access(Vec<Declaration>),
 }
 
+/// All that a command's files define. Each command decides what a namespace means for it.
+pub(crate) struct Bundle<T = Document> {
+    pub manifests: Manifests<T>,
+    pub namespaces: Vec<NamespaceDocument>,
+}
+
 /// One object of a file.
 enum Item<T> {
     Object(T),
+    Namespace(NamespaceDocument),
     Access(Box<Declaration>),
 }
 
@@ -102,7 +112,7 @@ impl NewSecret {
 /// Parses and validates every object in `source`. The error has a line for each problem. Documents
 /// and `List` items are numbered from 1, including empty documents.
 pub fn parse(source: &ManifestFile) -> Result<Manifests, String> {
-    objects(std::slice::from_ref(source), &read_object, &mut Vec::new())
+    Ok(bundle(std::slice::from_ref(source), &read_object, &mut Vec::new())?.manifests)
 }
 
 fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, String> {
@@ -113,10 +123,10 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 }
 
 /// Reads and checks every object of the files, and prints their warnings.
-pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
+pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Bundle> {
     let sources = source::collect(paths, MANIFEST_BYTES_MAX, cx)?;
     let mut yaml_warnings = Vec::new();
-    let documents = objects(&sources, &read_object, &mut yaml_warnings);
+    let documents = bundle(&sources, &read_object, &mut yaml_warnings);
 
     yaml_warnings.iter().take(MESSAGES_MAX).for_each(|warning| cx.warn(warning));
 
@@ -125,7 +135,8 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
     let warn = |place: &str, warnings: &[String]| {
         warnings.iter().for_each(|warning| cx.warn(&format!("{place}: {warning}")));
     };
-    match &documents {
+    documents.namespaces.iter().for_each(|it| warn(&it.place, &it.warnings));
+    match &documents.manifests {
         Manifests::Objects(all) => all.iter().for_each(|it| warn(&it.header.place, &it.warnings)),
         Manifests::Access(all) => all.iter().for_each(|it| warn(&it.place, &it.warnings)),
     }
@@ -133,10 +144,10 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Manifests> {
 }
 
 /// Reads only the identity of each secret and pod, without validating its content.
-pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Manifests<Header>> {
+pub(crate) fn read_headers(paths: &[PathBuf], cx: &Context) -> Result<Bundle<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
-    objects(&source::collect(paths, MANIFEST_BYTES_MAX, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
+    bundle(&source::collect(paths, MANIFEST_BYTES_MAX, cx)?, read, &mut Vec::new()).map_err(Failure::Local)
 }
 
 /// Concatenates the results. If any failed, returns the first errors, one per line.
@@ -161,12 +172,21 @@ fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, 
 /// A function that reads an object from its node, kind and location.
 type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
 
+/// Like [`bundle`], for the lists of Secrets that kubectl printed. Refuses a namespace.
+fn objects<T>(sources: &[ManifestFile], read: Read<'_, T>) -> Result<Manifests<T>, String> {
+    let Bundle { manifests, namespaces } = bundle(sources, read, &mut Vec::new())?;
+    match namespaces.first() {
+        Some(namespace) => Err(format!("{}: expected a Secret, found a Namespace", namespace.place)),
+        None => Ok(manifests),
+    }
+}
+
 /// Reads the objects of all sources. As in kubectl, some sources may be empty, but not all.
-fn objects<T>(
+fn bundle<T>(
     sources: &[ManifestFile],
     read: Read<'_, T>,
     yaml_warnings: &mut Vec<String>,
-) -> Result<Manifests<T>, String> {
+) -> Result<Bundle<T>, String> {
     let items = all(sources.iter().map(|source| {
         let documents = source.documents(yaml_warnings)?;
         all(documents.iter().enumerate().map(|(index, document)| {
@@ -178,23 +198,26 @@ fn objects<T>(
         return Err(format!("{}: no objects found", names.join(", ")));
     }
 
-    let (mut objects, mut declarations) = (Vec::new(), Vec::new());
+    let (mut objects, mut namespaces, mut declarations) = (Vec::new(), Vec::new(), Vec::new());
     for item in items {
         match item {
             Item::Object(object) => objects.push(object),
+            Item::Namespace(namespace) => namespaces.push(namespace),
             Item::Access(declaration) => declarations.push(*declaration),
         }
     }
 
-    match declarations.first() {
+    let manifests = match declarations.first() {
         None => Ok(Manifests::Objects(objects)),
-        Some(first) if !objects.is_empty() => Err(format!(
-            "{}: credentials and quotas cannot be in one command with secrets or pods, because they use the \
-             operator's context. Put them into a file of their own, and run one command for each file",
+        Some(first) if !objects.is_empty() || !namespaces.is_empty() => Err(format!(
+            "{}: credentials and quotas cannot be in one command with secrets or pods, or their namespaces, \
+             because they use the operator's context. Put them into a file of their own, and run one command \
+             for each file",
             first.place
         )),
         Some(_) => access::check_unique(&declarations).map(|()| Manifests::Access(declarations)),
-    }
+    }?;
+    Ok(Bundle { manifests, namespaces })
 }
 
 /// Reads a document's object, or the items of a `List`.
@@ -209,13 +232,17 @@ fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<V
     let kind = match Field::root(document).required("kind").map_err(refused)? {
         "Secret" => Kind::Secret,
         "Pod" => Kind::Pod,
+        "Namespace" => return Ok(vec![Item::Namespace(namespace::read(document, place).map_err(refused)?)]),
+        "ServiceAccount" => return Err(refused(Invalid::new("kind", unsupported::SERVICE_ACCOUNTS))),
         kind @ (access::CREDENTIAL | access::QUOTA) => {
             let declaration = access::read(document, kind, place).map_err(refused)?;
             return Ok(vec![Item::Access(Box::new(declaration))]);
         }
         list @ ("List" | "SecretList" | "PodList") => return read_list(document, list, place, read),
         other => {
-            let reason = format!("{other:?} is not supported; pi accepts Secret, Pod, Credential and Quota");
+            let reason = format!(
+                "{other:?} is not supported; pi accepts Secret, Pod, Namespace, Credential and Quota"
+            );
             return Err(refused(Invalid::new("kind", reason)));
         }
     };
@@ -274,7 +301,9 @@ fn read_header(document: &Node, kind: Kind, place: &str) -> Result<Header, Inval
 
     let exported = |key| metadata.get(key).string().ok().flatten().filter(|text| !text.is_empty());
     let region = exported("region").map(str::to_owned);
-    let revision = exported("resourceVersion").and_then(|text| text.parse().ok());
+    // A revision that has lost its quotes must still protect `pi replace`.
+    let unquoted = || metadata.get("resourceVersion").node.to_json().as_u64();
+    let revision = exported("resourceVersion").and_then(|text| text.parse().ok()).or_else(unquoted);
     Ok(Header { place: place.to_owned(), kind, name, namespace, region, revision })
 }
 

@@ -1,6 +1,7 @@
 //! Presents secrets and pods as Kubernetes objects, without I/O. This file has the shared types.
-//! [`secret`] and [`pod`] build the tables, JSON and descriptions.
+//! [`secret`], [`pod`] and [`event`] build the tables, JSON and descriptions.
 
+pub(crate) mod event;
 pub(crate) mod pod;
 pub(crate) mod secret;
 
@@ -30,6 +31,14 @@ impl Kind {
             "secret" | "secrets" => Some(Kind::Secret),
             "pod" | "pods" | "po" => Some(Kind::Pod),
             _ => None,
+        }
+    }
+
+    /// Removes the type from `secret/NAME` or `pod/NAME`, as `-o name` prints them.
+    pub(crate) fn bare_name(self, text: &str) -> &str {
+        match text.split_once('/') {
+            Some((word, name)) if Kind::from_word(word) == Some(self) => name,
+            _ => text,
         }
     }
 
@@ -80,6 +89,11 @@ impl Resource {
     pub(crate) fn region(&self) -> &str {
         let (Resource::Secret(Secret { region, .. }, _) | Resource::Pod(Pod { region, .. })) = self;
         region
+    }
+
+    pub(crate) fn uid(&self) -> &str {
+        let (Resource::Secret(Secret { uid, .. }, _) | Resource::Pod(Pod { uid, .. })) = self;
+        uid
     }
 
     pub(crate) fn create_time_ms(&self) -> i64 {

@@ -76,17 +76,13 @@ impl Done {
     }
 }
 
-/// Prints the objects of a `--dry-run=client` that needs no region.
+/// Prints the results of a `--dry-run=client` that needs no region.
 pub(crate) fn print_unsent(
-    unsent: impl IntoIterator<Item = Result<Object>>,
-    verb: &str,
+    unsent: impl IntoIterator<Item = Done>,
     format: Option<Format>,
     cx: &Context,
 ) -> Result {
-    let mut all = Vec::new();
-    for object in unsent {
-        all.extend(Done::new(object?, verb).print(None, format, cx));
-    }
+    let all = unsent.into_iter().filter_map(|done| done.print(None, format, cx));
     Report::new(Envelope::ListIfSeveral, all).print(format, cx)
 }
 

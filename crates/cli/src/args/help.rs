@@ -15,7 +15,10 @@ type Section = (&'static str, &'static [&'static str]);
 const GROUPS: [Section; 4] = [
     (
         "Commands for users",
-        &["secret", "pod", "get", "describe", "create", "apply", "delete", "label", "info", "region", "auth"],
+        &[
+            "secret", "pod", "get", "describe", "create", "apply", "replace", "delete", "label", "run",
+            "wait", "info", "region", "auth",
+        ],
     ),
     ("Commands for administrators of Docker hosts and Kubernetes", &["integrate", "sync"]),
     ("Commands for operators of Pi", &["cluster", "machine", "credential", "diff"]),
@@ -152,7 +155,7 @@ mod tests {
         }
 
         let page = page("");
-        assert!(page.lines().count() <= 35, "{page}");
+        assert!(page.lines().count() <= 38, "{page}");
         assert!(page.lines().all(|line| line.len() <= 80), "{page}");
     }
 
@@ -167,6 +170,8 @@ mod tests {
             let (description, examples) = introduction.split_once("\nExamples:\n").unwrap();
             assert!(description.starts_with(&command.get_about().unwrap().to_string()), "{page}");
             assert!(examples.contains(&format!("pi {path}")), "{page}");
+            // clap reads the braces in an example as tags of its template.
+            assert!(examples::commands(path).join("\n").lines().all(|it| examples.contains(it)), "{page}");
             assert!(examples.lines().all(|line| line.chars().count() <= 80), "{page}");
 
             for global in &globals {

@@ -12,7 +12,7 @@ pub(crate) struct IgnoredInReads {
     pub chunk_size: Option<i64>,
 }
 
-/// Ignored options of `create` and `apply`.
+/// Ignored options of `create`, `apply`, `replace` and `run`.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct IgnoredInChanges {
     /// Ignored; accepted for kubectl compatibility. Changes are always applied on the server
@@ -32,7 +32,7 @@ pub(crate) struct IgnoredInChanges {
     pub save_config: bool,
 }
 
-/// Ignored options of `delete`.
+/// Ignored options of `delete` and `replace`.
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct IgnoredInDeletions {
     /// Ignored; accepted for kubectl compatibility. Deletion is immediate
@@ -41,9 +41,6 @@ pub(crate) struct IgnoredInDeletions {
     /// Ignored; accepted for kubectl compatibility. Deletion is immediate
     #[arg(long, hide = true)]
     pub now: bool,
-    /// Ignored; accepted for kubectl compatibility. Deletion is immediate
-    #[arg(long, hide = true)]
-    pub force: bool,
     /// Ignored; accepted for kubectl compatibility. Deletion is immediate
     #[arg(long, hide = true, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: Option<i64>,

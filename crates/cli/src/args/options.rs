@@ -139,6 +139,9 @@ pub(crate) struct DeleteOptions {
     /// Pass "name" to print only the names
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
     pub output: Option<Format>,
+    /// Ignored; accepted for kubectl compatibility. Deletion is immediate
+    #[arg(long, hide = true)]
+    pub force: bool,
     #[command(flatten)]
     pub ignored: IgnoredInDeletions,
 }

@@ -142,7 +142,7 @@ pub(super) fn run(command: ConfigCommand, cx: &Context) -> Result {
                 let secrets =
                     pull_secrets.iter().chain(&login_secret).flat_map(|list| list.split(',')).map(str::trim);
                 for secret in secrets.filter(|secret| !secret.is_empty()) {
-                    input::secret_name(secret)?;
+                    input::bare_secret_name(secret)?;
                 }
                 let options = [&cluster, &pull_secrets, &login_secret, &cx.global.user, &cx.global.namespace];
                 let sets_nothing = options.iter().all(|it| it.is_none()) && cx.global.region.is_empty();

@@ -9,10 +9,11 @@ use pi_types::phrases::{MATCHES_NO_IMAGE, UNNAMED_ENTRY};
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 
 use super::input::MetadataArgs;
+use super::namespace::NamespaceCreateArgs;
 use super::pod::PodCreateArgs;
 use super::precheck::{Precheck, VerifyArgs};
 use super::verb::Verb;
-use super::{apply, input, pod, send};
+use super::{apply, input, namespace, pod, send};
 use crate::args::{ChangeOptions, ChangeOutput, DryRun, IgnoredInChanges};
 use crate::context::Context;
 use crate::credential;
@@ -55,6 +56,12 @@ pub(crate) enum CreateKind {
     /// Create a pod with one container
     #[command(alias = "pods")]
     Pod(Box<PodCreateArgs>),
+    /// Check a namespace's name; namespaces need no creation
+    ///
+    /// Every valid name is a usable namespace. This command stores nothing, and can be repeated. It
+    /// exists for scripts that were written for kubectl.
+    #[command(alias = "ns")]
+    Namespace(Box<NamespaceCreateArgs>),
 }
 
 /// `pi create secret …`.
@@ -112,7 +119,7 @@ pub(crate) struct SecretCreateArgs {
     pub verify: VerifyArgs,
 }
 
-/// `pi create -f …`, `pi create secret …` and `pi create pod …`.
+/// `pi create -f …`, and `pi create TYPE …`.
 pub(super) async fn run_kubectl(args: CreateArgs, cx: &Context) -> Result {
     let kind = match (args.kind, args.files.as_slice()) {
         (None, []) => Err("must specify -f FILE or a resource type. See `pi create -h`"),
@@ -130,6 +137,10 @@ pub(super) async fn run_kubectl(args: CreateArgs, cx: &Context) -> Result {
         CreateKind::Pod(mut pod) => {
             inherit(&mut pod.change.output);
             return pod::create(&pod, "pi create pod", cx).await;
+        }
+        CreateKind::Namespace(mut namespace) => {
+            inherit(&mut namespace.change.output);
+            return namespace::create(&namespace, cx).await;
         }
         CreateKind::Secret(kind) => match kind {
             CreateSecretKind::DockerRegistry(args) => (*args, "pi create secret docker-registry"),
@@ -156,7 +167,7 @@ pub(super) async fn run(args: &SecretCreateArgs, command: &str, cx: &Context) ->
         let annotations = annotations.map(|given| input::without_credentials(given, &prepared.payload, cx));
         let secret = NewSecret { name, labels, annotations, payload: prepared.payload };
         let object = secret.unsent(namespace, input::explicit_region(cx));
-        return print_unsent([Ok(object)], "created", args.change.output.format, cx);
+        return print_unsent([Done::new(object, "created")], args.change.output.format, cx);
     }
 
     // Open the session first, so that configuration errors come before the password prompt.

@@ -12,10 +12,11 @@ use super::{access, history, locate, mistakes};
 use crate::args::{DeleteOptions, DryRun};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
-use crate::manifest::{self, Header, Manifests};
+use crate::manifest::{self, Bundle, Manifests};
 use crate::object::{Id, Kind, Object};
 use crate::runner::Done;
 use crate::session::{Completion, DryRunRequest, Region, Session};
+use crate::unsupported;
 
 /// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
 /// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.
@@ -24,9 +25,7 @@ pub(super) async fn run(kinds: &[Names], options: &DeleteOptions, cx: &Context) 
     let selects =
         options.all || options.select.selector.as_ref().is_some_and(|selector| !selector.trim().is_empty());
     match (kinds.iter().all(|group| group.names.is_empty()), selects) {
-        (true, false) => {
-            Err(Failure::usage("no name was specified. Specify names, a non-empty --selector, or --all"))
-        }
+        (true, false) => Err(Failure::usage(input::NO_NAME)),
         (false, true) => Err(Failure::usage(input::NAME_AND_SELECTOR)),
         (false, false) if options.select.all_namespaces => {
             Err(Failure::usage("a resource cannot be deleted by name across all namespaces. Use --namespace"))
@@ -49,14 +48,20 @@ pub(super) async fn run(kinds: &[Names], options: &DeleteOptions, cx: &Context) 
     delete_named(&ids, options, &session).await
 }
 
-/// Deletes the secrets and pods that manifests name. Refuses an export of another region unless the
-/// user names the region: the object of that name here is a different one, and the manifest cannot
-/// restore it.
+/// Deletes the secrets and pods that manifests name.
 pub(super) async fn files(files: &[PathBuf], options: &DeleteOptions, cx: &Context) -> Result {
     if options.all || options.select.selector.is_some() || options.select.all_namespaces {
         return Err(Failure::usage("--all, --selector and --all-namespaces cannot be used with -f"));
     }
-    let headers = match manifest::read_headers(files, cx)? {
+
+    // Skipping a namespace would leave behind the passwords that the user expects to go with it.
+    let Bundle { manifests, namespaces } = manifest::read_headers(files, cx)?;
+    if let Some(namespace) = namespaces.first() {
+        let advice = unsupported::deleting_namespace(namespace.name.as_str(), &cx.global);
+        return Err(Failure::local(format!("{}: {advice}\nNothing was changed", namespace.place)));
+    }
+
+    let headers = match manifests {
         Manifests::Objects(headers) => headers,
         Manifests::Access(all) => return access::delete(&all, options, cx).await,
     };
@@ -64,17 +69,9 @@ pub(super) async fn files(files: &[PathBuf], options: &DeleteOptions, cx: &Conte
     if options.purge {
         session.refuse_empty_options()?;
     }
-    let targets = session.targets.join(",");
-    let locate = |header: &Header| match locate::other_region(header, &session) {
-        Some(own) => Err(Failure::usage(format!(
-            "{}: the manifest was exported from region {own}, but this command would delete in {targets}. \
-             Choose where to delete the object: add -r {own} or -r {targets}",
-            header.place
-        ))),
-        None => locate::locate(header, &session),
-    };
+    headers.iter().try_for_each(|header| locate::check_may_delete(header, &session))?;
 
-    let ids = headers.iter().map(locate).collect::<Result<Vec<Id>>>()?;
+    let ids = headers.iter().map(|header| locate::locate(header, &session)).collect::<Result<Vec<Id>>>()?;
     delete_named(&ids, options, &session).await
 }
 

@@ -10,9 +10,12 @@ use crate::args::SelectArgs;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::Kind;
+use crate::unsupported::{self, NAMESPACE_WORDS, SERVICE_ACCOUNT_WORDS};
 
 /// kubectl's error for names together with a selector.
 pub(super) const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
+/// The error for a command that needs names or a selection.
+pub(super) const NO_NAME: &str = "no name was specified. Specify names, a non-empty --selector, or --all";
 
 /// Labels and annotations of a secret.
 #[derive(Debug, Default, Args)]
@@ -33,7 +36,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn new(kind: Kind, names: Vec<String>) -> Result<Names> {
+    /// Takes `NAME` or `TYPE/NAME`.
+    pub(super) fn new(kind: Kind, words: Vec<String>) -> Result<Names> {
+        Names::bare(kind, words.iter().map(|word| kind.bare_name(word).to_owned()).collect())
+    }
+
+    fn bare(kind: Kind, names: Vec<String>) -> Result<Names> {
         names.iter().try_for_each(|name| kind.check_name(name).map_err(|why| invalid_name(name, &why)))?;
         Ok(Names { kind, names })
     }
@@ -50,7 +58,7 @@ pub(super) fn resources(words: &[String]) -> Result<Vec<Names>> {
 
     let mut found: BTreeMap<Kind, Vec<String>> = BTreeMap::new();
     let mut add = |word: &str, names| {
-        Names::new(kind(word)?, names).map(|group| found.entry(group.kind).or_default().extend(group.names))
+        Names::bare(kind(word)?, names).map(|group| found.entry(group.kind).or_default().extend(group.names))
     };
 
     if first.contains('/') {
@@ -81,6 +89,24 @@ pub(super) fn one_kind(words: &[String]) -> Result<Names> {
     Ok(names)
 }
 
+/// The first type in `TYPE [NAME…]`, `TYPE,TYPE` or `TYPE/NAME…`. Empty without words.
+pub(super) fn first_type(words: &[String]) -> &str {
+    words.first().and_then(|word| word.split(['/', ',']).next()).unwrap_or_default()
+}
+
+/// The unchecked names in `TYPE [NAME…]` or `TYPE/NAME…`, for one type other than secrets and pods.
+pub(super) fn names_of_type(words: &[String], is_type: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+    let name = |word: &String| match word.split_once('/') {
+        Some((kind, name)) if is_type(kind) => Some(name.to_owned()),
+        _ => None,
+    };
+    let names = match words.split_first() {
+        Some((kind, names)) if is_type(kind) => Some(names.to_vec()),
+        _ => words.iter().map(name).collect(),
+    };
+    names.ok_or_else(|| Failure::usage("different types cannot be shown together. Specify one type"))
+}
+
 fn kind(word: &str) -> Result<Kind> {
     Kind::from_word(word).ok_or_else(|| {
         let instead = match word {
@@ -91,10 +117,12 @@ fn kind(word: &str) -> Result<Kind> {
             "issuer" | "issuers" => ". For issuers, use `pi get issuers`",
             "quota" | "quotas" => ". For your quota, use `pi info`",
             "context" | "contexts" => ". For contexts, use `pi config get-contexts`",
-            "ns" | "namespace" | "namespaces" => {
-                ". For the namespaces that have secrets, use `pi secret list -A`"
+            "event" | "events" => ". For events, use `pi get events`",
+            _ if NAMESPACE_WORDS.contains(&word) => {
+                ". A namespace always exists, and has no labels. To list those in use: `pi get namespaces`"
             }
-            _ => ". The verb get also shows credentials, quotas, tenants and issuers",
+            _ if SERVICE_ACCOUNT_WORDS.contains(&word) => &format!(". {}", unsupported::SERVICE_ACCOUNTS),
+            _ => ". The verb get also shows events, namespaces, credentials, quotas, tenants and issuers",
         };
         Failure::usage(format!("unknown type {word:?}: expected secrets or pods{instead}"))
     })
@@ -125,7 +153,12 @@ pub(super) fn only_secret(names: &[String], command: &str) -> Result<String> {
     secret_name(only_name(if has_type { &names[1..] } else { names }, command)?)
 }
 
+/// Takes `NAME` or `secret/NAME`.
 pub(super) fn secret_name(text: &str) -> Result<String> {
+    bare_secret_name(Kind::Secret.bare_name(text))
+}
+
+pub(super) fn bare_secret_name(text: &str) -> Result<String> {
     text.parse::<SecretName>().map(String::from).map_err(|why| invalid_name(text, &why))
 }
 
@@ -221,8 +254,8 @@ mod tests {
         assert_eq!(found(&["po/a", "secrets/b", "pod/c"]).unwrap(), ["b", "pods/a", "pods/c"]);
         assert_eq!(
             found(&["widgets"]).unwrap_err(),
-            "unknown type \"widgets\": expected secrets or pods. The verb get also shows credentials, quotas, \
-             tenants and issuers"
+            "unknown type \"widgets\": expected secrets or pods. The verb get also shows events, namespaces, \
+             credentials, quotas, tenants and issuers"
         );
         assert!(found(&["nodes"]).unwrap_err().ends_with("For machines, use `pi machine list`"));
         assert!(found(&["secrets", "Bad_Name"]).unwrap_err().contains("RFC 1123"));

@@ -1,4 +1,4 @@
-//! Finds the namespace and the region of a manifest's object, for `apply` and `delete`.
+//! Finds the namespace and the region of a manifest's object.
 
 use super::input;
 use crate::context::Context;
@@ -13,6 +13,18 @@ pub(super) fn other_region<'a>(header: &'a Header, session: &Session) -> Option<
     let own = header.region.as_deref()?;
     let differs = session.targets.regions.iter().any(|region| region.as_str() != own);
     (differs && !session.cx.has_chosen_regions()).then_some(own)
+}
+
+/// Refuses an export of another region unless the user names the region: the object of that name
+/// here is a different one, and the manifest cannot restore it.
+pub(super) fn check_may_delete(header: &Header, session: &Session) -> Result {
+    let Some(own) = other_region(header, session) else { return Ok(()) };
+    let targets = session.targets.join(",");
+    Err(Failure::usage(format!(
+        "{}: the manifest was exported from region {own}, but this command would delete in {targets}. \
+         Choose where to delete the object: add -r {own} or -r {targets}",
+        header.place
+    )))
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.

@@ -14,7 +14,7 @@ use super::input::Names;
 use super::read::{ReadOptions, Style, TableOptions};
 use super::watch::WatchArgs;
 use super::{delete, input, read, watch};
-use crate::args::{ChangeOptions, DeleteOptions, DryRun, Format, SelectArgs, object_formats};
+use crate::args::{ChangeOptions, DeleteOptions, DryRun, FieldSelector, Format, SelectArgs, object_formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::object::{Id, Kind, pod};
@@ -60,12 +60,27 @@ pub(crate) struct PodCreateArgs {
     /// Name of the pod
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
+    #[command(flatten)]
+    pub pod: PodOptions,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    /// Command to run instead of the image's default
+    #[arg(last = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
+}
+
+/// The options that `pi pod create` and `pi run` share.
+#[derive(Debug, Args)]
+pub(crate) struct PodOptions {
     /// Image of the pod's container
     #[arg(long, value_name = "IMAGE", required = true)]
     pub image: String,
     /// Image pull secrets, separated by commas. They do not have to exist yet
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub image_pull_secrets: Vec<String>,
+    /// Always, IfNotPresent or Never. To test a password, use Always: a cached image needs no pull
+    #[arg(long, value_name = "POLICY", value_parser = ["Always", "IfNotPresent", "Never"])]
+    pub image_pull_policy: Option<String>,
     /// Labels of the pod, separated by commas; can be repeated
     #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
     pub labels: Vec<String>,
@@ -75,11 +90,6 @@ pub(crate) struct PodCreateArgs {
     /// Labels that the pod's machine must have, separated by commas
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub node_selector: Vec<String>,
-    #[command(flatten)]
-    pub change: ChangeOptions,
-    /// Command to run instead of the image's default
-    #[arg(last = true, value_name = "COMMAND")]
-    pub command: Vec<String>,
 }
 
 /// `pi pod get`, `pi pod list`.
@@ -97,6 +107,9 @@ pub(crate) struct PodGetArgs {
 pub(crate) struct PodReadOptions {
     #[command(flatten)]
     pub select: SelectArgs,
+    /// Select by field, such as spec.nodeName=m1,metadata.name!=web
+    #[arg(long, value_name = "FIELDS", conflicts_with = "watch")]
+    pub field_selector: Option<FieldSelector>,
     /// Output format: json, yaml, name, wide, or jsonpath=TEMPLATE
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = object_formats())]
     pub output: Option<Format>,
@@ -115,8 +128,18 @@ pub(crate) struct PodReadOptions {
 
 impl From<PodReadOptions> for ReadOptions {
     fn from(options: PodReadOptions) -> ReadOptions {
-        let PodReadOptions { select, output, stale, table, watch, ignore_not_found } = options;
-        ReadOptions { select, output, stale, table, watch, ignore_not_found, ..ReadOptions::default() }
+        let PodReadOptions { select, field_selector, output, stale, table, watch, ignore_not_found } =
+            options;
+        ReadOptions {
+            select,
+            field_selector,
+            output,
+            stale,
+            table,
+            watch,
+            ignore_not_found,
+            ..ReadOptions::default()
+        }
     }
 }
 
@@ -136,11 +159,11 @@ pub(super) async fn run(command: PodCommand, cx: &Context) -> Result {
 /// Creates a pod with one container. `command` is the command's name in error messages.
 pub(super) async fn create(args: &PodCreateArgs, command: &str, cx: &Context) -> Result {
     let name = input::only_name(&args.names, command)?;
-    let manifest = manifest_of(name, args)?;
+    let manifest = validated(&manifest_of(name, &args.pod, &args.command)?)?;
     let namespace = input::explicit_namespace(cx)?;
     if cx.dry_run == DryRun::Client {
-        let object = pod::unsent(&manifest, namespace, input::explicit_region(cx));
-        return print_unsent([object], "created", args.change.output.format, cx);
+        let object = pod::unsent(&manifest, namespace, input::explicit_region(cx))?;
+        return print_unsent([Done::new(object, "created")], args.change.output.format, cx);
     }
     let session = Session::open(cx).await?;
     let id = session.id(Kind::Pod, name);
@@ -149,11 +172,14 @@ pub(super) async fn create(args: &PodCreateArgs, command: &str, cx: &Context) ->
     session.change_once(args.change.output.format, create).await.outcome()
 }
 
-pub(super) async fn send(region: Region<'_>, id: &Id, manifest: &Manifest, batch: &Batch) -> Result<Done> {
+pub(super) fn request(region: Region<'_>, id: &Id, manifest: &Manifest) -> CreateRequest {
     let namespace = id.namespace.clone();
     let json = manifest.json().to_owned();
-    let request =
-        CreateRequest { region: region.to_string(), namespace, manifest: json, validate_only: false };
+    CreateRequest { region: region.to_string(), namespace, manifest: json, validate_only: false }
+}
+
+pub(super) async fn send(region: Region<'_>, id: &Id, manifest: &Manifest, batch: &Batch) -> Result<Done> {
+    let request = request(region, id, manifest);
     let answer = region.change(region.session.completion(id), Client::create_pod, request).await?;
     batch.count(region, id, Usage { used: answer.quota_used, quota: answer.quota_limit }).await?;
 
@@ -210,10 +236,14 @@ fn comparable(manifest: &str) -> Option<Value> {
     Some(value)
 }
 
-fn manifest_of(name: &str, args: &PodCreateArgs) -> Result<Manifest> {
+/// The unchecked manifest of a pod with one container.
+pub(super) fn manifest_of(name: &str, args: &PodOptions, command: &[String]) -> Result<Value> {
     let mut container = json!({"name": container_name(name), "image": args.image});
-    if !args.command.is_empty() {
-        container["command"] = json!(args.command);
+    if !command.is_empty() {
+        container["command"] = json!(command);
+    }
+    if let Some(policy) = &args.image_pull_policy {
+        container["imagePullPolicy"] = json!(policy);
     }
 
     if input::pairs(&args.env, "variable")?.is_some() {
@@ -234,7 +264,11 @@ fn manifest_of(name: &str, args: &PodCreateArgs) -> Result<Manifest> {
         spec["nodeSelector"] = json!(selector.as_map());
     }
 
-    let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
+    Ok(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}))
+}
+
+/// Checks a manifest that was built from options.
+pub(super) fn validated(manifest: &Value) -> Result<Manifest> {
     Manifest::parse(manifest.to_string().as_bytes())
         .map_err(|all| Failure::usage(all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")))
 }

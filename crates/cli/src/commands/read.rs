@@ -1,7 +1,9 @@
 //! `pi get` and `pi describe`, also spelled `pi secret get`, `pi pod list` and so on: finds secrets
-//! or pods in each region, sorts them and prints them. `deleted` lists deleted secrets.
+//! or pods in each region, sorts them and prints them. `deleted` lists deleted secrets, and
+//! `events` the events of pods.
 
 mod deleted;
+pub(super) mod events;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,11 +12,12 @@ use std::time::Duration;
 use clap::Args;
 use pi_types::docker_config::{PERSONAL_LOGINS, personal_registries};
 use pi_types::duration;
+use serde_json::Value;
 
 use super::input::{self, Names};
 use super::watch;
 use super::watch::WatchArgs;
-use crate::args::{Format, IgnoredInReads, SelectArgs, secret_formats};
+use crate::args::{FieldSelector, Format, IgnoredInReads, SelectArgs, secret_formats};
 use crate::context::Context;
 use crate::failure::{Failure, Result, Tally};
 use crate::jsonpath::Template;
@@ -32,6 +35,9 @@ const SHOW_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct ReadOptions {
     #[command(flatten)]
     pub select: SelectArgs,
+    /// Select by field, such as metadata.name!=web. For events: involvedObject.name=web
+    #[arg(long, value_name = "FIELDS", conflicts_with_all = ["watch", "deleted"])]
+    pub field_selector: Option<FieldSelector>,
     /// Output format: json, yaml, name, wide or jsonpath=TEMPLATE. With --reveal, "kubernetes"
     /// prints a manifest for kubectl
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
@@ -60,9 +66,52 @@ pub(crate) struct ReadOptions {
 
 impl ReadOptions {
     /// Refuses `--deleted` and `--expires-within`, for objects other than secrets.
-    pub(super) fn refuse_filters_of_secrets(&self) -> Result {
+    fn refuse_filters_of_secrets(&self) -> Result {
         let option = self.expires_within.map(|_| "--expires-within").or(self.deleted.then_some("--deleted"));
         option.map_or(Ok(()), |option| Err(Failure::usage(format!("{option} can only be used with secrets"))))
+    }
+
+    /// For types other than secrets and pods: refuses the options of those, unless `allowed`.
+    pub(super) fn allow_only(&self, allowed: &[&str]) -> Result {
+        self.refuse_filters_of_secrets()?;
+        let options = [
+            ("--selector", self.select.selector.is_some()),
+            ("--field-selector", self.field_selector.is_some()),
+            ("--all-namespaces", self.select.all_namespaces),
+            ("--reveal", self.reveal),
+            ("--stale", self.stale),
+            ("--watch", self.watch),
+            ("--show-labels", self.table.show_labels),
+            ("-o kubernetes", self.output == Some(Format::Kubernetes)),
+        ];
+        match options.iter().find(|(option, is_set)| *is_set && !allowed.contains(option)) {
+            Some((option, _)) => {
+                Err(Failure::usage(format!("{option} can only be used with secrets or pods")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a `--field-selector` beside `names`, or with a field that is not `known`.
+    pub(super) fn check_fields(&self, names: &[String], known: &[&str]) -> Result {
+        match &self.field_selector {
+            Some(_) if !names.is_empty() => Err(Failure::usage(input::NAME_AND_SELECTOR)),
+            Some(fields) => fields.check(known),
+            None => Ok(()),
+        }
+    }
+
+    /// Applies `--field-selector` and `--sort-by` to rows. Returns each with its JSON form.
+    pub(super) fn arrange<T>(&self, rows: Vec<T>, value: impl Fn(&T) -> Value) -> (Vec<Value>, Vec<T>) {
+        let mut rows = Vec::from_iter(rows.into_iter().map(|row| (value(&row), row)));
+        if let Some(fields) = &self.field_selector {
+            rows.retain(|(value, _)| fields.matches(value));
+        }
+        if let Some(path) = &self.table.sort_by {
+            let key = |value: &Value| path.first(value).cloned().unwrap_or_default();
+            rows.sort_by(|(a, _), (b, _)| jsonpath::compare(&key(a), &key(b)));
+        }
+        rows.into_iter().unzip()
     }
 }
 
@@ -103,6 +152,12 @@ struct Query {
 /// Prints objects as a table or in the format of `-o`.
 pub(super) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Context) -> Result {
     check_get(&names, &read)?;
+    if read.field_selector.as_ref().is_some_and(|fields| fields.names("status.phase")) {
+        cx.warn(
+            "Pi runs no containers, so a pod's phase stays Pending whether its pull has succeeded or failed. \
+             The column STATUS and the field .status.reason have the result",
+        );
+    }
     if read.watch {
         return watch::run(names.kind, &watch_args(names.names, read)?, cx).await;
     }
@@ -206,7 +261,8 @@ impl Query {
         let mut ids: Vec<Id> = names.iter().map(|name| session.id(*kind, name)).collect();
         if names.is_empty() {
             let listed = region.list(*kind, &self.filter).await;
-            match listed.map(|listed| listed.into_iter().filter(|resource| self.is_due(resource))) {
+            match listed.map(|listed| listed.into_iter().filter(|it| self.is_due(it) && self.has_fields(it)))
+            {
                 Ok(listed) if self.in_full => ids = listed.map(|resource| resource.id()).collect(),
                 Ok(listed) => return listed.map(Ok).collect(),
                 Err(failure) => return vec![Err(failure)],
@@ -227,6 +283,12 @@ impl Query {
         }
         found.retain(|outcome| outcome.as_ref().map_or(true, |resource| self.is_due(resource)));
         found
+    }
+
+    /// Whether the object passes `--field-selector`. Printing reports an unreadable object.
+    fn has_fields(&self, resource: &Resource) -> bool {
+        let Some(fields) = &self.read.field_selector else { return true };
+        resource.object().map_or(true, |object| fields.matches(&object.value))
     }
 
     /// Whether the object passes `--expires-within`. Without that option, every object does.
@@ -334,6 +396,7 @@ impl Query {
 fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
     if *kind == Kind::Pod {
         read.refuse_filters_of_secrets()?;
+        read.check_fields(names, &["metadata.name", "metadata.namespace", "status.phase", "spec.nodeName"])?;
         return match read.output {
             _ if read.reveal => Err(Failure::usage("--reveal can only be used with secrets")),
             Some(Format::Kubernetes) => {
@@ -343,6 +406,7 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
         };
     }
 
+    read.check_fields(names, &["metadata.name", "metadata.namespace", "type"])?;
     check_selection(names, &read.select)?;
     let error = match (read.output, read.reveal) {
         _ if read.deleted && !names.is_empty() => {
@@ -370,7 +434,7 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
 }
 
 /// Rejects names combined with `--selector` or `--all-namespaces`.
-fn check_selection(names: &[String], select: &SelectArgs) -> Result {
+pub(super) fn check_selection(names: &[String], select: &SelectArgs) -> Result {
     if !names.is_empty() && select.selector.is_some() {
         return Err(Failure::usage(input::NAME_AND_SELECTOR));
     }

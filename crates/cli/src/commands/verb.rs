@@ -7,5 +7,16 @@ pub(super) enum Verb {
     /// Updates an existing secret. Pods are immutable.
     Apply,
     /// Like `Apply`, and may also change the restrictions of a credential.
+    ForceApply,
+    /// Makes an existing secret equal to its manifest, unless that is an outdated export.
     Replace,
+    /// Like `Replace`, whatever is stored. Deletes a pod, and creates it again.
+    ForceReplace,
+}
+
+impl Verb {
+    /// Whether the command is `pi replace`.
+    pub(super) fn replaces(self) -> bool {
+        matches!(self, Verb::Replace | Verb::ForceReplace)
+    }
 }

@@ -59,7 +59,7 @@ struct Watcher<'a> {
 /// ends a watch.
 pub(super) async fn run(kind: Kind, args: &WatchArgs, cx: &Context) -> Result {
     input::check_selector(&args.select)?;
-    args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
+    args.name.iter().try_for_each(|name| kind.check_name(kind.bare_name(name))).map_err(input::usage)?;
     let session = Session::open(cx).await?;
 
     // With `--once` and no terminal, list one region at a time, so that the order is stable.
@@ -81,7 +81,7 @@ impl Watcher<'_> {
     async fn watch(&self, target: Region<'_>) -> Result {
         let Filter { namespace, selector: label_selector, .. } = self.session.filter(&self.args.select);
         let region = target.to_string();
-        let name = self.args.name.clone().unwrap_or_default();
+        let name = self.kind.bare_name(self.args.name.as_deref().unwrap_or_default()).to_owned();
         let resume_token = String::new();
         if self.kind == Kind::Secret {
             let request = secrets::WatchRequest { region, namespace, name, label_selector, resume_token };

@@ -1,11 +1,10 @@
 //! `--expires`: reads the option, and gives one login of a payload that date.
 
-use jiff::Timestamp;
 use pi_client::secrets::Secret;
 use pi_types::docker_config::{NoSingleLogin, with_date};
-use pi_types::duration;
 use zeroize::Zeroizing;
 
+use crate::args::Moment;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::output::timestamp;
@@ -26,12 +25,7 @@ impl Expiry {
             return Ok(Expiry::Never);
         }
 
-        let after = |life| Timestamp::from_millisecond(now_ms).ok()?.checked_add(life).ok();
-        let is_plain_date = text.len() == "2030-03-01".len();
-        let midnight = format!("{text}T00:00:00Z").parse::<Timestamp>().ok().filter(|_| is_plain_date);
-        let time = midnight.or_else(|| text.parse().ok()).or_else(|| after(duration::parse(text).ok()?));
-
-        match time.map(|time| time.as_second() * 1_000) {
+        match Moment::parse(text).and_then(|moment| moment.time_ms(now_ms)) {
             Some(time_ms) if time_ms > now_ms => Ok(Expiry::At(time_ms)),
             Some(time_ms) => Err(Failure::usage(format!(
                 "invalid --expires {text:?}: {} is not in the future. The time is now {}",
@@ -40,7 +34,7 @@ impl Expiry {
             ))),
             None => Err(Failure::usage(format!(
                 "invalid --expires {text:?}: expected a date such as 2030-03-01 (at most 9999-12-30), a \
-                 timestamp such as 2030-03-01T12:00:00Z, a duration such as 12h or 90d, or \"never\""
+                 timestamp such as 2030-03-01T12:00:00Z, a duration such as 12h, 90d or 2w, or \"never\""
             ))),
         }
     }
@@ -107,6 +101,11 @@ mod tests {
         for (text, date) in [
             ("90d", "2027-04-15T08:00:00Z"),
             ("1h30m", "2027-01-15T09:30:00Z"),
+            ("2w", "2027-01-29T08:00:00Z"),
+            ("1w1d", "2027-01-23T08:00:00Z"),
+            ("2027-03-01 12:00:00 UTC", "2027-03-01T12:00:00Z"),
+            ("2027-03-01 12:00:00 +0100", "2027-03-01T11:00:00Z"),
+            ("2027-03-01 12:00:00 -08:00", "2027-03-01T20:00:00Z"),
             ("2028-02-29", "2028-02-29T00:00:00Z"),
             ("2030-01-01T02:00:00.9+02:00", "2030-01-01T00:00:00Z"),
             ("9999-12-30", "9999-12-30T00:00:00Z"),
@@ -122,9 +121,21 @@ mod tests {
         for text in ["0", "100ms", "2027-01-15", "1969-12-31", "2020-01-01T00:00:00Z"] {
             assert!(refusal(text).contains("is not in the future"), "{text}");
         }
-        for text in
-            ["", "90", "-1d", "2w", "20300101", "2030-02-30", "2030-01-01T12:00:00", "01/02/2030", "999999d"]
-        {
+        for text in [
+            "",
+            "90",
+            "-1d",
+            "w",
+            "1d2w",
+            "2weeks",
+            "2030-01-01 12:00:00",
+            "2030-01-01 12:00:00 CET",
+            "20300101",
+            "2030-02-30",
+            "2030-01-01T12:00:00",
+            "01/02/2030",
+            "999999d",
+        ] {
             assert!(refusal(text).contains("expected a date such as"), "{text}");
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn read_lists(paths: &[PathBuf], cx: &Context) -> Result<Vec<source::
 /// Reads every object of the files. Fails only if they do not consist of Secrets and pods.
 pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<Candidate>> {
     let failed = |cause: &str| Failure::local(format!("{cause}\nNothing was changed"));
-    match objects(&read_lists(paths, cx)?, &candidate, &mut Vec::new()) {
+    match objects(&read_lists(paths, cx)?, &candidate) {
         Ok(Manifests::Objects(candidates)) => Ok(candidates),
         Ok(Manifests::Access(_)) => Err(failed("only secrets can be imported, not credentials or quotas")),
         Err(refusals) => Err(failed(&refusals)),

@@ -44,7 +44,7 @@ pub(crate) fn read(paths: &[PathBuf], cx: &Context) -> Result<Vec<SecretValue>> 
 
     let mut values = Vec::new();
     for file in read_lists(paths, cx)? {
-        match objects(std::slice::from_ref(&file), &read, &mut Vec::new()) {
+        match objects(std::slice::from_ref(&file), &read) {
             Ok(Manifests::Objects(secrets)) => values.extend(secrets.into_iter().flatten()),
             Ok(Manifests::Access(_)) => return Err(failed(&format!("{}: no Secrets found", file.name))),
             Err(refusals) => return Err(failed(&refusals)),

@@ -55,7 +55,7 @@ fn set(object: &mut Value, key: &str, text: impl ToString) {
     object[key] = text.to_string().into();
 }
 
-fn status(pod: &Pod) -> Status {
+pub(crate) fn status(pod: &Pod) -> Status {
     pod.status.clone().unwrap_or_default().into()
 }
 

@@ -7,6 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+use crate::unsupported::{self, NAMESPACE_WORDS, SERVICE_ACCOUNT_WORDS};
 
 /// Verbs of other tools, and our verbs for the same work. The first that a group has is suggested.
 const SYNONYMS: [(&[&str], &[&str]); 6] = [
@@ -27,16 +28,16 @@ const WITHOUT_COMMAND: [(&[&str], &str); 3] = [
          tenants`",
     ),
     (
-        &["namespace", "namespaces", "ns"],
-        "a namespace exists as soon as it has a secret. To create a secret in one, add -n NAMESPACE to `pi \
-         secret create`. To list the secrets of all namespaces: `pi secret list -A`",
+        NAMESPACE_WORDS,
+        "a namespace needs no creation. To create a secret in one, add -n NAMESPACE to `pi secret create`. To \
+         list those in use: `pi get namespaces`",
     ),
     // kubectl's `rollout undo` is unrelated to `pi cluster rollout`, which restarts nodes.
     (&["rollout"], "to undo a change of a secret, use `pi secret rollback NAME`"),
 ];
 
 /// The error for an unknown command, if the command line shows which one was meant. It quotes only
-/// names of commands and words of the tables above, because any other may be a password.
+/// names of commands and words of this file, because any other may be a password.
 pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(unknown))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
@@ -53,6 +54,12 @@ pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<St
     let at = words.iter().position(|word| word == unknown)?;
     let named = |word: &&str| root.find_subcommand(word);
     let before = words[..at].iter().rev().find_map(|word| Some((named(word)?, *word)));
+
+    if before.is_none_or(|(group, _)| ["pod", "create"].contains(&group.get_name()))
+        && let Some(advice) = instead_of_kubectl(unknown, &words[at..])
+    {
+        return Some(format!("unknown command {unknown:?}: {advice}"));
+    }
 
     let meant: Vec<String> = match (before, words.get(at + 1).and_then(named)) {
         // `pi secret show`, or else `pi create credential`.
@@ -77,6 +84,24 @@ pub(crate) fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<St
         _ => "",
     };
     Some(format!("unknown command {unknown:?}: did you mean {}{kubectl}?", meant.join(" or ")))
+}
+
+/// The advice for a command of kubectl that `pi` lacks. `words` begin with that command.
+fn instead_of_kubectl(command: &str, words: &[&str]) -> Option<&'static str> {
+    let mut types = words.iter().filter_map(|word| word.split('/').next());
+    let names_account = types.any(|word| SERVICE_ACCOUNT_WORDS.contains(&word));
+
+    Some(match command {
+        "exec" | "logs" | "attach" | "cp" | "port-forward" => unsupported::CONTAINERS,
+        "events" => "to list the events of pods, use `pi get events`",
+        "patch" | "annotate" | "edit" if names_account => unsupported::SERVICE_ACCOUNTS,
+        "patch" | "annotate" => {
+            "update a secret's logins, labels or annotations with --merge, as in `pi secret update --merge NAME \
+             --annotation KEY=VALUE`. A pod can only be created again: `pi replace --force -f FILE`"
+        }
+        _ if SERVICE_ACCOUNT_WORDS.contains(&command) => unsupported::SERVICE_ACCOUNTS,
+        _ => return None,
+    })
 }
 
 /// The command of `group` that `verb` or one of its synonyms names, in backticks.

@@ -121,6 +121,15 @@ pub(crate) fn better_message(error: &clap::Error) -> Option<String> {
         ErrorKind::UnknownArgument if arg == "--insecure-skip-tls-verify" => Some(
             "TLS verification cannot be disabled. To trust a CA, use --certificate-authority FILE".to_owned(),
         ),
+        ErrorKind::UnknownArgument if arg == "--kubeconfig" => Some(
+            "unknown option --kubeconfig: that file is for Kubernetes. For Pi's configuration, use --config FILE"
+                .to_owned(),
+        ),
+        ErrorKind::UnknownArgument if arg == "--field-selector" => Some(
+            "unknown option --field-selector: only the verb get selects by field. Specify names, or select \
+             by label with -l"
+                .to_owned(),
+        ),
         // A kubectl user may have typed `-k DIR`, which `pi` reads as `--secret-key`.
         ErrorKind::MissingRequiredArgument if mentions(error, "--filename") => Some(
             "-f is required: specify a file, a directory, or \"-\" for standard input. For a \

@@ -11,7 +11,7 @@ use crate::hint;
 /// The command lines that change nothing in a region, as patterns for [`unused::is_one_of`].
 const READS: &str = "get, list, describe, watch, history !on !off, verify, compare, outdated, readers, diff, \
      info, export, auth, status, keys, backup, upgrade !finalize, config, integrate, completion, version, \
-     options";
+     options, wait";
 /// The command lines that delete or purge something.
 const DELETIONS: &str = "delete, --purge, history off, remove-node, replace-node, restore, --again";
 
@@ -29,6 +29,20 @@ pub(super) fn check(
             "--docker-password is followed by another option, so the password is missing. Check the \
              variable or command that supplies it. For a password that looks like an option, write \
              --docker-password=PASSWORD\n",
+        ));
+    }
+
+    // kubectl takes the last value, so a deletion could hit a namesake in the wrong namespace.
+    let mut namespaces = matches.get_many::<String>("namespace").into_iter().flatten();
+    if let Some(first) = namespaces.next()
+        && let Some(other) = namespaces.find(|other| *other != first)
+    {
+        return Err(clap::Error::raw(
+            ErrorKind::ArgumentConflict,
+            format!(
+                "--namespace (-n) cannot be used multiple times with different values ({first:?} and \
+                 {other:?}). Run one command for each namespace\n"
+            ),
         ));
     }
 

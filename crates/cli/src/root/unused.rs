@@ -17,12 +17,14 @@ const OFFLINE: &str = "context request-timeout";
 /// The command lines that use `--request-id`, as patterns for [`matches_any`].
 const CHANGES: &str = "create, update, delete, rollback, label, apply, diff, secret import, enable, disable, \
      set-roles, set-quota, on, off, --nodes, rotate-key, finalize, drain, undrain, transfer-leader, \
-     secret rotate, move-node, add-node !--node, replace-node !--new";
+     secret rotate, move-node, add-node !--node, replace-node !--new, run, replace";
 
 /// Patterns of command lines (see [`matches_any`]), each with the options that have no effect.
 const RULES: &[(&str, &[&str])] = &[
     ("cluster, machine, auth, info, version, region, credential !create", &["namespace"]),
     ("tenants, quotas, issuers, credentials, --all-namespaces", &["namespace"]),
+    ("get namespaces, get namespace, get ns", &["namespace all-namespaces"]),
+    ("create namespace", &["namespace request-id"]),
     ("region", &[KEYS, REGIONS, "user cluster-name"]),
     ("version --client, integrate --check", &[CLUSTER, KEYS, REGIONS, OFFLINE, "user config"]),
     ("credential --offline", &[CLUSTER, KEYS, OFFLINE, "user request-id"]),

@@ -27,7 +27,7 @@ pub(crate) enum Completion {
 pub(crate) enum ObjectOrigin {
     /// A single object, from options or from a manifest.
     CommandLine,
-    /// `pi apply` or `pi label`, which are idempotent.
+    /// `pi apply`, `pi replace` or `pi label`, which are safe to repeat.
     Applied,
     /// `pi create -f` with several objects.
     Created,

@@ -19,6 +19,7 @@ mod help;
 mod home;
 mod input;
 mod integrate;
+mod kubectl_scripts;
 mod later_fields;
 mod logins;
 mod members;

@@ -72,7 +72,7 @@ fn usage_errors_exit_with_2_and_explain_the_problem() {
         (&["get", "pods/a", "secrets/b"], "secrets and pods cannot be shown together"),
         (
             &["get", "widgets"],
-            "error: unknown type \"widgets\": expected secrets or pods. The verb get also shows credentials, \
+            "error: unknown type \"widgets\": expected secrets or pods. The verb get also shows events, namespaces, credentials, \
              quotas, tenants and issuers\n",
         ),
         (&["get", "secrets", "a", "-l", "x=y"], "name cannot be provided when a selector is specified"),
@@ -98,8 +98,8 @@ fn usage_errors_exit_with_2_and_explain_the_problem() {
         (&["frobnicate"], "unrecognized subcommand"),
         (&["create", "tenant", "acme"], "a tenant exists as soon as a credential names it"),
         (&["tenant"], "To list the tenants: `pi get tenants`"),
-        (&["create", "namespace", "prod"], "add -n NAMESPACE to `pi secret create`"),
-        (&["create", "ns", "prod"], "a namespace exists as soon as it has a secret"),
+        (&["namespace", "create", "prod"], "a namespace needs no creation"),
+        (&["ns"], "add -n NAMESPACE to `pi secret create`"),
     ];
     for (args, expected) in cases {
         let ran = home.pi(args);

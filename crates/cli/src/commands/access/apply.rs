@@ -31,7 +31,11 @@ pub(crate) async fn run(
 ) -> Result {
     warn_of_expired(declarations, cx);
     if cx.dry_run == DryRun::Client {
-        return print_unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, cx);
+        return print_unsent(
+            declarations.iter().map(|it| Done::new(object(&it.declared), "valid")),
+            output,
+            cx,
+        );
     }
 
     let mut session = open(cx).await?;

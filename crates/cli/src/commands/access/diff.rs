@@ -17,7 +17,7 @@ use crate::manifest::{self, Manifests};
 use crate::session::Region;
 
 pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
-    let Manifests::Access(declarations) = manifest::read(files, cx)? else {
+    let Manifests::Access(declarations) = manifest::read(files, cx)?.manifests else {
         return Err(Failure::usage(
             "only credentials and quotas can be compared, because a diff of secrets would show passwords. To \
              see which secrets and pods would change: `pi apply -f FILE --dry-run=server`",
@@ -28,7 +28,7 @@ pub(crate) async fn run(files: &[PathBuf], cx: &Context) -> Result {
     let (survey, lookups) = Survey::take(&declarations, &mut session).await?;
 
     let check = async |region: Region<'_>, declaration: &Declaration| -> Result<Plan> {
-        let plan = survey.plan(Verb::Replace, region.name, declaration)?;
+        let plan = survey.plan(Verb::ForceApply, region.name, declaration)?;
         match plan::validate(region, &declaration.declared, plan.step).await {
             Err(failure) if failure.is(reason::PERMISSION_DENIED) && can_only_list(region).await => {
                 cx.warn_once("the changes were not checked, because applying them needs the role \"manage\"");

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use self::rows::{Row, Type};
 use crate::args::Format;
+use crate::commands::input;
 use crate::commands::read::ReadOptions;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
@@ -32,27 +33,15 @@ type Merged = (Row, Vec<String>);
 impl Listing {
     /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` for another type, such as secrets or pods.
     pub(crate) fn from_words(words: &[String]) -> Result<Option<Self>> {
-        let first = words.first().and_then(|word| word.split(['/', ',']).next());
-        let Some(of) = first.and_then(Type::from_word) else { return Ok(None) };
-
-        let name = |word: &String| match word.split_once('/') {
-            Some((kind, name)) if Type::from_word(kind) == Some(of) => Some(name.to_owned()),
-            _ => None,
-        };
-        let names = match words.split_first() {
-            Some((kind, names)) if Type::from_word(kind).is_some() => Some(names.to_vec()),
-            _ => words.iter().map(name).collect(),
-        };
-        let names = names
-            .ok_or_else(|| Failure::usage("different types cannot be shown together. Specify one type"))?;
-
+        let Some(of) = Type::from_word(input::first_type(words)) else { return Ok(None) };
+        let names = input::names_of_type(words, |word| Type::from_word(word) == Some(of))?;
         names.iter().try_for_each(|name| of.check_name(name))?;
         Ok(Some(Self { of, names }))
     }
 
     /// Prints the objects as a table or in the format of `-o`.
     pub(crate) async fn print(&self, read: &ReadOptions, cx: &Context) -> Result {
-        check_options(read)?;
+        read.allow_only(&[])?;
         let session = Session::open_as(Side::Operator, cx).await?;
         let now_ms = cx.now_ms();
         let list = async |region: Region<'_>| self.of.rows(region, now_ms).await;
@@ -133,22 +122,4 @@ fn manifests(rows: &[Merged], format: Option<Format>, cx: &Context) -> Vec<Value
         Some(value)
     };
     rows.iter().filter_map(manifest).collect()
-}
-
-/// Refuses the options that only secrets and pods support.
-fn check_options(read: &ReadOptions) -> Result {
-    read.refuse_filters_of_secrets()?;
-    let options = [
-        ("--selector", read.select.selector.is_some()),
-        ("--all-namespaces", read.select.all_namespaces),
-        ("--reveal", read.reveal),
-        ("--stale", read.stale),
-        ("--watch", read.watch),
-        ("--show-labels", read.table.show_labels),
-        ("-o kubernetes", read.output == Some(Format::Kubernetes)),
-    ];
-    match options.iter().find(|(_, is_set)| *is_set) {
-        Some((option, _)) => Err(Failure::usage(format!("{option} can only be used with secrets or pods"))),
-        None => Ok(()),
-    }
 }

@@ -195,7 +195,7 @@ fn plan_change(
             "credential {key} is disabled, so its issuer, claims, namespaces and expiry were not changed. If it \
              is safe to use again: {enable}"
         )));
-    } else if verb == Verb::Replace {
+    } else if verb == Verb::ForceApply {
         Step::Replace
     } else {
         return Err(Failure::local(format!(

@@ -9,6 +9,7 @@ use pi_types::credential::{IssuerName, RawRestrictions};
 use pi_types::terminal::escaped;
 use serde_json::Value;
 
+use crate::args::Moment;
 use crate::failure::{Failure, Result};
 use crate::output::timestamp;
 
@@ -18,8 +19,8 @@ pub(crate) struct RestrictionArgs {
     /// Restrict the credential to these namespaces, separated by commas
     #[arg(long, value_name = "NAMESPACES", value_delimiter = ',', requires = "tenant")]
     pub namespaces: Vec<Namespace>,
-    /// Expire the credential after a duration (12h, 90d) or at a time (2027-03-01T12:00:00Z).
-    /// Default: never
+    /// Expire the credential after a duration (12h, 90d, 2w) or at a time (2027-03-01,
+    /// 2027-03-01T12:00:00Z). Default: never
     #[arg(long, value_name = "TIME", requires = "tenant")]
     pub expires: Option<String>,
     /// Authenticate with OIDC tokens from this issuer instead of a secret key
@@ -61,18 +62,14 @@ pub(crate) fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestriction
     Ok(raw)
 }
 
-/// Parses `--expires`. Rounds down to seconds, so that the time that `pi` shows is exact.
+/// Parses `--expires`.
 fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
-    let after = |life: std::time::Duration| now_ms.checked_add(i64::try_from(life.as_millis()).ok()?);
-    let moment = text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond);
-    let time_ms = moment.or_else(|| after(pi_types::duration::parse(text).ok()?));
-
-    match time_ms.map(|time_ms| time_ms / 1_000 * 1_000) {
+    match Moment::parse(text).and_then(|moment| moment.time_ms(now_ms)) {
         Some(time_ms) if time_ms > now_ms => Ok(time_ms),
         Some(_) => Err(Failure::usage(format!("invalid --expires {text:?}: the time is not in the future"))),
         None => Err(Failure::usage(format!(
-            "invalid --expires {text:?}: expected a duration such as 12h or 90d, or a timestamp such as \
-             2027-03-01T12:00:00Z"
+            "invalid --expires {text:?}: expected a duration such as 12h or 90d, a date such as 2027-03-01, \
+             or a timestamp such as 2027-03-01T12:00:00Z"
         ))),
     }
 }

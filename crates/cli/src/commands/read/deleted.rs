@@ -14,7 +14,6 @@ use crate::args::Format;
 use crate::commands::history;
 use crate::context::Context;
 use crate::failure::Result;
-use crate::jsonpath;
 use crate::object::secret;
 use crate::output::{self, Table, labelled, timestamp};
 use crate::print::{Envelope, Report, STALE_NOTE};
@@ -40,11 +39,8 @@ impl Query {
     /// Prints the deleted secrets of all regions.
     pub(super) async fn print_deleted(&self, cx: &Context) -> Result {
         let (found, tally) = self.session.read_each(async |region| self.deleted_in(region).await).await;
-        let mut rows = Vec::from_iter(found.into_iter().flat_map(|(_, rows)| rows));
-        if let Some(path) = &self.read.table.sort_by {
-            let key = |row: &Deleted| path.first(&row.value()).cloned().unwrap_or_default();
-            rows.sort_by(|a, b| jsonpath::compare(&key(a), &key(b)));
-        }
+        let rows = Vec::from_iter(found.into_iter().flat_map(|(_, rows)| rows));
+        let (values, rows) = self.read.arrange(rows, Deleted::value);
 
         let names = rows.iter().map(|Deleted { secret, .. }| {
             labelled(
@@ -52,7 +48,7 @@ impl Query {
                 &format!("secret/{}", secret.name),
             )
         });
-        Report::new(Envelope::List, rows.iter().map(Deleted::value))
+        Report::new(Envelope::List, values)
             .names(names)
             .text(self.deleted_table(&rows))
             .print(self.read.output, cx)?;

@@ -34,6 +34,10 @@ pub const LINES: &[&str] = &[
     "create secret docker-registry db --from-file=config.json",
     "create secret generic db --type=kubernetes.io/dockerconfigjson --from-file=config.json",
     "create pod web --image=web",
+    "create namespace shop",
+    "run web --image=web serve",
+    "wait secrets db --for=create",
+    "replace --filename=secret.yaml",
     "apply --filename=secret.yaml",
     "apply --filename=quota.yaml",
     "diff --filename=quota.yaml",
@@ -108,6 +112,10 @@ pub const VALUES: &[(&str, &str, &str)] = &[
     ("", "--dry-run", "client"),
     ("", "--docker-server", "*.example.org"),
     ("", "--expires", "2200-01-01T00:00:00Z"),
+    ("", "--field-selector", "metadata.name=other"),
+    ("", "--overrides", r#"{"metadata":{"name":"other"}}"#),
+    ("", "POLICY", "Never"),
+    ("", "PORT", "7"),
     ("", "--exec-interactive-mode", "Never"),
     ("", "--filename", "secret.yaml"),
     ("config get-contexts", "FORMAT", "name"),
@@ -156,6 +164,7 @@ pub const COMPANIONS: &[(&str, &str, &str)] = &[
     ("", "--insecure-plaintext", "--context=tls"),
     ("delete --filename=secret.yaml", "--ignore-not-found", "--namespace=missing"),
     ("", "--ignore-not-found", "missing"),
+    ("replace", "--force", "--namespace=missing"),
     ("label", "--overwrite", "team=new"),
 ];
 
@@ -177,6 +186,8 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("config import", "--allow-exec"),
     // These need a registry: see verify.rs.
     ("secret verify", "--insecure-registries --token-servers"),
+    // These need a pod that changes: see wait.rs.
+    ("wait", "--timeout --fail-fast"),
     // This needs a second user: see the tests of `pi-cli`.
     ("secret outdated", "--old-username"),
     // These ask for what the line already does.

@@ -84,10 +84,15 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi describe issuers", 2, "unknown type"),
     mistake("pi describe quota", 2, "unknown type"),
     mistake("pi get contexts", 2, "unknown type"),
-    mistake("pi get namespaces", 2, "unknown type"),
+    mistake("pi describe namespaces", 2, "unknown type"),
+    mistake("pi events", 2, "unknown command"),
+    mistake("pi delete namespace unused", 2, "cannot be deleted"),
+    mistake("pi get secret db --reveal -o yaml | sed '/resourceVersion/s/[0-9][0-9]*/1/' | pi replace -f -", 1, "has been modified"),
     mistake("pi label secrets team=web", 2, "name is required")
         .with(&[("NAME... KEY=VALUE", "db team=web")]),
     mistake("pi apply -k dir", 2, "-f is required").with(&[("kubectl kustomize DIR", "cat app.yaml")]),
+    mistake("pi logs web", 2, "Pi runs no containers").with(&[("NAME", "web")]),
+    mistake("pi annotate secret db a=b", 2, "unknown command").with(&[("FILE", "app.yaml")]),
     // Secrets and pods that exist, or do not.
     mistake("pi secret get far", 1, "--all-regions"),
     mistake("pi pod get missing", 1, "not found"),
