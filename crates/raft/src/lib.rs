@@ -27,6 +27,7 @@ mod membership;
 mod metrics;
 mod options;
 mod proposal;
+mod purge;
 mod reads;
 pub mod rebootstrap;
 mod replica;

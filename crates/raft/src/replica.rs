@@ -25,6 +25,7 @@ use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
 use crate::metrics::ReplicaMetrics;
 use crate::options::{Options, PROPOSAL_BYTES_MAX, StartError};
+use crate::purge;
 use crate::reads::{ReadAhead, ReadError, Reads};
 use crate::status::{self, Members, Status};
 use crate::store::Store;
@@ -92,8 +93,8 @@ struct Inner {
     store: Arc<dyn Store>,
     group: Group,
     elections: Elections,
-    /// The election timers' task, which is aborted when the last `Replica` is dropped.
-    _timers: JoinSet<()>,
+    /// The tasks for election timers and purges, aborted when the last `Replica` is dropped.
+    _tasks: JoinSet<()>,
     reads: Reads,
     progress: Arc<Progress>,
     writer_ended: WriterEnded,
@@ -134,12 +135,13 @@ impl Replica {
         let group = Group::new(node_id, config, network, log, machine).await;
         let group = group.map_err(|error| StartError::Group(chain(&error)))?;
         tokio::spawn(watch_openraft(group.clone(), fatal));
-        purge_at_start(&group, &*store, options.keep_logs).await?;
+        purge::at_start(&group, &*store, options.keep_logs).await?;
 
-        // The timers fail only when openraft has stopped, which `watch_openraft` reports.
+        // These tasks end only when openraft has stopped, which `watch_openraft` reports.
         let elections = Elections::new(group.clone(), election);
-        let mut timers = JoinSet::new();
-        timers.spawn(elections.clone().run().map(drop));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(elections.clone().run().map(drop));
+        tasks.spawn(purge::after_leading(group.clone(), node_id, options.keep_logs).map(drop));
 
         let applied_end = progress.applied_end.subscribe();
         let reads = Reads::start(group.clone(), elections.clone(), applied_end, options.reads_max);
@@ -149,7 +151,7 @@ impl Replica {
             store,
             group,
             elections,
-            _timers: timers,
+            _tasks: tasks,
             reads,
             progress,
             writer_ended,
@@ -450,21 +452,6 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
             ProposeError::Unknown(error.to_string())
         }
     }
-}
-
-/// Purges the entries that the current snapshot covers, except the last `keep_logs`.
-///
-/// At a start, the stored state becomes the current snapshot. openraft counts `snapshot_every` from
-/// there, and purges only after it has built a snapshot itself. Without this function, each restart
-/// would therefore postpone the purge.
-///
-/// The purge is safe: openraft never purges entries after the snapshot, and the store never purges
-/// entries that its stored state lacks.
-async fn purge_at_start(group: &Group, store: &dyn Store, keep_logs: u64) -> Result<(), StartError> {
-    let snapshot = store.current()?.and_then(|view| view.meta().last_log_id);
-    let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(keep_logs)) else { return Ok(()) };
-
-    group.trigger().purge_log(upto).await.map_err(|error| StartError::Group(chain(&error)))
 }
 
 /// Trips `fatal` if openraft fails. Returns after a normal shutdown.

@@ -388,6 +388,31 @@ async fn a_log_of_the_default_length_is_purged_after_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deposed_leader_finishes_the_purge_that_it_has_postponed() {
+    for keep_logs in [5, 0] {
+        let cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs, ..inline() }).await;
+        let leader = cluster.leader().await;
+        let (successor, lagging) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let node = &cluster.nodes[&leader];
+        let status = || node.status().unwrap();
+
+        cluster.router.holds_entries_for.send_replace(Some(lagging));
+        for quota in 1..=60 {
+            node.propose(set_quota("acme", quota), soon()).await.unwrap();
+        }
+        cluster.eventually("the leader has a snapshot", |_| status().snapshot_index > 0).await;
+        assert_eq!(status().purged_index, 0, "entries in flight postpone the purge");
+
+        node.transfer_leader(successor).await.unwrap();
+        cluster.eventually("the leader is deposed", |_| node.leader() == Some(successor)).await;
+        cluster.router.holds_entries_for.send_replace(None);
+
+        cluster.eventually("the former leader has purged", |_| status().purged_index > 0).await;
+        assert_eq!(status().snapshot_index - status().purged_index, keep_logs.saturating_sub(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_restarts_with_a_purged_log() {
     let mut cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs: 5, ..inline() }).await;
     cluster.write(&set_quota("acme", 1_000)).await;

@@ -15,6 +15,7 @@ use openraft::{OptionalSend, Snapshot};
 use parking_lot::Mutex;
 use pi_raft::types::{Member, NodeId, TypeConfig, Vote};
 use pi_raft::{Group, SnapshotSource};
+use tokio::sync::watch;
 
 type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
@@ -24,6 +25,8 @@ pub struct Router {
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Requests with log entries are dropped while this is set. Votes and heartbeats pass.
     pub drops_entries: AtomicBool,
+    /// Requests with log entries for this node stay in flight while it is set.
+    pub holds_entries_for: watch::Sender<Option<NodeId>>,
 }
 
 impl Router {
@@ -110,6 +113,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         if !rpc.entries.is_empty() && self.router.drops_entries.load(Ordering::SeqCst) {
             return Err(Unreachable::from_string("entries are dropped").into());
+        }
+        if !rpc.entries.is_empty() {
+            self.router.holds_entries_for.subscribe().wait_for(|held| *held != Some(self.to)).await.unwrap();
         }
         self.call(&option, |group| async move { group.append_entries(rpc).await }).await
     }
