@@ -67,7 +67,12 @@ impl Operations {
 
         // Also ask directly, because the link may just have recovered. If all fail, report the
         // direct error, which explains the most.
-        let direct = direct(PEER_TIMEOUT).shared();
+        //
+        // A node without links to a majority waits for the full `limit`. Its links may only be slow
+        // and lose large packets, and as the leader it needs these answers to find a successor.
+        let links_down = members.voters.iter().filter(|voter| self.is_link_down(**voter)).count();
+        let lacks_majority = 2 * links_down >= members.voters.len();
+        let direct = direct(if lacks_majority { limit } else { PEER_TIMEOUT }).shared();
         match select_ok(forwarded.chain([direct.clone().boxed()])).await {
             Ok((status, _)) => Ok(Box::new(status)),
             Err(_) => direct.await.map(Box::new),
