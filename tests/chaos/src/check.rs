@@ -61,6 +61,14 @@ pub enum Rule {
     Harm,
     /// A region stopped serving after failures or a drain that it had promised to survive.
     BrokenPromise,
+    /// A pod with the right secret did not get its image after the faults had ended.
+    StuckPod,
+    /// A pod showed `ImagesPulled`, but its machine lacked the image.
+    NotPulled,
+    /// A pull used no password, or one of another secret.
+    WrongLogin,
+    /// A watch was out of order, or did not end equal to the list.
+    Watch,
     /// A checker gave up or lacked input.
     Undecided,
 }

@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Store};
 use pi_raft::types::{GroupId, JoinedGroup, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
 use pi_state::{Ops, Read};
@@ -14,6 +14,7 @@ use pi_storage::memory::MemoryStore;
 use rand::Rng;
 
 use crate::blocking::SyncTime;
+use crate::coverage::Situation;
 use crate::planted::{Bug, Forgetful, Misdated};
 
 /// One machine's disk, which outlives the node's process.
@@ -31,6 +32,8 @@ struct State {
     unsynced: Vec<Write>,
     /// The running node's view, including unsynced writes.
     live: Option<Arc<MemoryStore>>,
+    /// The number of syncs that have begun and not ended.
+    pending_syncs: usize,
     fails: bool,
     free_bytes: u64,
     installed: usize,
@@ -65,6 +68,7 @@ impl Disk {
             former: None,
             unsynced: Vec::new(),
             live: None,
+            pending_syncs: 0,
             fails: false,
             free_bytes: u64::MAX,
             installed: 0,
@@ -122,6 +126,10 @@ impl Disk {
     pub fn unmount<R: Rng>(&self, end: End<'_, R>) -> io::Result<()> {
         let mut state = self.state.lock();
         state.live = None;
+        if std::mem::take(&mut state.pending_syncs) > 0 && matches!(end, End::Power(_)) {
+            Situation::PowerCutInSync.note();
+        }
+
         let kept = match end {
             End::Process => state.unsynced.len(),
             End::Power(rng) => rng.random_range(0..=state.unsynced.len()),
@@ -265,13 +273,14 @@ impl Mounted {
         // RocksDB's store also syncs its high-water file for these writes.
         let syncs = if matches!(write, Write::Vote(_) | Write::Truncate(_)) { 2 } else { 1 };
         state.unsynced.push(write);
-        drop(state);
-
         if durability == Durability::Written {
             return Ok(());
         }
-        (0..syncs).try_for_each(|_| self.disk.sync_time.wait())?;
-        self.disk.state.lock().sync()
+
+        state.pending_syncs += 1;
+        MutexGuard::unlocked(&mut state, || (0..syncs).try_for_each(|_| self.disk.sync_time.wait()))?;
+        state.pending_syncs -= 1;
+        state.sync()
     }
 
     fn durability(bug: Bug) -> Durability {

@@ -2,12 +2,13 @@
 //! time, network and disks, driven by a seed. Started by `cargo xtask sim`.
 //!
 //! Each seed runs in its own process, because time and randomness are replaced process-wide
-//! ([`seeded`]). [`world`] executes a run with [`faults`], and [`invariants`], [`service`] and
-//! `pi_chaos::check` verify it. [`scenarios`] are scripted runs that measure the times which the
-//! documents promise.
+//! ([`seeded`]). [`world`] executes a run with the seed's [`theme`] and [`faults`]. [`invariants`],
+//! [`service`], [`pods`] and `pi_chaos::check` verify it. [`scenarios`] are scripted runs that
+//! measure the times which the documents promise.
 
 mod audit;
 mod blocking;
+mod coverage;
 mod damage;
 mod disk;
 mod faults;
@@ -15,17 +16,20 @@ mod full_log;
 mod hosts;
 mod invariants;
 mod issuer;
+mod kubelet;
 mod network;
 mod operator;
 mod planted;
+mod pods;
 mod promises;
 mod scenarios;
 mod seeded;
 mod service;
 mod streams;
+mod theme;
+mod totals;
 mod world;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -36,9 +40,10 @@ use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use parking_lot::Mutex;
 
-use faults::{Theme, Variant};
 use planted::Bug;
 use scenarios::Scenario;
+use theme::{Theme, Variant};
+use totals::Total;
 use world::{Plan, Summary};
 
 /// The servers' allocator, which needs less CPU time than the system's.
@@ -76,14 +81,15 @@ struct Arguments {
     /// Runs only the seeds with this variant of a lasting world.
     #[arg(long, conflicts_with_all = ["theme", "planted"])]
     variant: Option<Variant>,
-    /// Simulated seconds during which brief faults are injected.
+    /// Simulated seconds during which short faults are injected; twice as many for the themes
+    /// `resized` and `pods`.
     #[arg(long, default_value_t = 8.0, value_name = "SECONDS")]
     time: f64,
     /// Seeds to run concurrently. Default: the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
     /// Plants a bug in the simulated disks, and exits with 0 if it is caught.
-    #[arg(long, value_name = "BUG", conflicts_with = "theme")]
+    #[arg(long, value_name = "BUG")]
     planted: Option<Bug>,
     /// Exits with 0 only if this rule, such as `StaleRead`, catches a bug: the one of `--planted`,
     /// or one that was patched into the product.
@@ -184,61 +190,6 @@ fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&Pat
     Ok(Summary { seed, violations: vec![ended], ..Summary::default() })
 }
 
-/// Totals over all seeds.
-#[derive(Default)]
-struct Total {
-    seeds: usize,
-    fired: BTreeMap<String, usize>,
-    calls: usize,
-    answered: usize,
-    unknown: usize,
-    leader_changes: usize,
-    snapshots: usize,
-    simulated_ms: u64,
-    /// The seeds with brief faults, and their simulated time. Only they have full load.
-    brief_seeds: usize,
-    brief_ms: u64,
-    failed: Vec<Summary>,
-}
-
-impl Total {
-    fn add(&mut self, summary: Summary) {
-        self.seeds += 1;
-        self.calls += summary.calls;
-        self.answered += summary.answered;
-        self.unknown += summary.unknown;
-        self.leader_changes += summary.leader_changes;
-        self.snapshots += summary.snapshots;
-        self.simulated_ms += summary.simulated_ms;
-        if Theme::of(summary.seed) == Theme::Brief {
-            self.brief_seeds += 1;
-            self.brief_ms += summary.simulated_ms;
-        }
-        for (fault, times) in &summary.fired {
-            *self.fired.entry(fault.clone()).or_default() += times;
-        }
-        if !summary.violations.is_empty() {
-            self.failed.push(summary);
-        }
-    }
-
-    /// The activity minimums that were missed, which make the run invalid.
-    fn missing(&self) -> Vec<String> {
-        let least = [
-            ("seeds", self.seeds, 1),
-            ("answered calls", self.answered, 10 * self.seeds + 90 * self.brief_seeds),
-            ("unknown outcomes", self.unknown, self.brief_seeds),
-            ("leader changes", self.leader_changes, self.brief_seeds),
-            // One per simulated minute, because short runs have few.
-            ("snapshots", self.snapshots, usize::try_from(self.brief_ms / 60_000).unwrap_or(usize::MAX)),
-            // One more kind for every 50 brief seeds, up to 30.
-            ("kinds of faults", self.fired.len(), (self.brief_seeds / 50).min(30)),
-        ];
-        let missing = least.into_iter().filter(|(_, found, least)| found < least);
-        missing.map(|(what, found, least)| format!("{what}: {found} of at least {least}")).collect()
-    }
-}
-
 fn all(arguments: &Arguments) -> Result<bool> {
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
     let first = arguments.first_seed.unwrap_or_else(clock);
@@ -303,7 +254,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
     for summary in total.failed.iter().filter(by_itself).take(EXAMPLES) {
         shrink(arguments, summary)?;
     }
-    Ok(report(&total, first, begun))
+    Ok(totals::report(&total, first, begun))
 }
 
 /// Reruns a seed and compares the traces, because failures must be reproducible.
@@ -360,29 +311,4 @@ fn report_planted(arguments: &Arguments, total: &Total, begun: Instant) -> bool 
         None => println!("sim: the bug was NOT caught in {} seeds and {took:.0} s", total.seeds),
     }
     caught.is_some()
-}
-
-fn report(total: &Total, first: u64, begun: Instant) -> bool {
-    let faults: Vec<_> = total.fired.iter().map(|(name, times)| format!("{name} {times}")).collect();
-    println!(
-        "\n{} calls, {} answered, {} changes of unknown outcome; {} leader changes, {} snapshots taken from others\n\
-         faults: {}\n{:.0} simulated seconds in {:.0} s",
-        total.calls,
-        total.answered,
-        total.unknown,
-        total.leader_changes,
-        total.snapshots,
-        faults.join(", "),
-        total.simulated_ms as f64 / 1e3,
-        begun.elapsed().as_secs_f64()
-    );
-    let missing = total.missing();
-    missing.iter().for_each(|missing| println!("too little: {missing}"));
-    let verdict = match (total.failed.len(), missing.len()) {
-        (0, 0) => "passed".to_owned(),
-        (0, missing) => format!("invalid: {missing} thing(s) happened too seldom"),
-        (failed, _) => format!("FAILED, {failed} seed(s)"),
-    };
-    println!("sim: {verdict}; {} seeds from {first}, {} calls", total.seeds, total.calls);
-    total.failed.is_empty() && missing.is_empty()
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use pi_auth::Token;
-use pi_client::{CallOptions, Client, admin};
+use pi_auth::{Grant, Token};
+use pi_client::admin::create_credential_request::Grant as WireGrant;
+use pi_client::{CallOptions, Client, KeyFile, admin, nodes};
 use pi_types::RegionName;
 
 use crate::hosts::Machine;
@@ -16,7 +17,7 @@ use crate::hosts::Machine;
 /// The operator's unsigned token.
 pub const TOKEN: &str = "insecure-operator:root";
 /// Pause between retries.
-pub const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(200);
 /// Polling interval for new orders.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -30,16 +31,23 @@ pub enum Order {
     Add { new: Machine, replaces: u64 },
     /// Record the new address of a member.
     Move(Machine),
+    /// Remove a member.
+    Remove(Machine),
+    /// Delete the kubelet's machine with this name, even if it is alive.
+    DeleteMachine(RegionName, String),
+    /// Let time pass before the next order of a job.
+    Wait(Duration),
 }
 
 /// The operator's queue of orders and their results.
 #[derive(Default)]
 pub struct Operator {
-    waiting: Mutex<Vec<Order>>,
-    /// The number of unfinished orders.
+    /// Jobs run concurrently, and the orders of one job in turn.
+    waiting: Mutex<Vec<Vec<Order>>>,
+    /// The number of unfinished jobs.
     open: AtomicUsize,
-    /// Members that were replaced, and their regions.
-    replaced: Mutex<Vec<(RegionName, u64)>>,
+    /// Members that were replaced or removed, and their regions.
+    retired: Mutex<Vec<(RegionName, u64)>>,
     /// Why an attempt last failed, for failure messages.
     pub last_error: Mutex<String>,
 }
@@ -47,8 +55,13 @@ pub struct Operator {
 impl Operator {
     /// Queues an order.
     pub fn submit(&self, order: Order) {
+        self.submit_in_turn(vec![order]);
+    }
+
+    /// Queues orders, each of which begins when the previous one is finished.
+    pub fn submit_in_turn(&self, job: Vec<Order>) {
         self.open.fetch_add(1, Ordering::Relaxed);
-        self.waiting.lock().push(order);
+        self.waiting.lock().push(job);
     }
 
     /// Whether all orders are finished.
@@ -57,22 +70,24 @@ impl Operator {
         self.open.load(Ordering::Relaxed) == 0
     }
 
-    /// Takes the members that were replaced since the last call.
+    /// Takes the members that were replaced or removed since the last call.
     #[must_use]
-    pub fn replaced(&self) -> Vec<(RegionName, u64)> {
-        std::mem::take(&mut self.replaced.lock())
+    pub fn retired(&self) -> Vec<(RegionName, u64)> {
+        std::mem::take(&mut self.retired.lock())
     }
 
     /// Executes orders as they arrive.
     pub async fn work(self: Arc<Self>, gateway: String) {
         loop {
-            let orders = std::mem::take(&mut *self.waiting.lock());
-            for order in orders {
+            let jobs = std::mem::take(&mut *self.waiting.lock());
+            for job in jobs {
                 let (this, gateway) = (Arc::clone(&self), gateway.clone());
                 tokio::spawn(async move {
-                    while let Err(error) = this.carry_out(&order, &gateway).await {
-                        *this.last_error.lock() = format!("{error:#}");
-                        tokio::time::sleep(PAUSE).await;
+                    for order in job {
+                        while let Err(error) = this.carry_out(&order, &gateway).await {
+                            *this.last_error.lock() = format!("{error:#}");
+                            tokio::time::sleep(PAUSE).await;
+                        }
                     }
                     this.open.fetch_sub(1, Ordering::Relaxed);
                 });
@@ -94,13 +109,24 @@ impl Operator {
             }
             Order::Add { new, replaces } => {
                 add_node(&client(gateway, &new.region)?, new, *replaces).await?;
-                self.replaced.lock().extend((*replaces != 0).then(|| (new.region.clone(), *replaces)));
+                self.retired.lock().extend((*replaces != 0).then(|| (new.region.clone(), *replaces)));
             }
             Order::Move(node) => {
                 let (node_id, raft_address) = (node.id(), node.raft_address());
                 let request = admin::MoveNodeRequest { node_id, raft_address, ..Default::default() };
                 client(gateway, &node.region)?.move_node(request, CallOptions::default()).await?;
             }
+            Order::Remove(node) => {
+                remove_node(&client(gateway, &node.region)?, node.id()).await?;
+                self.retired.lock().push((node.region.clone(), node.id()));
+            }
+            Order::DeleteMachine(region, name) => {
+                let request =
+                    nodes::DeleteRequest { node_name: name.clone(), force: true, ..Default::default() };
+                // No retry: the machine may not be registered.
+                _ = client(gateway, region)?.delete_machine(request, CallOptions::default()).await;
+            }
+            Order::Wait(time) => tokio::time::sleep(*time).await,
         }
         Ok(())
     }
@@ -159,6 +185,38 @@ pub async fn add_node(operator: &Client, new: &Machine, replaces: u64) -> Result
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Removes a member.
+///
+/// # Errors
+/// A request failed. Another call continues the change.
+pub async fn remove_node(operator: &Client, node_id: u64) -> Result<()> {
+    loop {
+        let request = admin::RemoveNodeRequest { node_id, ..Default::default() };
+        let step = operator.remove_node(request, CallOptions::default()).await?;
+        if step.change.is_some_and(|change| change.done) {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Generates an access key, and registers it. `grant` and `wire` must agree.
+///
+/// # Errors
+/// The request failed.
+pub async fn create_credential(operator: &Client, grant: Grant, wire: WireGrant) -> Result<KeyFile> {
+    let key = KeyFile::generate("holder".parse()?, grant)?;
+    let request = admin::CreateCredentialRequest {
+        access_key_id: key.access_key.to_string(),
+        public_key: key.public_key().as_bytes().to_vec(),
+        principal: key.principal.to_string(),
+        grant: Some(wire),
+        ..Default::default()
+    };
+    operator.create_credential(request, CallOptions::default()).await?;
+    Ok(key)
 }
 
 /// An operator's client for a region.

@@ -1,5 +1,5 @@
-//! Deliberate bugs that show whether the simulation's checks work. `docs/testing.md` lists the rule
-//! that must catch each.
+//! Deliberate bugs that show whether the simulation's checks work. `tests/sim/README.md` lists the
+//! rule that must catch each.
 //!
 //! These bugs are in the simulated disks. Bugs in the product's own code are patches in
 //! `tests/sim/planted`, which `cargo xtask planted` applies to a copy of the source.
@@ -13,12 +13,13 @@ use pi_raft::types::SnapshotMeta;
 use pi_state::{Fatal, Read, Visit};
 
 use crate::blocking::HANGS;
-use crate::faults::{Fault, FaultKind, Theme};
+use crate::faults::{Fault, FaultKind};
 use crate::hosts::DiskPart;
+use crate::theme::Theme;
 
 /// The first byte of a remembered request's key (`crates/state/src/keys/request.rs`).
 const REQUEST_KEYS: u8 = 0x05;
-/// The stored number of a method that no simulated client calls.
+/// The stored number of a method that the load of secrets never calls.
 const DELETE_POD: u8 = 10;
 
 static PLANTED: OnceLock<Bug> = OnceLock::new();
@@ -41,9 +42,9 @@ impl Bug {
         PLANTED.get_or_init(|| self);
     }
 
-    /// The kind of world in which the bug shows.
+    /// The kind of world in which the bug shows most often.
     pub fn theme(self) -> Theme {
-        if self == Self::HidesStalls { Theme::Lasting } else { Theme::Brief }
+        if self == Self::HidesStalls { Theme::Lasting } else { Theme::Busy }
     }
 
     /// Whether the bug can show with these faults. A search skips all other worlds.

@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::ValueEnum;
 
+use crate::kubelet::payload;
 use stage::Stage;
 
 /// What each step of a scenario did, and the simulated time that it measured.
@@ -58,6 +59,10 @@ pub enum Scenario {
     FullLog,
     /// The time until another node serves when only the leader's links are slow.
     FarLeader,
+    /// The time until another node serves when the leader's links are slow and lose large packets.
+    LossyLeader,
+    /// How long the region's status takes while no node reaches another.
+    IsolatedNodes,
     /// How long requests take while all nodes run a fifth of the time.
     StarvedNodes,
     /// How long requests take through a gateway that is 500 ms from the region.
@@ -93,6 +98,8 @@ impl Scenario {
             Self::SlowLinks => slow::separate_nodes(stage).await,
             Self::FullLog => slow::replace_leaders_of_full_log(stage).await,
             Self::FarLeader => slow::separate_leader(stage).await,
+            Self::LossyLeader => slow::lose_packets_of_far_leader(stage).await,
+            Self::IsolatedNodes => slow::isolate_nodes(stage).await,
             Self::StarvedNodes => slow::starve_nodes(stage).await,
             Self::FarGateway => slow::move_gateway_away(stage).await,
             Self::BadGateway => slow::cut_one_gateway(stage).await,
@@ -110,16 +117,12 @@ impl Scenario {
                 | SlowLinks
                 | FullLog
                 | FarLeader
+                | LossyLeader
+                | IsolatedNodes
                 | StarvedNodes
                 | FarGateway
                 | BadGateway
                 | DownRegion
         )
     }
-}
-
-/// A `.dockerconfigjson` for `registry.example.com`.
-fn payload(password: &str) -> Vec<u8> {
-    let login = serde_json::json!({ "username": "bob", "password": password });
-    serde_json::json!({ "auths": { "registry.example.com": login } }).to_string().into_bytes()
 }

@@ -46,8 +46,8 @@ pub fn lose_large_packets(from: IpAddr, to: IpAddr) {
     LOSSY.lock().insert((from, to));
 }
 
-pub fn deliver_large_packets() {
-    LOSSY.lock().clear();
+pub fn deliver_large_packets(from: IpAddr, to: IpAddr) {
+    LOSSY.lock().remove(&(from, to));
 }
 
 /// Lets a node read and write only for a fifth of each period. Its timers keep running, except the
@@ -57,8 +57,8 @@ pub fn starve(machine: IpAddr, node_id: u64, period: Duration) {
     STARVED.lock().insert(machine, Starved { node_id, period });
 }
 
-pub fn end_starvation() {
-    STARVED.lock().clear();
+pub fn end_starvation(machine: IpAddr) {
+    STARVED.lock().remove(&machine);
 }
 
 /// Zero if the machine is not starved.

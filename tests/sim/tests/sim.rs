@@ -19,7 +19,7 @@ const PLANTED: [(&str, &str, u64); 9] = [
     ("appends-unsynced", "Consensus", 1),
     ("votes-unsynced", "Consensus", 8),
     ("purges-early", "Ended", 8),
-    ("snapshots-misdated", "Replicas", 5),
+    ("snapshots-misdated", "Replicas", 15),
     ("forgets-answers", "TwoAnswers", 1),
     ("hides-stalls", "Liveness", 3522),
     ("hides-stalls", "Honesty", 3522),
@@ -41,8 +41,9 @@ fn run(program: &Path, arguments: &[&str]) -> String {
 /// Debugging a failure means rerunning its seed with logs, possibly next to other runs.
 #[test]
 fn a_seed_is_deterministic_regardless_of_logging_and_concurrency() {
-    // Seed 7 has brief faults. Seed 6 has slow disks, whose syncs run on threads.
-    for (seed, copies) in [("7", 5), ("6", 1)] {
+    // Seed 7 has full load. Seed 6 has slow disks, whose syncs run on threads. Seed 11 has
+    // kubelets, which use real files and sockets.
+    for (seed, copies) in [("7", 5), ("6", 1), ("11", 1)] {
         let start = |log: Option<&str>| {
             let mut one = Command::new(bin_dir().unwrap().join("pi-sim"));
             one.args(["--one", seed, "--time", "1"])
@@ -214,6 +215,17 @@ mod promised_times {
     #[test]
     fn a_leader_that_is_far_from_the_other_nodes_hands_over_within_15_s() {
         check("far-leader", 1, ..=15_000);
+    }
+
+    #[test]
+    fn a_leader_whose_links_all_count_as_down_hands_over_within_15_s() {
+        check("lossy-leader", 1, ..=15_000);
+    }
+
+    /// The node waits up to 3 s for its peers. A gateway's default deadline is 10 s.
+    #[test]
+    fn the_status_of_an_isolated_node_arrives_within_the_gateways_deadline() {
+        check("isolated-nodes", 1, ..=3_100);
     }
 
     /// The scenario sets `limits.deadline_max_ms` to 300.

@@ -11,10 +11,10 @@ use super::Times;
 use super::stage::{GATEWAY, Host, OTHER_GATEWAYS, Stage};
 use crate::blocking::HANGS;
 use crate::damage::{GATEWAY_ROUND_TRIP_MAX, ROUND_TRIP_MAX, SYNC_MAX};
-use crate::full_log;
 use crate::hosts::{self, DiskPart};
 use crate::network::machine;
 use crate::service::{self, Request};
+use crate::{full_log, streams};
 
 /// The deadline of a request that must succeed. The plugins have about as long.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -38,12 +38,8 @@ pub async fn stall_leaders(stage: &Stage) -> Result<Times> {
         ("both disks of the leader need 3 s a sync", DiskPart::Both, Duration::from_secs(3)),
     ] {
         let leader = stage.healthy_leader().await?;
-        let began = Instant::now();
         leader.machine.slow_down(part, sync_time);
-
-        let moved_on = async || is_served(stage, ATTEMPT).await && stage.leader_id() != leader.id();
-        eventually(moved_on).await.with_context(|| format!("{name}: no other node serves"))?;
-        times.push((name.to_owned(), began.elapsed()));
+        times.push((name.to_owned(), await_successor(stage, leader).await.context(name)?));
 
         all_served(stage, name, await_alarm(stage, "SLOW_DISK", Some(leader))).await?;
         leader.machine.heal_disks();
@@ -155,19 +151,67 @@ pub async fn replace_leaders_of_full_log(stage: &Stage) -> Result<Times> {
 pub async fn separate_leader(stage: &Stage) -> Result<Times> {
     service::prepare(&stage.tenant).await?;
     let leader = stage.healthy_leader().await?;
+    move_away(stage, leader, followers(stage).await?).await?;
+
+    Ok(vec![("the leader is 1.3 s from the other nodes".to_owned(), await_successor(stage, leader).await?)])
+}
+
+/// Gives the leader slow links that lose large packets. They all count as down, but heartbeats
+/// still prevent an election. Measures the time until another node leads and serves.
+pub async fn lose_packets_of_far_leader(stage: &Stage) -> Result<Times> {
+    service::prepare(&stage.tenant).await?;
+    let leader = stage.healthy_leader().await?;
     let followers = followers(stage).await?;
 
-    // Step by step, so that the followers' timeouts grow and they do not start an election.
+    // Otherwise the leader could hand over before its links count as down.
+    hosts::set_hands_over(false);
+    move_away(stage, leader, followers).await?;
+    for follower in followers {
+        streams::lose_large_packets(leader.ip(), follower.ip());
+        streams::lose_large_packets(follower.ip(), leader.ip());
+    }
+    wait(4).await?;
+
+    // A write that cannot commit is the leader's reason to hand over.
+    let written = Request::Write.send(&stage.tenant, 2 * DEADLINE).await;
+    ensure!(written.is_err(), "a large write was committed");
+    ensure!(stage.leader_id() == leader.id(), "the followers have elected another leader");
+
+    hosts::set_hands_over(true);
+    Ok(vec![("all links of the leader count as down".to_owned(), await_successor(stage, leader).await?)])
+}
+
+/// Raises the leader's round trips to 1.3 s. It does so step by step, so that the followers'
+/// timeouts grow and they do not start an election.
+async fn move_away(stage: &Stage, leader: &Host, followers: [&Host; 2]) -> Result<()> {
     for round_trip_ms in [250, 500, 1_300] {
         wait(2).await?;
         let round_trip = Duration::from_millis(round_trip_ms);
         followers.iter().for_each(|it| stage.set_round_trip(leader.ip(), it.ip(), round_trip));
     }
+    Ok(())
+}
 
+/// Returns the time until another node than `leader` leads and serves.
+async fn await_successor(stage: &Stage, leader: &Host) -> Result<Duration> {
     let began = Instant::now();
     let moved_on = async || is_served(stage, ATTEMPT).await && stage.leader_id() != leader.id();
     eventually(moved_on).await.context("no other node serves")?;
-    Ok(vec![("the leader is 1.3 s from the other nodes".to_owned(), began.elapsed())])
+    Ok(began.elapsed())
+}
+
+/// Holds back all traffic between the nodes. Measures how long the status takes through the
+/// gateway, once all links count as down.
+pub async fn isolate_nodes(stage: &Stage) -> Result<Times> {
+    for (at, host) in stage.hosts.iter().enumerate() {
+        stage.hosts[..at].iter().for_each(|to| turmoil::hold(host.ip(), to.ip()));
+    }
+    wait(8).await?;
+
+    let began = Instant::now();
+    let answering = inspect(stage).await?.nodes.iter().filter(|node| node.status.is_some()).count();
+    ensure!(answering == 1, "an isolated node reports the status of {answering} nodes");
+    Ok(vec![("the status of an isolated node".to_owned(), began.elapsed())])
 }
 
 /// Measures the slowest request while all nodes communicate for only a fifth of the time. Unlike

@@ -331,27 +331,7 @@ impl Stage {
     pub async fn create_admin(&self) -> Result<KeyFile> {
         let grant = Grant::Tenant { tenant: TENANT.parse()?, roles: "admin".parse()? };
         let wire = admin::TenantGrant { tenant: TENANT.to_owned(), roles: vec![admin::Role::Admin.into()] };
-        self.create_credential(grant, WireGrant::Tenant(wire)).await
-    }
-
-    /// Creates the credential of a machine's kubelet.
-    pub async fn create_kubelet(&self, node_name: &str) -> Result<KeyFile> {
-        let grant = Grant::Kubelet { node_name: node_name.parse()?, region: REGION.parse()? };
-        let wire = admin::KubeletGrant { node_name: node_name.to_owned() };
-        self.create_credential(grant, WireGrant::Kubelet(wire)).await
-    }
-
-    async fn create_credential(&self, grant: Grant, wire: WireGrant) -> Result<KeyFile> {
-        let key = KeyFile::generate("holder".parse()?, grant)?;
-        let request = admin::CreateCredentialRequest {
-            access_key_id: key.access_key.to_string(),
-            public_key: key.public_key().as_bytes().to_vec(),
-            principal: key.principal.to_string(),
-            grant: Some(wire),
-            ..Default::default()
-        };
-        self.operator.create_credential(request, CallOptions::default()).await?;
-        Ok(key)
+        operator::create_credential(&self.operator, grant, WireGrant::Tenant(wire)).await
     }
 }
 

@@ -161,7 +161,7 @@ pub async fn change_members(stage: &Stage) -> Result<Times> {
     times.push(writer.during("add a node", add).await?);
 
     let removed = stage.healthy_leader().await?.id();
-    times.push(writer.during("remove the leader", remove_node(stage, removed)).await?);
+    times.push(writer.during("remove the leader", operator::remove_node(&stage.operator, removed)).await?);
 
     let leader = stage.healthy_leader().await?.id();
     let dead = stage.hosts.iter().find(|host| ![removed, leader].contains(&host.id()));
@@ -173,15 +173,4 @@ pub async fn change_members(stage: &Stage) -> Result<Times> {
     };
     times.push(writer.during("replace a dead follower", replace).await?);
     Ok(times)
-}
-
-async fn remove_node(stage: &Stage, node_id: u64) -> Result<()> {
-    loop {
-        let request = admin::RemoveNodeRequest { node_id, ..Default::default() };
-        let step = stage.operator.remove_node(request, CallOptions::default()).await?;
-        if step.change.is_some_and(|change| change.done) {
-            return Ok(());
-        }
-        sleep(operator::PAUSE).await;
-    }
 }

@@ -1,4 +1,7 @@
 //! Begins and ends a world's faults. `crate::faults` says what each of them means.
+//!
+//! A fault may do something once when it begins, has [`Effect`]s while it lasts, and may need an
+//! operator when it ends.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -8,220 +11,185 @@ use pi_chaos::check::{Rule, Violation};
 use pi_raft::StoreId;
 use pi_storage::memory::MemoryStore;
 use rand::Rng as _;
-use turmoil::Sim;
 
-use super::{GATEWAY, State, World};
-use crate::damage::{CUT, Condition, Damage};
-use crate::disk::Trap;
-use crate::faults::{Fault, FaultKind, Pick};
-use crate::hosts::{self, DiskPart};
-use crate::network::{self, machine};
+use super::effects::{Effect, OnLink, OnNode};
+use super::{GATEWAY, State, World, kubelet_host};
+use crate::faults::{Fault, FaultKind, KubeletFault, Pick};
+use crate::full_log;
+use crate::hosts::DiskPart;
+use crate::network::machine;
 use crate::operator::Order;
-use crate::{full_log, seeded, streams};
 
 /// Added to the last byte of a machine's address when it moves.
 const MOVED_BY: u8 = 100;
 
-impl World<'_> {
-    /// Starts a fault. Returns false if it does not apply in the current state.
-    pub(super) fn begin(&mut self, fault: Fault) -> bool {
-        let region = fault.region;
-        let members = self.members(region);
-        let leader = self.leader(region);
-        let which = |pick| match pick {
-            Pick::Member(position) => members[position % members.len()],
-            Pick::Leader => leader.unwrap_or(members[0]),
-        };
-        let after = |pick, distance: usize| {
-            let position = members.iter().position(|at| *at == which(pick)).unwrap_or_default();
-            members[(position + distance) % members.len()]
-        };
-        let name = self.sites[region][0].machine.region.clone();
+/// A fault that has begun and not ended.
+pub(super) struct Present {
+    pub fault: Fault,
+    pub effects: Vec<Effect>,
+}
 
-        match fault.what {
-            FaultKind::Kill(node) => self.stop(region, which(node), false),
-            FaultKind::KillAll => members.iter().for_each(|at| self.stop(region, *at, false)),
-            FaultKind::CutPower(node) => self.stop(region, which(node), true),
-            FaultKind::CutAllPower => members.iter().for_each(|at| self.stop(region, *at, true)),
-            FaultKind::CutVoter(node) => {
-                self.sites[region][which(node)].machine.disk.set_trap(Trap::Set);
-                // Force an election. If the voter is the leader, it is simply killed.
-                leader.into_iter().for_each(|leader| self.stop(region, leader, false));
-            }
-            FaultKind::RunOnly(running) => {
-                let stopped = members.iter().zip(running).filter(|(_, runs)| !runs);
-                stopped.for_each(|(at, _)| self.stop(region, *at, false));
-            }
-            FaultKind::CutOff(node) => self.cut(region, which(node), |sim, a, b| sim.partition(a, b)),
-            FaultKind::Depose => {
-                let Some(leader) = leader else { return false };
-                self.cut(region, leader, |sim, a, b| sim.partition(a, b));
-                members.iter().filter(|at| **at != leader).for_each(|at| self.restart(region, *at));
-            }
-            FaultKind::Mute(node) => self.cut(region, which(node), |sim, a, b| sim.partition_oneway(a, b)),
-            FaultKind::Deafen(node) => self.cut(region, which(node), |sim, a, b| sim.partition_oneway(b, a)),
-            FaultKind::Hold(node) => self.cut(region, which(node), |sim, a, b| sim.hold(a, b)),
-            FaultKind::CutLink(node, distance) => {
-                let (own, other) = (self.ip(region, which(node)), self.ip(region, after(node, distance)));
-                self.sim.partition(own, other);
-                self.note_round_trip(own, other, CUT);
-            }
-            FaultKind::LoseLarge(node) => self.cut(region, which(node), |_, a, b| {
-                streams::lose_large_packets(a, b);
-                streams::lose_large_packets(b, a);
-            }),
-            FaultKind::LoseLargeTo(node, distance) => {
-                let (own, other) = (self.ip(region, which(node)), self.ip(region, after(node, distance)));
-                streams::lose_large_packets(own, other);
-                self.note_round_trip(own, other, CUT);
-            }
-            FaultKind::Hide(node) => {
-                let own = self.ip(region, which(node));
-                self.sim.partition(machine(GATEWAY), own);
-                self.note_round_trip(machine(GATEWAY), own, CUT);
-            }
-            FaultKind::Slow(latency) => {
-                for (a, b) in self.links(region) {
-                    self.sim.set_link_max_message_latency(a, b, latency);
-                }
-            }
-            FaultKind::FarNodes(time) => self.slow_down(self.links(region), time),
-            FaultKind::FarNode(node, time) => {
-                self.slow_down(self.links_of(region, self.ip(region, which(node))), time);
-            }
-            FaultKind::FarGateway(time) => self.slow_down(self.links_of(region, machine(GATEWAY)), time),
-            FaultKind::FarFromGateway(node, time) => {
-                self.slow_down(vec![(machine(GATEWAY), self.ip(region, which(node)))], time);
-            }
-            FaultKind::Starve(node, period) => self.starve(region, which(node), period),
-            FaultKind::StarveAll(period) => members.iter().for_each(|at| self.starve(region, *at, period)),
-            FaultKind::SlowDisk(node, part, time) => {
-                self.sites[region][which(node)].machine.slow_down(part, time);
-            }
-            FaultKind::SlowDisks(time) => {
-                members.iter().for_each(|at| self.sites[region][*at].machine.slow_down(DiskPart::Both, time));
-            }
-            FaultKind::FailDisk(node) => self.sites[region][which(node)].machine.disk.fail(),
-            FaultKind::FillDisks => {
-                members.iter().for_each(|at| self.sites[region][*at].machine.disk.set_free(1024 * 1024));
-            }
-            FaultKind::FillDisk(node, mib) => {
-                self.sites[region][which(node)].machine.disk.set_free(mib << 20)
-            }
-            FaultKind::SetClock(node, ms) => {
-                seeded::set_clock(self.sites[region][which(node)].machine.clock, ms)
-            }
-            FaultKind::SetClocks(right, ms) => {
-                let wrong = members.iter().filter(|at| **at != which(right));
-                wrong.for_each(|at| seeded::set_clock(self.sites[region][*at].machine.clock, ms));
-            }
-            FaultKind::SetAllClocks(ms) => seeded::set_all_clocks(ms),
-            FaultKind::LoseKms(node) => {
-                hosts::set_kms(self.sites[region][which(node)].machine.clock, false);
-                self.restart(region, which(node));
-            }
-            FaultKind::KillGateway => self.sim.crash(machine(GATEWAY)),
-            FaultKind::Transfer => self.orders.submit(Order::Transfer(name)),
-            FaultKind::RotateKey => self.orders.submit(Order::RotateKey(name)),
-            // One change of members at a time.
-            FaultKind::Replace(node) => return self.orders.is_idle() && self.replace(region, which(node)),
-            FaultKind::Wipe(node) => return self.orders.is_idle() && self.wipe(region, which(node)),
-            FaultKind::Move(node) => return self.orders.is_idle() && self.relocate(region, &[which(node)]),
-            FaultKind::MoveAll => return self.orders.is_idle() && self.relocate(region, &members),
-            FaultKind::FillLogs => self.fill_logs(region),
-            FaultKind::Rebootstrap(how) => self.rebootstrap(region, how),
+/// A sender and a receiver.
+type Link = (IpAddr, IpAddr);
+
+impl World<'_> {
+    /// Starts a fault, unless it does not apply in the current state.
+    pub(super) fn begin(&mut self, fault: Fault) {
+        if fault.what.changes_members() && self.is_changing_members(fault.region) {
+            return;
         }
-        true
+
+        // This comes first, because stopping a node can change which one counts as the leader.
+        let effects = self.effects_of(fault);
+        if self.strike(fault) {
+            tracing::info!(region = fault.region, what = ?fault.what, "a fault begins");
+            effects.iter().for_each(|effect| self.apply(*effect));
+            self.present.push(Present { fault, effects });
+        }
     }
 
-    /// Ends a fault that [`World::begin`] has started, and all others of its kind in the region.
-    pub(super) fn end(&mut self, fault: Fault) {
-        let region = fault.region;
-        let sites = &self.sites[region];
-        let gateway_links = self.links_of(region, machine(GATEWAY));
+    /// Ends a fault that was taken out of `present`. All other faults continue.
+    pub(super) fn end(&mut self, Present { fault, effects }: &Present) {
+        tracing::info!(region = fault.region, what = ?fault.what, "a fault ends");
+        self.lift(effects);
 
+        let sites = &self.sites[fault.region];
         match fault.what {
-            FaultKind::Kill(_)
-            | FaultKind::KillAll
-            | FaultKind::CutPower(_)
-            | FaultKind::CutAllPower
-            | FaultKind::CutVoter(_)
-            | FaultKind::RunOnly(_) => {
-                sites.iter().for_each(|site| site.machine.disk.set_trap(Trap::None));
-                (0..sites.len()).for_each(|at| self.start(region, at));
-            }
-            FaultKind::CutOff(_)
-            | FaultKind::CutLink(..)
-            | FaultKind::Depose
-            | FaultKind::Mute(_)
-            | FaultKind::Deafen(_) => self.links(region).into_iter().for_each(|(a, b)| self.sim.repair(a, b)),
-            FaultKind::Hold(_) => self.links(region).into_iter().for_each(|(a, b)| self.sim.release(a, b)),
-            FaultKind::LoseLarge(_) | FaultKind::LoseLargeTo(..) => streams::deliver_large_packets(),
-            FaultKind::Starve(..) | FaultKind::StarveAll(_) => streams::end_starvation(),
-            FaultKind::Hide(_) => gateway_links.into_iter().for_each(|(a, b)| self.sim.repair(a, b)),
-            FaultKind::Slow(_)
-            | FaultKind::FarNodes(_)
-            | FaultKind::FarNode(..)
-            | FaultKind::FarFromGateway(..)
-            | FaultKind::FarGateway(_) => {
-                for (a, b) in self.links(region).into_iter().chain(gateway_links) {
-                    self.sim.set_link_latency(a, b, Duration::ZERO);
-                    self.sim.set_link_max_message_latency(a, b, self.latency);
-                }
-            }
-            FaultKind::SlowDisk(..) | FaultKind::SlowDisks(_) => {
-                sites.iter().for_each(|site| site.machine.heal_disks());
-            }
-            FaultKind::FillDisks | FaultKind::FillDisk(..) => {
-                sites.iter().for_each(|site| site.machine.disk.set_free(u64::MAX))
-            }
-            FaultKind::SetAllClocks(_) => seeded::set_all_clocks(0),
-            FaultKind::SetClock(..) | FaultKind::SetClocks(..) => {
-                sites.iter().for_each(|site| seeded::set_clock(site.machine.clock, 0));
-            }
-            FaultKind::LoseKms(_) => sites.iter().for_each(|site| hosts::set_kms(site.machine.clock, true)),
-            FaultKind::KillGateway => self.restart_gateway(),
             FaultKind::Wipe(_) => {
-                let wiped = self.members(region).into_iter().find(|at| sites[*at].is_wiped);
-                wiped.into_iter().for_each(|at| _ = self.replace(region, at));
+                let wiped = self.members(fault.region).into_iter().find(|at| sites[*at].is_wiped);
+                wiped.into_iter().for_each(|at| _ = self.replace(fault.region, at));
             }
             FaultKind::Move(_) | FaultKind::MoveAll => {
                 let moved = sites.iter().filter(|site| has_moved(site.machine.address));
                 moved.for_each(|site| self.orders.submit(Order::Move(site.machine.clone())));
             }
+            _ => {}
+        }
+    }
+
+    /// Whether the operator is at work, or will be. Operators make one change of members at a time.
+    fn is_changing_members(&self, region: usize) -> bool {
+        let mut faults = self.present.iter().map(|present| present.fault);
+        !self.orders.is_idle() || faults.any(|fault| fault.region == region && fault.what.changes_members())
+    }
+
+    /// Does what a fault does once. Returns false if it does not apply in the current state.
+    fn strike(&mut self, Fault { region, what, .. }: Fault) -> bool {
+        let members = self.members(region);
+        let name = self.sites[region][0].machine.region.clone();
+
+        match what {
+            FaultKind::CutPower(node) => self.stop(region, self.pick(region, node), true),
+            FaultKind::CutAllPower => members.iter().for_each(|at| self.stop(region, *at, true)),
+            FaultKind::Depose => {
+                let Some(leader) = self.leader(region) else { return false };
+                members.iter().filter(|at| **at != leader).for_each(|at| self.restart(region, *at));
+            }
+            FaultKind::FailDisk(node) => self.sites[region][self.pick(region, node)].machine.disk.fail(),
+            FaultKind::LoseKms(node) => self.restart(region, self.pick(region, node)),
+            FaultKind::Transfer => self.orders.submit(Order::Transfer(name)),
+            FaultKind::RotateKey => self.orders.submit(Order::RotateKey(name)),
+            FaultKind::Replace(node) => return self.replace(region, self.pick(region, node)),
+            FaultKind::Wipe(node) => return self.wipe(region, self.pick(region, node)),
+            FaultKind::Move(node) => return self.relocate(region, &[self.pick(region, node)]),
+            FaultKind::MoveAll => return self.relocate(region, &members),
+            FaultKind::Resize { leaving, pause } => self.resize(region, leaving, pause),
+            FaultKind::FillLogs => self.fill_logs(region),
+            FaultKind::Rebootstrap(how) => self.rebootstrap(region, how),
+            FaultKind::Kubelet(index, KubeletFault::Wipe) => self.wipe_kubelet(index),
+            FaultKind::Kubelet(index, KubeletFault::Delete) => {
+                self.orders.submit(Order::DeleteMachine(name, self.kubelets[index].name.clone()));
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// What a fault that begins now does until it ends.
+    fn effects_of(&self, Fault { region, what, .. }: Fault) -> Vec<Effect> {
+        let members = self.members(region);
+        let on =
+            |nodes: &[usize], what| Vec::from_iter(nodes.iter().map(|&at| Effect::Node { region, at, what }));
+        let on_node = |node, what| on(&[self.pick(region, node)], what);
+
+        let gateway = machine(GATEWAY);
+        let ip = |node| self.ip(region, self.pick(region, node));
+        let to_peers = |node| self.links_of(region, ip(node));
+        let to_peer = |node, distance| [(ip(node), self.ip(region, self.pick_after(region, node, distance)))];
+
+        match what {
+            FaultKind::Kill(node) | FaultKind::CutPower(node) => on_node(node, OnNode::Down),
+            FaultKind::KillAll | FaultKind::CutAllPower => on(&members, OnNode::Down),
+            // Killing the leader forces an election.
+            FaultKind::CutVoter(node) => {
+                [on_node(node, OnNode::Trapped), on(self.leader(region).as_slice(), OnNode::Down)].concat()
+            }
+            FaultKind::RunOnly(running) => {
+                let stopped = members.iter().zip(running).filter(|(_, runs)| !runs);
+                stopped.flat_map(|(at, _)| on(&[*at], OnNode::Down)).collect()
+            }
+            FaultKind::Starve(node, period) => on_node(node, OnNode::Starved(period)),
+            FaultKind::StarveAll(period) => on(&members, OnNode::Starved(period)),
+            FaultKind::LoseKms(node) => on_node(node, OnNode::NoKms),
+            FaultKind::KillGateway => vec![Effect::GatewayDown],
+
+            FaultKind::CutOff(node) => both_ways(&to_peers(node), OnLink::Drops),
+            FaultKind::Depose => both_ways(&to_peers(Pick::Leader), OnLink::Drops),
+            FaultKind::Mute(node) => along(&to_peers(node), OnLink::Drops),
+            FaultKind::Deafen(node) => against(&to_peers(node), OnLink::Drops),
+            FaultKind::Hold(node) => along(&to_peers(node), OnLink::Holds),
+            FaultKind::CutLink(node, distance) => both_ways(&to_peer(node, distance), OnLink::Drops),
+            FaultKind::LoseLarge(node) => both_ways(&to_peers(node), OnLink::DropsLarge),
+            FaultKind::LoseLargeTo(node, distance) => along(&to_peer(node, distance), OnLink::DropsLarge),
+            FaultKind::Hide(node) => both_ways(&[(gateway, ip(node))], OnLink::Drops),
+            FaultKind::Slow(latency) => along(&self.links(region), OnLink::Jitter(latency)),
+            FaultKind::FarNodes(time) => along(&self.links(region), OnLink::RoundTrip(time)),
+            FaultKind::FarNode(node, time) => along(&to_peers(node), OnLink::RoundTrip(time)),
+            FaultKind::FarGateway(time) => along(&self.links_of(region, gateway), OnLink::RoundTrip(time)),
+            FaultKind::FarFromGateway(node, time) => along(&[(gateway, ip(node))], OnLink::RoundTrip(time)),
+
+            FaultKind::SlowDisk(node, part, time) => on_node(node, OnNode::SyncTime(part, time)),
+            FaultKind::SlowDisks(time) => on(&members, OnNode::SyncTime(DiskPart::Both, time)),
+            FaultKind::FillDisk(node, mib) => on_node(node, OnNode::FreeBytes(mib << 20)),
+            FaultKind::FillDisks => on(&members, OnNode::FreeBytes(1 << 20)),
+
+            FaultKind::SetClock(node, ms) => on_node(node, OnNode::Skew(ms)),
+            FaultKind::SetClocks(right, ms) => {
+                let wrong = members.iter().filter(|at| **at != self.pick(region, right));
+                wrong.flat_map(|at| on(&[*at], OnNode::Skew(ms))).collect()
+            }
+            FaultKind::SetAllClocks(ms) => vec![Effect::AllClocks(ms)],
+
+            FaultKind::Kubelet(index, what) => on_kubelet(kubelet_host(index), what),
             FaultKind::FailDisk(_)
             | FaultKind::Transfer
             | FaultKind::RotateKey
             | FaultKind::Replace(_)
+            | FaultKind::Wipe(_)
+            | FaultKind::Move(_)
+            | FaultKind::MoveAll
+            | FaultKind::Resize { .. }
             | FaultKind::FillLogs
-            | FaultKind::Rebootstrap(_) => {}
+            | FaultKind::Rebootstrap(_) => Vec::new(),
         }
     }
 
-    /// The condition of a region in which no fault has ended yet.
-    pub(super) fn damage(&self, region: usize) -> Damage {
+    /// The index of the machine that `node` selects.
+    fn pick(&self, region: usize, node: Pick) -> usize {
         let members = self.members(region);
-        let round_trip = |a, b| self.round_trips.get(&(a, b)).copied().unwrap_or_default();
-        let id = |at: usize| self.sites[region][at].machine.id();
-
-        let condition = |at: usize| {
-            let (site, own) = (&self.sites[region][at], self.ip(region, at));
-            let others = members.iter().filter(|other| **other != at);
-            Condition {
-                is_down: site.state == State::Down,
-                is_wiped: site.is_wiped,
-                lacks_kms: !hosts::has_kms(site.machine.clock),
-                is_full: site.machine.disk.free() < u64::MAX,
-                sync_time: site.machine.sync_time(),
-                starved_period: streams::starved_period(own),
-                gateway_round_trip: round_trip(machine(GATEWAY), own),
-                round_trips: others.map(|to| (id(*to), round_trip(own, self.ip(region, *to)))).collect(),
-            }
-        };
-        Damage(members.iter().map(|at| (id(*at), condition(*at))).collect())
+        match node {
+            Pick::Member(position) => members[position % members.len()],
+            Pick::Leader => self.leader(region).unwrap_or(members[0]),
+        }
     }
 
-    fn ip(&self, region: usize, at: usize) -> IpAddr {
+    /// The index of the member that is `distance` positions after `node`.
+    fn pick_after(&self, region: usize, node: Pick, distance: usize) -> usize {
+        let position = self.members(region).iter().position(|at| *at == self.pick(region, node));
+        self.pick(region, Pick::Member(position.unwrap_or_default() + distance))
+    }
+
+    pub(super) fn ip(&self, region: usize, at: usize) -> IpAddr {
         machine(self.sites[region][at].machine.address)
     }
 
@@ -232,41 +200,14 @@ impl World<'_> {
     }
 
     /// The links from `own` to the machines of a region.
-    fn links_of(&self, region: usize, own: IpAddr) -> Vec<(IpAddr, IpAddr)> {
+    fn links_of(&self, region: usize, own: IpAddr) -> Vec<Link> {
         self.peers(region, own).into_iter().map(|other| (own, other)).collect()
     }
 
     /// The links between the machines of a region, in both directions.
-    fn links(&self, region: usize) -> Vec<(IpAddr, IpAddr)> {
+    fn links(&self, region: usize) -> Vec<Link> {
         let all = self.peers(region, machine(GATEWAY));
         all.into_iter().flat_map(|own| self.links_of(region, own)).collect()
-    }
-
-    /// Applies `cut` to each link between a machine and the others of its region.
-    fn cut(&mut self, region: usize, at: usize, cut: impl Fn(&mut Sim<'_>, IpAddr, IpAddr)) {
-        for (own, other) in self.links_of(region, self.ip(region, at)) {
-            cut(&mut self.sim, own, other);
-            self.note_round_trip(own, other, CUT);
-        }
-    }
-
-    fn starve(&self, region: usize, at: usize, period: Duration) {
-        streams::starve(self.ip(region, at), self.sites[region][at].machine.id(), period);
-    }
-
-    fn slow_down(&mut self, links: Vec<(IpAddr, IpAddr)>, round_trip: Duration) {
-        for (a, b) in links {
-            network::set_round_trip(&self.sim, a, b, round_trip);
-            self.note_round_trip(a, b, round_trip);
-        }
-    }
-
-    /// Remembers the worst round trip of a link, for [`World::damage`].
-    fn note_round_trip(&mut self, a: IpAddr, b: IpAddr, time: Duration) {
-        for link in [(a, b), (b, a)] {
-            let worst = self.round_trips.entry(link).or_default();
-            *worst = time.max(*worst);
-        }
     }
 
     fn fill_logs(&mut self, region: usize) {
@@ -286,6 +227,21 @@ impl World<'_> {
         let Some(new) = self.start_spare(region) else { return false };
         self.orders.submit(Order::Add { new, replaces: self.sites[region][at].machine.id() });
         true
+    }
+
+    /// Orders two more nodes, and then the removal of the machines with the indexes `leaving`.
+    fn resize(&mut self, region: usize, leaving: [usize; 2], pause: Duration) {
+        let spares = [self.start_spare(region), self.start_spare(region)];
+        let grow = spares.into_iter().flatten().map(|new| Order::Add { new, replaces: 0 });
+        let shrink = leaving.map(|at| Order::Remove(self.sites[region][at].machine.clone()));
+        self.orders.submit_in_turn(grow.chain(shrink).flat_map(|step| [Order::Wait(pause), step]).collect());
+    }
+
+    fn wipe_kubelet(&mut self, index: usize) {
+        self.sim.crash(kubelet_host(index));
+        if let Err(error) = self.kubelets[index].wipe() {
+            self.found.push(Violation::of_region(Rule::Fault, 0, format!("cannot wipe a kubelet: {error}")));
+        }
     }
 
     /// Restarts a node with an empty disk. Returns false if the region need not survive that,
@@ -311,9 +267,10 @@ impl World<'_> {
     }
 
     /// Restarts nodes at new addresses, as `docs/reference/members.md` describes. Returns false if
-    /// a node of the region has moved before.
+    /// a node of the region has moved before, or another fault keeps one of them down.
     fn relocate(&mut self, region: usize, moving: &[usize]) -> bool {
-        if self.sites[region].iter().any(|site| has_moved(site.machine.address)) {
+        let is_repeated = self.sites[region].iter().any(|site| has_moved(site.machine.address));
+        if is_repeated || moving.iter().any(|at| self.is_kept_down(region, *at)) {
             return false;
         }
 
@@ -337,4 +294,26 @@ impl World<'_> {
 
 fn has_moved(address: Ipv4Addr) -> bool {
     address.octets()[3] > MOVED_BY
+}
+
+fn on_kubelet(host: IpAddr, what: KubeletFault) -> Vec<Effect> {
+    let to_gateway = [(host, machine(GATEWAY))];
+    match what {
+        KubeletFault::Kill | KubeletFault::Wipe => vec![Effect::KubeletDown(host)],
+        KubeletFault::CutOff => both_ways(&to_gateway, OnLink::Drops),
+        KubeletFault::Pause => along(&to_gateway, OnLink::Holds),
+        KubeletFault::Delete => Vec::new(),
+    }
+}
+
+fn along(links: &[Link], what: OnLink) -> Vec<Effect> {
+    links.iter().map(|&(from, to)| Effect::Link { from, to, what }).collect()
+}
+
+fn against(links: &[Link], what: OnLink) -> Vec<Effect> {
+    links.iter().map(|&(to, from)| Effect::Link { from, to, what }).collect()
+}
+
+fn both_ways(links: &[Link], what: OnLink) -> Vec<Effect> {
+    [along(links, what), against(links, what)].concat()
 }

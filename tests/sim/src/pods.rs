@@ -1,0 +1,198 @@
+//! The rules of a world with pods. [`tenant`] is its load.
+//!
+//! - **`StuckPod`:** once the faults have ended and its secret is right, every pod reaches
+//!   `ImagesPulled`.
+//! - **`NotPulled`:** whenever a pod shows `ImagesPulled`, its machine has pulled the image. A
+//!   machine that has lost the image pulls it again.
+//! - **`WrongLogin`:** every pull uses a password of the secret that its pod names.
+//! - **`Watch`:** a watch that stays open through the faults is in order ([`mirror`]), and ends
+//!   equal to the list.
+
+mod mirror;
+mod tenant;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::try_join_all;
+use pi_chaos::check::Rule;
+use pi_client::pods::{Phase, Pod};
+use pi_client::{CallOptions, pods, secrets};
+use pi_types::RegionName;
+use tokio::time::{Instant, sleep};
+
+use crate::coverage::Situation;
+use crate::kubelet::Kubelet;
+use mirror::Mirror;
+use tenant::Tenant;
+
+/// The number of machines for pods.
+pub const KUBELETS: usize = 2;
+/// The time for the pods to get their images: a kubelet's longest back-off of 300 s, the heartbeat
+/// timeout of 40 s, and the pulls.
+pub const PULLED_WITHIN: Duration = Duration::from_secs(360);
+/// The time for a client or a watch to notice a broken connection, reconnect and catch up.
+const SERVED_WITHIN: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const TENANTS: [&str; 2] = ["acme", "zeta"];
+const IMAGES_PULLED: &str = "ImagesPulled";
+
+/// A rule that was broken, and how.
+type Broken = (Rule, String);
+
+fn broken<E: Display>(rule: Rule) -> impl Fn(E) -> Broken {
+    move |error| (rule, format!("{error:#}"))
+}
+
+/// The machines and tenants of a world with pods.
+pub struct Pods {
+    kubelets: Vec<Arc<Kubelet>>,
+    tenants: Vec<Watched>,
+}
+
+/// A tenant, and its open watches.
+struct Watched {
+    tenant: Tenant,
+    pods: Mirror<pods::WatchRequest>,
+    secrets: Mirror<secrets::WatchRequest>,
+}
+
+impl Pods {
+    /// Lets the kubelets start, and opens the watches. Call it before the first fault.
+    ///
+    /// # Errors
+    /// The region does not serve.
+    pub async fn prepare(kubelets: Vec<Arc<Kubelet>>, gateway: &str, region: &RegionName) -> Result<Self> {
+        let operator = crate::operator::client(gateway, region)?;
+        for kubelet in &kubelets {
+            kubelet.enrol(&operator).await?;
+        }
+
+        let mut tenants = Vec::new();
+        for name in TENANTS {
+            let tenant = Tenant::new(name, gateway, region)?;
+            let pods = tenant.client.watch_pods(Default::default(), CallOptions::default())?;
+            let secrets = tenant.client.watch(Default::default(), CallOptions::default())?;
+            tenants.push(Watched {
+                tenant,
+                pods: Mirror::open(pods).await?,
+                secrets: Mirror::open(secrets).await?,
+            });
+        }
+        Ok(Self { kubelets, tenants })
+    }
+
+    /// Runs the tenants until `is_healed`, and then until their pods have settled. Returns the
+    /// rules that were broken.
+    pub async fn run(&self, is_healed: impl Fn() -> bool) -> Vec<Broken> {
+        let tenants = self.tenants.iter().map(async |watched| {
+            let work = async {
+                watched.tenant.work(&is_healed).await;
+                self.settle(watched).await
+            };
+            tokio::select! {
+                settled = work => settled,
+                Err(broken) = self.follow_pods(watched) => Err(broken),
+                Err(broken) = follow_secrets(watched) => Err(broken),
+            }
+        });
+
+        let of_tenants = try_join_all(tenants).await.err();
+        let of_logins = self.check_logins().map_err(broken(Rule::WrongLogin)).err();
+        of_logins.into_iter().chain(of_tenants).collect()
+    }
+
+    /// Checks each change of a tenant's pods. Returns only if a rule is broken.
+    async fn follow_pods(&self, watched: &Watched) -> Result<(), Broken> {
+        loop {
+            let pod = watched.pods.next().await.map_err(broken(Rule::Watch))?;
+            let status = pod.status.clone().unwrap_or_default();
+            match status.reason.as_str() {
+                _ if status.phase() == Phase::Unknown => Situation::MachineLost.note(),
+                "SecretNotFound" => Situation::SecretMissing.note(),
+                "ImagePullBackOff" => Situation::PullRefused.note(),
+                IMAGES_PULLED => self.check_pulled(&watched.tenant, &pod).map_err(broken(Rule::NotPulled))?,
+                _ => {}
+            }
+        }
+    }
+
+    /// Checks what must hold after the last fault.
+    async fn settle(&self, watched: &Watched) -> Result<(), Broken> {
+        let Watched { tenant, pods, secrets } = watched;
+        let finish = async || tenant.finish(&self.kubelets).await.map_err(broken(Rule::NotServing));
+        within(SERVED_WITHIN, finish).await?;
+
+        let have_images = async || {
+            let all = tenant.pods().await.map_err(broken(Rule::NotServing))?;
+            all.iter().try_for_each(|pod| self.check_settled(tenant, pod))
+        };
+        within(PULLED_WITHIN, have_images).await?;
+
+        let compare = async || {
+            pods.compare(tenant.pods().await?)?;
+            secrets.compare(tenant.secrets().await?)
+        };
+        within(SERVED_WITHIN, compare).await.map_err(broken(Rule::Watch))
+    }
+
+    /// Checks a pod that shows `ImagesPulled`.
+    fn check_pulled(&self, tenant: &Tenant, pod: &Pod) -> Result<()> {
+        let image = tenant.image_of(pod);
+        let Kubelet { name, runtime, .. } = self.machine_of(pod)?;
+        ensure!(runtime.has_pulled(&image), "a pod shows {IMAGES_PULLED}, but {name} never pulled {image}");
+        Ok(())
+    }
+
+    /// Checks that a pod shows `ImagesPulled`, and that the image is on its machine.
+    fn check_settled(&self, tenant: &Tenant, pod: &Pod) -> Result<(), Broken> {
+        let image = tenant.image_of(pod);
+        let status = pod.status.clone().unwrap_or_default();
+        if status.reason != IMAGES_PULLED || status.phase() == Phase::Unknown {
+            return Err((Rule::StuckPod, format!("the pod of {image} has the right secret, but {status:?}")));
+        }
+
+        let Kubelet { name, runtime, .. } = self.machine_of(pod).map_err(broken(Rule::NotPulled))?;
+        if !runtime.holds(&image) {
+            return Err((Rule::NotPulled, format!("a pod shows {IMAGES_PULLED}, but {name} lacks {image}")));
+        }
+        Ok(())
+    }
+
+    fn check_logins(&self) -> Result<()> {
+        for kubelet in &self.kubelets {
+            for pull in kubelet.runtime.pulls() {
+                let is_own = tenant::is_password_for(&pull.image, &pull.password);
+                ensure!(is_own, "{} pulled {} with {:?}", kubelet.name, pull.image, pull.password);
+            }
+        }
+        Ok(())
+    }
+
+    fn machine_of(&self, pod: &Pod) -> Result<&Kubelet> {
+        let name = pod.status.as_ref().map(|status| &status.node_name);
+        let kubelet = self.kubelets.iter().find(|kubelet| Some(&kubelet.name) == name);
+        Ok(kubelet.with_context(|| format!("pod {} has no machine: {:?}", pod.name, pod.status))?)
+    }
+}
+
+/// Checks each change of a tenant's secrets. Returns only if a rule is broken.
+async fn follow_secrets(watched: &Watched) -> Result<(), Broken> {
+    loop {
+        watched.secrets.next().await.map_err(broken(Rule::Watch))?;
+    }
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error after `limit`.
+async fn within<E>(limit: Duration, attempt: impl AsyncFn() -> Result<(), E>) -> Result<(), E> {
+    let began = Instant::now();
+    loop {
+        let result = attempt().await;
+        if result.is_ok() || began.elapsed() >= limit {
+            return result;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
