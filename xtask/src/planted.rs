@@ -15,8 +15,10 @@ use crate::step;
 
 /// The directory of the patches, relative to the workspace root.
 const PATCHES: &str = "tests/sim/planted";
-/// Options of `pi-sim`. A bug that shows in every twentieth seed can take minutes to catch.
-const SEARCH: [&str; 2] = ["--theme=brief", "--seeds=400"];
+/// The length of a search. A bug that shows in every twentieth seed can take minutes to catch.
+const SEEDS_MAX: &str = "400";
+/// The theme of a patch that names none. Its worlds have the most requests.
+const THEME_DEFAULT: &str = "busy";
 
 /// Tests the patches that `args` name, or all of them.
 ///
@@ -90,6 +92,8 @@ struct Patch {
     caught_as: String,
     /// The seed at which the search starts. Set it to a seed that has caught the bug, to save time.
     first_seed: u64,
+    /// The kind of world in which the bug shows.
+    theme: String,
 }
 
 impl Patch {
@@ -121,6 +125,7 @@ impl Patch {
             path: path.to_owned(),
             caught_as: field("Caught-as")?.to_owned(),
             first_seed: field("First-seed")?.parse().context("First-seed must be a number")?,
+            theme: field("Theme").unwrap_or(THEME_DEFAULT).to_owned(),
         })
     }
 
@@ -137,7 +142,7 @@ impl Patch {
     fn find_catching_seed(&self, program: &Path) -> Result<u64> {
         eprintln!("\n==> search for {} with {}", self.caught_as, self.name);
         let mut search = Command::new(program);
-        search.args(SEARCH).args(["--caught-as", &self.caught_as]);
+        search.args(["--theme", &self.theme, "--seeds", SEEDS_MAX, "--caught-as", &self.caught_as]);
         search.args(["--first-seed", &self.first_seed.to_string()]);
         let output = search.stderr(Stdio::inherit()).output().context("cannot start pi-sim")?;
 
@@ -224,7 +229,7 @@ mod tests {
     #[test]
     fn every_planted_bug_still_applies_and_is_documented() {
         let root = step::root();
-        let page = fs::read_to_string(root.join("docs/testing.md")).unwrap();
+        let page = fs::read_to_string(root.join("tests/sim/README.md")).unwrap();
         let patches = Patch::select(&root, &[]).unwrap();
         assert!(!patches.is_empty());
 
@@ -235,7 +240,7 @@ mod tests {
 
             let row = page.lines().find(|line| line.starts_with(&format!("| `{}`", patch.name)));
             let has_rule = row.is_some_and(|row| row.ends_with(&format!("| `{}` |", patch.caught_as)));
-            assert!(has_rule, "docs/testing.md must list {} as {}", patch.name, patch.caught_as);
+            assert!(has_rule, "tests/sim/README.md must list {} as {}", patch.name, patch.caught_as);
         }
     }
 
