@@ -51,7 +51,6 @@ pub(crate) async fn forward(call: &mut Call<'_>, retry_for: Duration) -> Respons
 }
 
 /// What follows an attempt.
-#[expect(clippy::large_enum_variant, reason = "a box would cost every answer an allocation")]
 enum Next {
     /// The client gets this response.
     Answer(Response<Body>),
