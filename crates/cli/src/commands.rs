@@ -138,6 +138,7 @@ pub(crate) enum Command {
     ///
     /// Pi runs no containers, so a pod never becomes Ready. ImagesPulled also holds for an image
     /// that the machine already had. To test a password, create a new pod with the policy Always.
+    /// Image volumes are not pulled.
     ///
     /// After a timeout, the error gives the pod's cause, and the exit code is 1. It is 3 if only
     /// some regions succeed. Requires the "read" role.

@@ -95,7 +95,7 @@ pub(super) async fn run(args: &RunArgs, cx: &Context) -> Result {
         )));
     }
 
-    let manifest = manifest_of(args)?;
+    let manifest = manifest_of(args, cx)?;
     manifest.warnings().iter().for_each(|warning| cx.warn(warning));
     let header = Header {
         place: "--overrides".to_owned(),
@@ -135,7 +135,7 @@ fn note(region: Region<'_>, Id { namespace, name, .. }: &Id) -> String {
     )
 }
 
-fn manifest_of(args: &RunArgs) -> Result<Manifest> {
+fn manifest_of(args: &RunArgs, cx: &Context) -> Result<Manifest> {
     // As in kubectl, the container's arguments need no `--` before them.
     let (name, arguments) = args.words.split_first().expect("clap requires a name");
     let arguments = [arguments, &args.arguments].concat();
@@ -166,7 +166,17 @@ fn manifest_of(args: &RunArgs) -> Result<Manifest> {
     }
 
     if let Some(overrides) = args.overrides.as_ref().map(Hidden::expose).filter(|text| !text.is_empty()) {
+        let has_policy = |pod: &Value| pod.pointer("/spec/containers/0/imagePullPolicy").is_some();
+        let had_policy = has_policy(&manifest);
         json_patch::merge(&mut manifest, &patch(overrides)?);
+
+        // Without the policy Always, a cached image hides a wrong password.
+        if had_policy && !has_policy(&manifest) {
+            cx.warn(
+                "--overrides replaces the containers, so --image-pull-policy has no effect. Set imagePullPolicy \
+                 in --overrides",
+            );
+        }
     }
     pod::validated(&manifest)
 }

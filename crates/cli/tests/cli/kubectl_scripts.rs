@@ -130,3 +130,15 @@ fn the_shell_completes_conditions_and_types() {
     home.run("-- pi get ev").prints("events\n");
     home.run("-- pi run a --image-pull-policy A").prints("Always\n");
 }
+
+#[test]
+fn overrides_that_drop_the_pull_policy_get_a_warning() {
+    let warns = |spec: &str| {
+        let line = "run a --image=a --image-pull-policy=Always --dry-run=client";
+        let ran = Home::new().run_stdin(&format!(r#"{line} --overrides={{"spec":{spec}}}"#), "");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran.err.contains("--image-pull-policy has no effect")
+    };
+    assert!(warns(r#"{"containers":[{"name":"a","image":"a"}]}"#));
+    assert!(!warns(r#"{"imagePullSecrets":[{"name":"a"}]}"#));
+}
