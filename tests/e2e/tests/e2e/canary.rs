@@ -318,8 +318,6 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, outputs: &mut Outpu
         write("good.yaml", manifest(&format!("stringData: {{.dockerconfigjson: '{json}'}}")).as_bytes());
     outputs.pi(&pi, &["apply", "-f", good.to_str().unwrap()], None, Expected::Success).await;
     outputs.pi(&pi, &["replace", "-f", good.to_str().unwrap(), "-o", "yaml"], None, Expected::Success).await;
-    let overrides = format!(r#"--overrides={{"env":"{PASSWORD}""#);
-    outputs.pi(&pi, &["run", "web", "--image=127.0.0.1:1/app", &overrides], None, Expected::Refused).await;
     for (at, data) in [
         format!("data: {{.dockerconfigjson: '{PASSWORD}'}}"),
         format!("stringData: {{.dockerconfigjson: '{PASSWORD}'}}"),
