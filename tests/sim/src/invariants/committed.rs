@@ -1,11 +1,13 @@
 //! Invariant: a committed entry is identical on all nodes, never changes, and is synced on a
 //! majority.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use pi_raft::codec;
 use pi_raft::store::Store as _;
+use pi_raft::types::EntryPayload;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Node;
@@ -71,14 +73,16 @@ impl Committed {
                 self.entries.insert(index, found);
                 audited.note_commit(&record)?;
                 // Skip joint configurations, and the first entry, which has no voters yet.
-                if let [voters] = voters.as_slice() {
-                    let here = disks.iter().filter(|(id, _)| voters.contains(id));
-                    let synced =
-                        here.filter(|(_, disk)| disk.has_synced(index, record.term).unwrap_or(false));
-                    let (synced, voters) = (synced.count(), voters.len());
+                let [voters] = voters.as_slice() else { continue };
+                let synced =
+                    disks.iter().filter(|(_, disk)| disk.has_synced(index, record.term).unwrap_or(false));
+                let synced = BTreeSet::from_iter(synced.map(|(id, _)| *id));
+                let is_majority = |voters: &BTreeSet<u64>| 2 * (voters & &synced).len() > voters.len();
+                if !is_majority(voters) {
+                    let next = next_voters(node, last)?;
                     ensure!(
-                        2 * synced > voters,
-                        "entry {index} is committed, and only {synced} of {voters} voters have synced it"
+                        next.is_some_and(|sets| sets.iter().all(is_majority)),
+                        "entry {index} is committed by the voters {voters:?}, and only {synced:?} have synced it"
                     );
                 }
             }
@@ -86,4 +90,17 @@ impl Committed {
         }
         Ok(())
     }
+}
+
+/// The voters of the first membership in a node's log after the index `applied`. Raft counts with
+/// them as soon as they are appended, also for the entries before them. openraft removes one of
+/// four voters without a joint configuration, so two of the remaining three can commit those.
+fn next_voters(node: &Node, applied: u64) -> Result<Option<Vec<BTreeSet<u64>>>> {
+    let last = node.live.log_bounds()?.last.map_or(applied, |last| last.index);
+    for record in node.live.read_log(applied + 1, last + 1, usize::MAX)? {
+        if let EntryPayload::Membership(membership) = codec::decode_entry(record.bytes)?.payload {
+            return Ok(Some(membership.get_joint_config().clone()));
+        }
+    }
+    Ok(None)
 }
