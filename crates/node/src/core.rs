@@ -20,6 +20,7 @@ mod read;
 pub(crate) mod readers;
 mod refused;
 mod scope;
+mod ticks;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ pub(crate) use self::read::View;
 use self::readers::Readers;
 use self::refused::Refused;
 pub(crate) use self::scope::check_scope;
+pub(crate) use self::ticks::Ticks;
 use crate::audit::Recorder;
 use crate::config::{Checked, Identity, Limits};
 use crate::disk::Disk;
@@ -68,6 +70,7 @@ pub(crate) struct Core {
     identity: Identity,
     replica: Replica,
     clock: Clock,
+    ticks: Ticks,
     /// Authenticates callers, and checks their permissions.
     identities: Identities,
     issuers: Issuers,
@@ -114,6 +117,7 @@ impl Core {
             identity,
             replica,
             clock,
+            ticks: Ticks::start(),
             identities,
             issuers,
             audit,
@@ -149,6 +153,10 @@ impl Core {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    pub(crate) fn ticks(&self) -> Ticks {
+        self.ticks
     }
 
     pub(crate) fn issuers(&self) -> &Issuers {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pi_raft::ProposeError;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::Core;
 use crate::{Failure, Result};
@@ -69,6 +69,9 @@ pub(crate) async fn run<D: Duty>(core: Arc<Core>, mut duty: D) -> anyhow::Result
             tracing::warn!(cause, "the leader cannot {}; retrying", D::PURPOSE);
         }
         logged = cause;
-        _ = timeout(pause, duty.changed()).await;
+
+        // A leader takes the whole pause, because its duties time what lasts for several steps.
+        let until = if core.leads() { Instant::now() + pause } else { core.ticks().next(duty.period()) };
+        _ = timeout_at(until, duty.changed()).await;
     }
 }

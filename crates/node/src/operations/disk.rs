@@ -43,7 +43,7 @@ pub(crate) async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Resu
             Err(_) if is_logged => {}
             Err(error) => tracing::warn!(%error, "cannot check the files of data_dir"),
         }
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep_until(node.core.ticks().next(CHECK_EVERY)).await;
     }
 }
 

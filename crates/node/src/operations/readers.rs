@@ -90,7 +90,7 @@ impl Operations {
 pub(crate) async fn follow_members(core: Arc<Core>) -> anyhow::Result<()> {
     loop {
         check_members(&core);
-        tokio::time::sleep(MEMBERS_EVERY).await;
+        tokio::time::sleep_until(core.ticks().next(MEMBERS_EVERY)).await;
     }
 }
 

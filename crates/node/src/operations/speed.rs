@@ -17,9 +17,10 @@ use pi_proto::admin::v1::{DiskSpeed, Speed};
 use pi_raft::{Member, NodeId, Threads};
 use pi_runtime::time::millis;
 use pi_transport::PeerError;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Operations;
+use crate::core::Ticks;
 
 /// A write that is pending for this long counts as a sample of the disk's speed. A shorter wait may
 /// just be two ordinary syncs, so only the probes count then.
@@ -168,9 +169,10 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let store = Arc::clone(node.core.replica().store());
     let trail = node.local.audit.trail().clone();
+    let ticks = node.core.ticks();
     tokio::join!(
-        time_disk(&node.meters.log_disk, threads, move || store.probe()),
-        time_disk(&node.meters.audit_disk, threads, move || trail.probe()),
+        time_disk(&node.meters.log_disk, ticks, threads, move || store.probe()),
+        time_disk(&node.meters.audit_disk, ticks, threads, move || trail.probe()),
         time_links(&node),
         time_processor(&node.meters.processor, || cpu_wait(node.core.node_id())),
     );
@@ -180,11 +182,13 @@ pub(crate) async fn run(
 /// Runs one probe at a time, so a disk that hangs blocks only one thread.
 async fn time_disk(
     meter: &Mutex<DiskMeter>,
+    ticks: Ticks,
     threads: Threads,
     probe: impl Fn() -> io::Result<()> + Clone + Send + 'static,
 ) {
     loop {
         let started = Instant::now();
+        let next_probe = ticks.next(PROBE_DISK_EVERY);
         meter.lock().probing_since = Some(started);
         // Only the time matters. The store and the audit trail report errors when they write.
         _ = threads.blocking(probe.clone()).await;
@@ -193,7 +197,7 @@ async fn time_disk(
             meter.probing_since = None;
             meter.syncs_ms.push(millis(started.elapsed()));
         }
-        sleep_until(started + PROBE_DISK_EVERY).await;
+        sleep_until(next_probe).await;
     }
 }
 
@@ -201,8 +205,7 @@ async fn time_disk(
 async fn time_links(node: &Operations) {
     let limit = node.core.replica().elections().timing().delay_max();
     let mut probes = FuturesUnordered::new();
-    let mut clock = interval(RETRY_LINK_AFTER);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut next_round = Instant::now();
 
     loop {
         tokio::select! {
@@ -212,7 +215,8 @@ async fn time_links(node: &Operations) {
                     link.end_probe(began, answer);
                 }
             }
-            _ = clock.tick() => {
+            () = sleep_until(next_round) => {
+                next_round = node.core.ticks().next(RETRY_LINK_AFTER);
                 let began = Instant::now();
                 probes.extend(begin_probes(node).into_iter().map(|(id, member)| async move {
                     (id, began, node.network.probe_link(id, &member, limit).await)

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pi_proto::methods::PUBLIC_SERVICES;
 use pi_runtime::shutdown::Shutdown;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -73,7 +73,7 @@ async fn report_leadership(monitoring: &Monitoring, reporter: &HealthReporter) {
             set(reporter, PUBLIC_SERVICES, serving).await;
             tracing::info!(serving, "the node's gRPC health status changed");
         }
-        sleep(PROBE_EVERY).await;
+        sleep_until(node.core.ticks().next(PROBE_EVERY)).await;
     }
 }
 
@@ -89,7 +89,7 @@ async fn report_condition(node: &Operations, reporter: &HealthReporter) {
                 set(reporter, &[name], serving).await;
             }
         }
-        sleep(PROBE_EVERY).await;
+        sleep_until(node.core.ticks().next(PROBE_EVERY)).await;
     }
 }
 
