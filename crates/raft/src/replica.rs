@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::{FutureExt, Stream, stream};
+use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
@@ -316,16 +316,6 @@ impl Replica {
         status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.elections)
     }
 
-    /// The members' addresses, after each change of them and after each election. The stream ends
-    /// when Raft stops.
-    pub fn members_changed(&self) -> impl Stream<Item = BTreeMap<NodeId, Member>> + use<> {
-        stream::unfold(self.inner.group.server_metrics(), |mut metrics| async move {
-            metrics.changed().await.ok()?;
-            let membership = metrics.borrow_watched().membership_config.clone();
-            Some((membership.nodes().map(|(id, member)| (*id, member.clone())).collect(), metrics))
-        })
-    }
-
     /// Whether the region was just restored from a backup and still has only one voter. `pi-node`
     /// then refuses changes, which would be on one disk only. This is cheap enough for every write,
     /// because it copies the members only if there is a single voter.
@@ -456,12 +446,13 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 
 /// Trips `fatal` if openraft fails. Returns after a normal shutdown.
 async fn watch_openraft(group: Group, fatal: FatalSignal) {
-    let (metrics, mut roles) = (group.metrics(), group.server_metrics());
+    let (mut metrics, mut votes) = (group.metrics(), group.watch_vote_progress());
     drop(group);
 
-    // openraft has no callback, but its task closes this channel when it ends. Unlike the full
-    // metrics, the channel does not change with every request.
-    while roles.changed().await.is_ok() {}
+    // openraft has no callback, but its task closes both channels when it ends. The metrics change
+    // with every request, so wait for the votes first.
+    _ = votes.wait_until(|_| false).await;
+    while metrics.changed().await.is_ok() {}
 
     let ended = metrics.borrow_watched().running_state.clone();
     match ended {

@@ -9,14 +9,11 @@ use std::io;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
-use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{RaftMetrics, ServerState};
 use pi_net::Security;
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
-use pi_raft::types::{TypeConfig, Vote};
-use pi_raft::{Elections, Threads};
+use pi_raft::types::Vote;
+use pi_raft::{Elections, Group, Threads};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -43,8 +40,7 @@ pub(crate) fn start(node: &LocalNode, security: Security) -> io::Result<Running>
 
     let standby = Standby {
         watched: Handle::current(),
-        metrics: node.raft.metrics(),
-        roles: node.raft.server_metrics(),
+        raft: node.raft.clone(),
         elections: node.elections.clone(),
         // Connections of its own, because the node's runtime drives the shared ones.
         network: Network::new(node.identity.clone(), security, node.threads),
@@ -61,9 +57,7 @@ pub(crate) fn start(node: &LocalNode, security: Security) -> io::Result<Running>
 struct Standby {
     /// The node's runtime.
     watched: Handle,
-    metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-    /// Changes only with an election or a change of the members.
-    roles: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    raft: Group,
     elections: Elections,
     network: Network,
 }
@@ -76,16 +70,15 @@ impl Standby {
         }
     }
 
-    /// Sleeps while this node does not lead. Returns when Raft stops.
+    /// Sleeps unless this node has voted for itself.
     async fn run(&self) {
-        let mut roles = self.roles.clone();
-        loop {
-            while roles.borrow_watched().state != ServerState::Leader {
-                let Ok(()) = roles.changed().await else { return };
-            }
+        let me = self.raft.metrics().borrow_watched().id;
+        let is_mine = |vote: &Option<Vote>| vote.is_some_and(|vote| vote.leader_id.voted_for == me);
 
+        let mut votes = self.raft.watch_vote_progress();
+        while votes.wait_until(is_mine).await.is_ok() {
             sleep(self.elections.timing().heartbeat()).await;
-            if self.elections.leads(&self.metrics.borrow_watched()) {
+            if self.elections.leads(&self.raft.metrics().borrow_watched()) {
                 self.cover_delay().await;
             }
         }
@@ -110,7 +103,7 @@ impl Standby {
     }
 
     fn send(&self, vote: Vote) {
-        let now = self.metrics.borrow_watched().clone();
+        let now = self.raft.metrics().borrow_watched().clone();
         for (id, member) in now.membership_config.nodes().filter(|(id, _)| **id != now.id) {
             let peer = self.network.peer(*id, member, Purpose::Heartbeat);
             tokio::spawn(heartbeat(peer, vote_to_proto(&vote), self.elections.timing().delay_max()));

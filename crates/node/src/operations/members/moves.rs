@@ -9,12 +9,10 @@
 //! refused only while the original answers.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
-use futures::future::{join_all, pending};
+use futures::future::join_all;
 use pi_raft::{Change, Member, NodeId};
 
 use super::reachability::ProbeError;
@@ -88,15 +86,15 @@ impl Operations {
 pub(crate) async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
     let searches = moved.iter().map(|(id, address)| search(&node, *id, address));
     futures::future::join(follow_membership(&node), join_all(searches)).await;
-    // Raft has stopped. Another task reports the cause.
-    pending().await
+    Ok(())
 }
 
 /// Passes changed addresses to the transport, which would otherwise keep an earlier redirect.
 async fn follow_membership(node: &Operations) {
-    let mut changes = pin!(node.core.replica().members_changed());
     let mut before = node.core.replica().members().nodes;
-    while let Some(now) = changes.next().await {
+    loop {
+        tokio::time::sleep_until(node.core.ticks().next(CHECK_EVERY)).await;
+        let now = node.core.replica().members().nodes;
         for (id, member) in &now {
             if before.get(id).is_some_and(|old| old.raft_address != member.raft_address) {
                 node.network.redirect(*id, &member.raft_address);
