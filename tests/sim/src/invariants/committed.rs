@@ -17,6 +17,8 @@ use crate::disk::Disk;
 /// Number of already compared entries that each check compares again.
 const RECHECKED_ENTRIES: u64 = 4;
 
+type NodeIds = BTreeSet<u64>;
+
 /// Every committed entry that was seen.
 #[derive(Default)]
 pub struct Committed {
@@ -77,14 +79,13 @@ impl Committed {
                 let synced =
                     disks.iter().filter(|(_, disk)| disk.has_synced(index, record.term).unwrap_or(false));
                 let synced = BTreeSet::from_iter(synced.map(|(id, _)| *id));
-                let is_majority = |voters: &BTreeSet<u64>| 2 * (voters & &synced).len() > voters.len();
-                if !is_majority(voters) {
-                    let next = next_voters(node, last)?;
-                    ensure!(
-                        next.is_some_and(|sets| sets.iter().all(is_majority)),
-                        "entry {index} is committed by the voters {voters:?}, and only {synced:?} have synced it"
-                    );
-                }
+                ensure!(
+                    is_majority(&synced, voters)
+                        || proposed_voters(nodes, last)?
+                            .iter()
+                            .any(|next| commits_while_shrinking(&synced, voters, next)),
+                    "entry {index} is committed by the voters {voters:?}, and only {synced:?} have synced it"
+                );
             }
             self.compared.insert(node.id, last + 1);
         }
@@ -92,15 +93,34 @@ impl Committed {
     }
 }
 
-/// The voters of the first membership in a node's log after the index `applied`. Raft counts with
-/// them as soon as they are appended, also for the entries before them. openraft removes one of
-/// four voters without a joint configuration, so two of the remaining three can commit those.
-fn next_voters(node: &Node, applied: u64) -> Result<Option<Vec<BTreeSet<u64>>>> {
-    let last = node.live.log_bounds()?.last.map_or(applied, |last| last.index);
-    for record in node.live.read_log(applied + 1, last + 1, usize::MAX)? {
-        if let EntryPayload::Membership(membership) = codec::decode_entry(record.bytes)?.payload {
-            return Ok(Some(membership.get_joint_config().clone()));
+fn is_majority(nodes: &NodeIds, voters: &NodeIds) -> bool {
+    2 * (voters & nodes).len() > voters.len()
+}
+
+/// Whether `next` lacks exactly one of `voters`, and `synced` is a majority of it.
+///
+/// openraft removes one voter without a joint configuration. Raft counts with the remaining voters
+/// as soon as that change is appended, also for the entries before it. So two of four can commit,
+/// which is safe: every majority of the four, and of the three, includes one of them.
+fn commits_while_shrinking(synced: &NodeIds, voters: &NodeIds, next: &NodeIds) -> bool {
+    next.is_subset(voters) && next.len() + 1 == voters.len() && is_majority(synced, next)
+}
+
+/// The voters of each membership that some log has after the index `applied`, unless it is joint.
+fn proposed_voters(nodes: &[Node], applied: u64) -> Result<Vec<NodeIds>> {
+    let mut proposed = Vec::new();
+    for node in nodes {
+        let bounds = node.live.log_bounds()?;
+        let after = bounds.purged.map_or(applied, |purged| purged.index.max(applied));
+        let Some(last) = bounds.last.filter(|last| last.index > after) else { continue };
+
+        for record in node.live.read_log(after + 1, last.index + 1, usize::MAX)? {
+            if let EntryPayload::Membership(membership) = codec::decode_entry(record.bytes)?.payload
+                && let [voters] = membership.get_joint_config().as_slice()
+            {
+                proposed.push(voters.clone());
+            }
         }
     }
-    Ok(None)
+    Ok(proposed)
 }
