@@ -83,8 +83,8 @@ impl World<'_> {
                 let node = &self.sites[region][at].machine;
                 match what {
                     OnNode::Down => self.stop(region, at, false),
-                    OnNode::Trapped if node.disk.trap() == Trap::Sprung => {}
-                    OnNode::Trapped => node.disk.set_trap(Trap::Set),
+                    // The trap springs only once, so the fault sets it when it begins.
+                    OnNode::Trapped => {}
                     OnNode::Starved(period) => streams::starve(machine(node.address), node.id(), period),
                     OnNode::SyncTime(part, time) => node.slow_down(part, time),
                     OnNode::FreeBytes(bytes) => node.disk.set_free(bytes),

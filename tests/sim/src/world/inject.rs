@@ -14,6 +14,7 @@ use rand::Rng as _;
 
 use super::effects::{Effect, OnLink, OnNode};
 use super::{GATEWAY, State, World, kubelet_host};
+use crate::disk::Trap;
 use crate::faults::{Fault, FaultKind, KubeletFault, Pick};
 use crate::full_log;
 use crate::hosts::DiskPart;
@@ -81,6 +82,9 @@ impl World<'_> {
         match what {
             FaultKind::CutPower(node) => self.stop(region, self.pick(region, node), true),
             FaultKind::CutAllPower => members.iter().for_each(|at| self.stop(region, *at, true)),
+            FaultKind::CutVoter(node) => {
+                self.sites[region][self.pick(region, node)].machine.disk.set_trap(Trap::Set)
+            }
             FaultKind::Depose => {
                 let Some(leader) = self.leader(region) else { return false };
                 members.iter().filter(|at| **at != leader).for_each(|at| self.restart(region, *at));
