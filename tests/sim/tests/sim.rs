@@ -68,6 +68,13 @@ fn guarantees_hold_in_random_worlds() {
     let first_seed = pi_test_report::seed(1).to_string();
     let stdout = run(&bin_dir().unwrap().join("pi-sim"), &["--first-seed", &first_seed, "--seeds", SEEDS]);
     assert!(stdout.lines().last().is_some_and(|line| line.starts_with("sim: passed; ")));
+
+    // The minimums of these rare situations apply only to longer runs.
+    if first_seed == "1" {
+        for situation in ["PowerCutInSync", "ResizedAmidFaults", "MachineLost"] {
+            assert!(stdout.contains(situation), "no world has reached {situation}");
+        }
+    }
 }
 
 #[test]
@@ -222,10 +229,10 @@ mod promised_times {
         check("lossy-leader", 1, ..=15_000);
     }
 
-    /// The node waits up to 3 s for its peers. A gateway's default deadline is 10 s.
+    /// The node waits 1 s for peers whose links are down. A gateway's default deadline is 10 s.
     #[test]
     fn the_status_of_an_isolated_node_arrives_within_the_gateways_deadline() {
-        check("isolated-nodes", 1, ..=3_100);
+        check("isolated-nodes", 1, ..=1_100);
     }
 
     /// The scenario sets `limits.deadline_max_ms` to 300.

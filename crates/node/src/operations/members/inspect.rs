@@ -10,6 +10,14 @@ use pi_transport::{OperationsHandler as _, PeerError, StatusDetail};
 
 use crate::operations::Operations;
 
+/// How long to wait for the status of a peer.
+#[derive(Clone, Copy)]
+struct Timeouts {
+    usual: Duration,
+    /// For the direct request to a peer whose link is down.
+    link_down: Duration,
+}
+
 impl Operations {
     /// Collects every member's full status, and its brief one, which uses the heartbeats'
     /// connection and so may arrive alone. It waits for a slow node as long as Raft does.
@@ -27,6 +35,22 @@ impl Operations {
 
     /// Collects the members' statuses within `limit`.
     pub(crate) async fn collect(&self, detail: StatusDetail, limit: Duration) -> Inspection {
+        self.collect_with(detail, Timeouts { usual: limit, link_down: PEER_TIMEOUT }).await
+    }
+
+    /// Collects the brief statuses from which the leader chooses a successor. Without links to a
+    /// majority, it waits as long as Raft does: they may only be slow and lose large packets.
+    pub(super) async fn collect_for_hand_over(&self) -> Inspection {
+        let voters = self.core.replica().members().voters;
+        let links_down = voters.iter().filter(|voter| self.is_link_down(**voter)).count();
+        let lacks_majority = 2 * links_down >= voters.len();
+
+        let usual = self.core.replica().elections().timing().delay_max();
+        let link_down = if lacks_majority { usual } else { PEER_TIMEOUT };
+        self.collect_with(StatusDetail::Brief, Timeouts { usual, link_down }).await
+    }
+
+    async fn collect_with(&self, detail: StatusDetail, timeouts: Timeouts) -> Inspection {
         let me = self.core.node_id();
         let members = self.core.replica().members();
         let now_ms = self.core.clock().now_ms();
@@ -36,7 +60,7 @@ impl Operations {
             self.status(StatusDetail::Full).map(Box::new).map_err(|text| PeerError { reason: None, text });
         let (own, all) = (&own, &members);
         let polls = members.nodes.iter().map(|(&id, member)| async move {
-            let status = if id == me { own.clone() } else { self.ask(all, id, detail, limit).await };
+            let status = if id == me { own.clone() } else { self.ask(all, id, detail, timeouts).await };
             Inspected { id, member: member.clone(), status, brief: None }
         });
 
@@ -50,29 +74,24 @@ impl Operations {
         members: &Members,
         id: NodeId,
         detail: StatusDetail,
-        limit: Duration,
+        timeouts: Timeouts,
     ) -> StatusResult {
         let direct = |limit| self.network.status(id, &members.nodes[&id], detail, limit);
         if !self.is_link_down(id) {
-            return direct(limit).await.map(Box::new);
+            return direct(timeouts.usual).await.map(Box::new);
         }
 
         // Ask the other peers to fetch the status and pass it on.
         let messengers = members.nodes.iter().filter(|(peer, _)| ![id, self.core.node_id()].contains(peer));
         let forwarded = messengers.map(|(peer, member)| {
-            let limit = if self.is_link_down(*peer) { PEER_TIMEOUT } else { limit };
+            let limit = if self.is_link_down(*peer) { PEER_TIMEOUT } else { timeouts.usual };
             let answer = self.network.forwarded_status((*peer, member), id, detail, limit);
             answer.boxed()
         });
 
         // Also ask directly, because the link may just have recovered. If all fail, report the
         // direct error, which explains the most.
-        //
-        // A node without links to a majority waits for the full `limit`. Its links may only be slow
-        // and lose large packets, and as the leader it needs these answers to find a successor.
-        let links_down = members.voters.iter().filter(|voter| self.is_link_down(**voter)).count();
-        let lacks_majority = 2 * links_down >= members.voters.len();
-        let direct = direct(if lacks_majority { limit } else { PEER_TIMEOUT }).shared();
+        let direct = direct(timeouts.link_down).shared();
         match select_ok(forwarded.chain([direct.clone().boxed()])).await {
             Ok((status, _)) => Ok(Box::new(status)),
             Err(_) => direct.await.map(Box::new),

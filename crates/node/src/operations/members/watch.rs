@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use pi_health::leadership::HandOvers;
 use pi_raft::Change;
-use pi_transport::StatusDetail;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -53,8 +52,7 @@ impl Duty for Inspector {
 
     async fn lead(&mut self) -> Result<Next> {
         let node = &*self.node;
-        let limit = node.core.replica().elections().timing().delay_max();
-        let seen = node.collect(StatusDetail::Brief, limit).await;
+        let seen = node.collect_for_hand_over().await;
         self.disks.update(&seen, &node.local.disk);
 
         let health = seen.health();
