@@ -26,7 +26,10 @@ const POLLS_PER_CHECK: u32 = 5;
 const INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
 /// How often a failure must repeat while the KMS works. At any rate of independent errors, fewer
 /// than one round in 100 million then raises a false alarm.
-const CONFIRMATIONS: usize = 12;
+const CONFIRMATIONS: usize = 20;
+/// In how many of those confirmations the new seed may fail too, so that a few random errors do not
+/// hide a lost key.
+const ERRORS_TOLERATED: usize = 5;
 
 /// What the KMS has shown about one stored seed.
 enum Verdict {
@@ -107,12 +110,15 @@ async fn verdict(kms: &dyn Kms, stored: &WrappedSeed) -> Verdict {
         _ => return Verdict::Unknown,
     };
 
+    let mut errors = 0;
     for _ in 0..CONFIRMATIONS {
         verdict = attempt(kms, stored).await;
         if !matches!(verdict, Verdict::Refused(_)) {
             break;
         }
-        if kms::unwrap_seed(kms, &fresh).await.is_err() {
+
+        errors += usize::from(kms::unwrap_seed(kms, &fresh).await.is_err());
+        if errors > ERRORS_TOLERATED {
             return Verdict::Unknown;
         }
     }

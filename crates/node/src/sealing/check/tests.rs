@@ -202,6 +202,14 @@ async fn a_kms_that_fails_now_and_then_is_not_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replaced_key_is_reported_in_one_round_although_every_ninth_call_fails() {
+    let node = Node::start().await;
+    node.script(|kms| kms.key = 1);
+    node.script(|kms| kms.fails = Some(Box::new(|call| call % 9 == 0)));
+    assert!(node.reports_within(5 * MINUTE).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kms_that_fails_half_of_its_calls_at_random_is_not_reported_in_a_month() {
     let node = Node::start().await;
     let random = Mutex::new(StdRng::seed_from_u64(1));
