@@ -154,6 +154,10 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
              (/usr/share/doc/pi-secrets/reference/machines.md). To restore without being able to read \
              these payloads, add --accept-wrong-key"
         ),
+        // A dry run tells the operator whether to stop a region that may still serve.
+        Err(error @ key::Error::TimedOut { .. }) if options.dry_run && !options.accept_wrong_key => {
+            return Err(error.into());
+        }
         Err(error) => errln!(
             "Warning: {error}. Without the right key, the region cannot return payloads. To check it later: \
              `pi-region backup verify --config FILE BACKUP`"

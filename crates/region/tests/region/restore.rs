@@ -184,6 +184,7 @@ async fn a_key_that_times_out_fails_the_rehearsal_but_is_not_called_wrong() {
     plugin.behave(|it| it.keys.insert(0, "key-2".into()));
     plugin.behave(|it| it.slow_key = Some("key-1".into()));
     machine.assert_run("backup verify --config node.toml backup", 1, "seal.timeout_ms");
+    machine.assert_run(&format!("{RESTORE} --dry-run"), 1, "seal.timeout_ms");
     machine.assert_run(&format!("{RESTORE} --rehearsal"), 1, "seal.timeout_ms");
     std::fs::remove_dir_all(machine.path("data")).unwrap();
     machine.assert_run(RESTORE, 0, "seal.timeout_ms");
