@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use pi_client::settings::Side;
 use pi_cluster_file::layout::{CONFIG, KeyPaths};
-use pi_cluster_file::{Cluster, Region};
+use pi_cluster_file::{Cluster, Host, Region};
 use pi_types::terminal::shell_word;
 
 use super::wait::RetryDeadline;
@@ -52,6 +52,8 @@ pub(super) struct ClusterFile<'a> {
     cluster: Cluster,
     /// The names of all regions in the file.
     all_regions: Vec<String>,
+    /// The machines of all those regions' nodes.
+    all_node_hosts: Vec<Host>,
     /// Whether the command acts in several regions. Its output lines then name their region.
     has_several_regions: bool,
     /// Whether this is a command for machines (`deploy`, `restart` or `restore`). It only selects
@@ -78,9 +80,20 @@ impl<'a> ClusterFile<'a> {
             )));
         }
 
+        let all_nodes = cluster.regions.values().flat_map(|region| region.nodes.values());
+        let all_node_hosts = all_nodes.map(|node| node.host.clone()).collect();
+
         cluster.regions.retain(|name, _| chosen.is_empty() || chosen.contains(&name.as_str()));
         let has_several_regions = cluster.regions.len() > 1;
-        Ok(Self { path, cluster, all_regions: names, has_several_regions, manages_machines: false, wait })
+        Ok(Self {
+            path,
+            cluster,
+            all_regions: names,
+            all_node_hosts,
+            has_several_regions,
+            manages_machines: false,
+            wait,
+        })
     }
 
     /// The path of `name` in the cluster file's directory.

@@ -208,3 +208,17 @@ async fn every_run_names_a_lost_site_first_and_ignores_its_returned_gateway() {
         assert_has(task, &[&format!("no old node of us-central1 runs on {},", cluster.host(1))]);
     }
 }
+
+#[tokio::test]
+async fn no_task_stops_another_regions_node_on_an_old_machine() {
+    let Some((machines, _)) = backed_up(&[GATEWAY]).await else { return };
+    machines.cluster.write_file(NEW).unwrap();
+    assert_has(&run(&machines, CONFIRMED, 0).await, &["no old node of us-central1 runs"]);
+
+    fs::remove_dir_all(machines.cluster.root(1)).unwrap();
+    machines.cluster.write_file(&format!("{NEW}\n[regions.eu-west1]\n{OLD}")).unwrap();
+    run(&machines, "deploy --new", 0).await;
+
+    let repeated = run(&machines, RESTORE, 0).await;
+    assert!(!repeated.contains("systemctl disable"), "{repeated}");
+}

@@ -150,6 +150,14 @@ impl<'a> Gateways<'a> {
         may_run.find_map(|(it, state)| Some(format!("the gateway on {}: {}", it.host, state.answer.cause()?)))
     }
 
+    /// A context whose requests go to `gateway`. If that fails, it keeps the servers of `cx`: the
+    /// operator may need a tunnel or a public certificate's name.
+    pub(super) async fn only_through(&self, gateway: &Gateway, region: &Region, cx: &Context) -> Context {
+        let direct = through(slice::from_ref(gateway), cx);
+        let status = FileRegion::brief_status(self.file, region, &direct).await.flatten();
+        if status.is_ok() { direct } else { cx.clone() }
+    }
+
     async fn status_through(
         &self,
         gateways: &[Gateway],

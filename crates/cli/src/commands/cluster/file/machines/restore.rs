@@ -37,7 +37,6 @@ mod undo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::slice;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -230,11 +229,11 @@ impl<'a> Restore<'a> {
         // If the gateways serve different groups, each is reached only through its own gateway.
         let mut groups = running.groups();
         if let Some(own) = groups.remove(&members).filter(|_| !groups.is_empty()) {
-            operator = gateways::through(slice::from_ref(own), &operator);
+            operator = running.gateways.only_through(own, region, &operator).await;
         }
         for (others, gateway) in groups {
-            undo::save_other(file, region, &others, &gateways::through(slice::from_ref(gateway), &operator))
-                .await;
+            let other = running.gateways.only_through(gateway, region, &operator).await;
+            undo::save_other(file, region, &others, &other).await;
         }
 
         if replaced.is_serving {
@@ -420,7 +419,7 @@ impl<'a> Restore<'a> {
 
         cx.line(format!("region/{name} restored from {}{when}", self.args.backup.display()));
 
-        let mut tasks = self.advice.tasks(&old.other_hosts());
+        let mut tasks = self.advice.tasks(&old.dropped_hosts());
         tasks.extend(self.installer.tasks());
         tasks.extend(undo::task(self.region, cx));
         tasks.push(

@@ -103,16 +103,16 @@ impl Advice<'_> {
         )
     }
 
-    /// The first tasks after a restore. `other_hosts` had an old node, and have no new one.
-    pub(super) fn tasks(self, other_hosts: &BTreeSet<Host>) -> Vec<String> {
+    /// The first tasks after a restore. `dropped_hosts` had an old node, and have none in the file.
+    pub(super) fn tasks(self, dropped_hosts: &BTreeSet<Host>) -> Vec<String> {
         let name = &self.region.name;
         let mut tasks = Vec::new();
-        if !other_hosts.is_empty() {
+        if !dropped_hosts.is_empty() {
             tasks.push(format!(
                 "Unless this was a practice, make sure that no old node of {name} runs on {}, or starts there at \
                  boot: `systemctl disable --now pi-region`. Take removed gateways out of the balancer and the \
                  clients' files. Otherwise clients can write to the old region",
-                Vec::from_iter(other_hosts.iter().map(Host::as_str)).join(", ")
+                Vec::from_iter(dropped_hosts.iter().map(Host::as_str)).join(", ")
             ));
         }
 

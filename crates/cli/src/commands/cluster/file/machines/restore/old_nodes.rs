@@ -91,14 +91,19 @@ impl<'a> OldNodes<'a> {
     }
 
     /// The machines that had an old node, and get no new one.
-    pub(super) fn other_hosts(&self) -> BTreeSet<Host> {
+    fn other_hosts(&self) -> BTreeSet<Host> {
         let hosts = self.nodes.iter().filter_map(|(_, address)| host_of(address));
         hosts.filter(|host| self.region.nodes.values().all(|node| node.host != *host)).collect()
     }
 
-    /// Whether a node on one of those machines reports that it is ready to serve.
+    /// Those machines, except the ones that the file has given to another region.
+    pub(super) fn dropped_hosts(&self) -> BTreeSet<Host> {
+        self.other_hosts().into_iter().filter(|host| !self.file.all_node_hosts.contains(host)).collect()
+    }
+
+    /// Whether a node on a dropped machine reports that it is ready to serve.
     pub(super) async fn any_is_ready(&self) -> bool {
-        join_all(self.other_hosts().iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
+        join_all(self.dropped_hosts().iter().map(|host| self.reports_ready(host))).await.contains(&Some(true))
     }
 
     /// Looks at the machines that had an old node, but get no new one. Fails if a node runs there
