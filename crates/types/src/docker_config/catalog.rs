@@ -120,7 +120,7 @@ impl Catalog {
             let older = &age.min(&other).name;
             return Some(format!(
                 "secret \"{}\" also has a login for {key}. Docker and the kubelet plugin use the older \
-                 secret, \"{older}\". To switch, update or delete that secret. A date from --expires changes no \
+                 secret, \"{older}\". To switch, update that secret's login. A date from --expires changes no \
                  pull: they skip a login only if its token contains an expiry time that has passed, or if a \
                  user stored it for personal use with `docker login`",
                 other.name
