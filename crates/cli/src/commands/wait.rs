@@ -76,6 +76,14 @@ pub(super) async fn run(args: &WaitArgs, cx: &Context) -> Result {
     let goals = args.goals(&kinds)?;
 
     let session = Session::open(cx).await?;
+    if let Some(own) = headers.iter().find_map(|header| locate::other_region(header, &session)) {
+        let targets = session.targets.join(",");
+        cx.warn(&format!(
+            "a manifest was exported from region {own}, but this command waits in {targets}. To choose the \
+             region, add -r {own} or -r {targets}"
+        ));
+    }
+
     let mut ids =
         headers.iter().map(|header| locate::locate(header, &session)).collect::<Result<Vec<_>>>()?;
     for Names { kind, names } in &groups {

@@ -13,7 +13,8 @@ const READS: &str = "get, list, describe, watch, history !on !off, verify, compa
      info, export, auth, status, keys, backup, upgrade !finalize, config, integrate, completion, version, \
      options, wait";
 /// The command lines that delete or purge something.
-const DELETIONS: &str = "delete, --purge, history off, remove-node, replace-node, restore, --again";
+const DELETIONS: &str =
+    "delete, replace --force, --purge, history off, remove-node, replace-node, restore, --again";
 
 /// `definition` builds the command tree that has parsed `args` into `matches`.
 pub(super) fn check(

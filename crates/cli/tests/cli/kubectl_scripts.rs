@@ -142,3 +142,10 @@ fn overrides_that_drop_the_pull_policy_get_a_warning() {
     assert!(warns(r#"{"containers":[{"name":"a","image":"a"}]}"#));
     assert!(!warns(r#"{"imagePullSecrets":[{"name":"a"}]}"#));
 }
+
+#[test]
+fn malformed_overrides_are_not_quoted() {
+    let ran = Home::new().run(r#"run a --image=a --overrides={"env":"hunter2""#);
+    ran.fails(2, "invalid --overrides");
+    assert!(!ran.err.contains("hunter2"), "{ran:?}");
+}

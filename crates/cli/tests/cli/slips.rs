@@ -185,6 +185,7 @@ fn all_regions_is_refused_before_a_region_and_in_a_deletion_with_a_region() {
         "secret --all-regions=true delete db --region=eu-west1",
         "-r eu-west1 secret rm db --all-regions",
         "-r eu-west1 delete -f db.yaml --all-regions",
+        "-r eu-west1 replace --force -f web.yaml --all-regions",
         "-r eu-west1 pod delete web --all-regions",
         "-r eu-west1 machine delete m1 --all-regions",
         "-r eu-west1 credential delete acme:ci --all-regions",

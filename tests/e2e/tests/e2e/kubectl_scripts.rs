@@ -152,6 +152,12 @@ async fn a_pod_is_replaced_only_by_force() {
         ok(shell, "pi cluster set-quota $TENANT --pods 0 -r us-central1");
         reports(shell, "pi replace --force -f web.yaml", 3, "was deleted, but not created again");
         assert_eq!(ok(shell, "pi wait -f web.yaml --for=delete"), "");
+        reports(
+            shell,
+            "pi get pod web -r eu-west1 -o yaml | pi wait -f - --for=delete",
+            0,
+            "add -r eu-west1",
+        );
     })
     .await;
 }
