@@ -96,6 +96,7 @@ const NEEDS: &[Need] = &[
     },
     Need { purpose: Test, what: "strace", package: "strace", present: || step::on_path("strace") },
     Need { purpose: Test, what: "sshd", package: SSH, present: || is_program("sshd") },
+    Need { purpose: Test, what: "curl", package: "curl", present: || step::on_path("curl") },
     Need { purpose: Test, what: "jq", package: "jq", present: || step::on_path("jq") },
     Need { purpose: Test, what: "openssl", package: "openssl", present: || step::on_path("openssl") },
     Need { purpose: Test, what: "busybox", package: "busybox-static", present: || step::on_path("busybox") },
