@@ -255,7 +255,7 @@ pub(crate) enum ClusterCommand {
     SetQuota(SetQuotaArgs),
     /// Show or set whether a region keeps earlier payloads of secrets
     ///
-    /// Secret history is on by default, except in regions upgraded from version 0.2.0 or earlier.
+    /// Secret history is on by default, except in regions that are older than the feature.
     /// Turning it off erases the earlier payloads of all tenants' secrets. The command shows
     /// their number first, and asks for confirmation on a terminal.
     History(ClusterHistoryArgs),
