@@ -348,7 +348,7 @@ impl<'a> Restore<'a> {
         for (members, gateway) in old.running.groups().into_iter().skip(1) {
             cx.warn(&format!(
                 "the gateway on {} serves a second Raft group of {name}, with the nodes {:?}. Its changes are \
-                 lost too, so it gets a backup of its own",
+                 lost too. Both groups get a backup, unless pi has no direct route to their gateways",
                 gateway.host,
                 Vec::from_iter(members)
             ));
