@@ -83,7 +83,7 @@ impl Committed {
                     is_majority(&synced, voters)
                         || proposed_voters(nodes, last)?
                             .iter()
-                            .any(|next| commits_while_shrinking(&synced, voters, next)),
+                            .any(|next| commits_during_change(&synced, voters, next)),
                     "entry {index} is committed by the voters {voters:?}, and only {synced:?} have synced it"
                 );
             }
@@ -97,13 +97,13 @@ fn is_majority(nodes: &NodeIds, voters: &NodeIds) -> bool {
     2 * (voters & nodes).len() > voters.len()
 }
 
-/// Whether `next` lacks exactly one of `voters`, and `synced` is a majority of it.
+/// Whether `next` differs from `voters` by exactly one node, and `synced` is a majority of it.
 ///
-/// openraft removes one voter without a joint configuration. Raft counts with the remaining voters
-/// as soon as that change is appended, also for the entries before it. So two of four can commit,
-/// which is safe: every majority of the four, and of the three, includes one of them.
-fn commits_while_shrinking(synced: &NodeIds, voters: &NodeIds, next: &NodeIds) -> bool {
-    next.is_subset(voters) && next.len() + 1 == voters.len() && is_majority(synced, next)
+/// openraft adds or removes one voter without a joint configuration. Raft counts with the next
+/// voters as soon as that change is appended, also for the entries before it. That is safe, because
+/// each majority of them shares a node with each majority of `voters`.
+fn commits_during_change(synced: &NodeIds, voters: &NodeIds, next: &NodeIds) -> bool {
+    (voters ^ next).len() == 1 && is_majority(synced, next)
 }
 
 /// The voters of each membership that some log has after the index `applied`, unless it is joint.
