@@ -35,6 +35,8 @@ pub enum Scenario {
     RollingRestart,
     /// How long writes wait while nodes are added, removed and replaced.
     ChangedMembers,
+    /// The time to add a node whose first join was lost with the leader.
+    LostJoin,
     /// How long writes wait while all certificates and the CA are replaced.
     ReplacedCertificates,
     /// The time from a secret's creation to the pull of the pod that waits for it.
@@ -86,6 +88,7 @@ impl Scenario {
             Self::FrozenLeader => writes::freeze_leaders(stage).await,
             Self::RollingRestart => writes::restart_nodes(stage).await,
             Self::ChangedMembers => writes::change_members(stage).await,
+            Self::LostJoin => writes::lose_join(stage).await,
             Self::ReplacedCertificates => certificates::replace(stage).await,
             Self::WaitingPod => kubelet::create_secrets_late(stage).await,
             Self::SyncedSecret => sync::update_secret(stage).await,

@@ -150,6 +150,11 @@ mod promised_times {
         check("changed-members", 3, ..=80);
     }
 
+    #[test]
+    fn a_node_can_join_again_if_the_leader_died_before_it_committed_the_join() {
+        check("lost-join", 1, ..=15_000);
+    }
+
     /// The only wait is for the hand-over by the leader that restarts at the end.
     #[test]
     fn writes_wait_at_most_80_ms_while_certificates_and_the_ca_are_replaced() {

@@ -126,7 +126,7 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
 /// The initial nodes, and the spare machines that the scenario needs.
 fn machines(scenario: Scenario) -> Result<Vec<Machine>> {
     let region: RegionName = REGION.parse()?;
-    let spares = if scenario == Scenario::ChangedMembers { 2 } else { 0 };
+    let spares = if matches!(scenario, Scenario::ChangedMembers | Scenario::LostJoin) { 2 } else { 0 };
     let machine = |number: u8| Machine {
         region: region.clone(),
         address: Ipv4Addr::new(127, 0, 1, number),

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use pi_client::{CallOptions, admin};
 use tokio::time::{Instant, sleep};
 
@@ -173,4 +173,36 @@ pub async fn change_members(stage: &Stage) -> Result<Times> {
     };
     times.push(writer.during("replace a dead follower", replace).await?);
     Ok(times)
+}
+
+/// Kills the leader while only a new node has the entry that adds it. Then adds that node again.
+pub async fn lose_join(stage: &Stage) -> Result<Times> {
+    const STEP: Duration = Duration::from_millis(150);
+    let leader = stage.healthy_leader().await?;
+    let [members @ .., new, _] = &stage.hosts[..] else { unreachable!("there are two spare machines") };
+    operator::reserve_node(&stage.operator, &new.machine).await?;
+    sleep(STEP).await;
+
+    // The leader's last check waits for the new node, while the followers are cut off.
+    turmoil::hold(leader.ip(), new.ip());
+    let interrupt = async {
+        sleep(STEP).await;
+        for follower in members.iter().filter(|host| host.id() != leader.id()) {
+            turmoil::hold(leader.ip(), follower.ip());
+        }
+        turmoil::release(leader.ip(), new.ip());
+        sleep(2 * STEP).await;
+    };
+    tokio::select! {
+        biased;
+        ended = operator::add_node(&stage.operator, &new.machine, 0) => bail!("the change has ended: {ended:?}"),
+        () = interrupt => leader.kill(),
+    }
+
+    let status = stage.direct(&new.machine, None)?.status(Default::default(), Default::default()).await?;
+    ensure!(!status.learners.is_empty(), "the new node has not received its entry");
+
+    let began = Instant::now();
+    operator::add_node(&stage.operator, &new.machine, leader.id()).await?;
+    Ok(vec![("the new node replaces the dead leader".to_owned(), began.elapsed())])
 }

@@ -6,6 +6,7 @@ use pi_health::alarms::alarms;
 use pi_health::plan::Refusal;
 use pi_raft::{Member, NodeId};
 use pi_state::query;
+use pi_transport::StatusDetail;
 
 use crate::address::{is_reachable, is_same};
 use crate::core::Call;
@@ -49,7 +50,7 @@ impl Operations {
     }
 
     /// Checks that the node's id was reserved, that it answers with its own certificate, and that
-    /// its data directory is empty.
+    /// it has no data of another Raft group.
     pub(super) async fn check_newcomer(&self, call: &Call, new: JoiningNode<'_>) -> Result<Member> {
         let JoiningNode { id, address, replaces } = new;
         let region = self.core.region();
@@ -97,7 +98,7 @@ impl Operations {
                  the region uses format {needed}. Upgrade node {id} first"
             ));
         }
-        if peer.formed {
+        if peer.formed && !self.is_in_own_group(id, &member).await {
             return not_ready(format!(
                 "node {id} at {address} already has a region's data. A new node needs an empty data \
                  directory and a new id (`pi cluster add-node -r {region}`)"
@@ -120,5 +121,13 @@ impl Operations {
 
         self.check_client_address(id, &peer.client_address).await.map_err(Refusal::NotReady)?;
         Ok(Member { client_address: peer.client_address, store: peer.store, ..member })
+    }
+
+    /// Whether a node has this Raft group's log. A node with a reserved id has it if a leader has
+    /// added it, and has failed before that change was committed. The node has never voted.
+    async fn is_in_own_group(&self, id: NodeId, member: &Member) -> bool {
+        let limit = self.core.replica().elections().timing().delay_max();
+        let status = self.network.status(id, member, StatusDetail::Full, limit).await;
+        status.is_ok_and(|status| status.group_id == self.core.group().to_string())
     }
 }
