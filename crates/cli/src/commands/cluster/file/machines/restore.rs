@@ -227,12 +227,13 @@ impl<'a> Restore<'a> {
         let mut operator = self.context_for(&members, running, cx);
 
         // If the gateways serve different groups, each is reached only through its own gateway.
+        let configured = file.operator_context(cx);
         let mut groups = running.groups();
         if let Some(own) = groups.remove(&members).filter(|_| !groups.is_empty()) {
-            operator = running.gateways.only_through(own, region, &operator).await;
+            operator = running.gateways.only_through(own, region, &configured).await;
         }
         for (others, gateway) in groups {
-            let other = running.gateways.only_through(gateway, region, &operator).await;
+            let other = running.gateways.only_through(gateway, region, &configured).await;
             undo::save_other(file, region, &others, &other).await;
         }
 
