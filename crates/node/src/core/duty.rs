@@ -41,7 +41,7 @@ pub(crate) trait Duty: Send {
     }
 }
 
-/// When a duty takes its next step.
+/// When a duty takes its next step. On a node that does not lead, each pause is the period.
 pub(crate) enum Next {
     Period,
     After(Duration),

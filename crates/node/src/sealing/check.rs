@@ -27,8 +27,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
 /// How often a failure must repeat while the KMS works. At any rate of independent errors, fewer
 /// than one round in 100 million then raises a false alarm.
 const CONFIRMATIONS: usize = 20;
-/// In how many of those confirmations the new seed may fail too, so that a few random errors do not
-/// hide a lost key.
+/// How many of those confirmations may time out, or fail for the new seed too. Otherwise a few
+/// random errors would hide a lost key.
 const ERRORS_TOLERATED: usize = 5;
 
 /// What the KMS has shown about one stored seed.
@@ -101,7 +101,7 @@ impl Sealing {
 /// A plugin reports a wrong key like an outage. So a seed counts as refused only if its failures
 /// alternate with successes for a new, unused seed under the same key id.
 async fn verdict(kms: &dyn Kms, stored: &WrappedSeed) -> Verdict {
-    let mut verdict = attempt(kms, stored).await;
+    let verdict = attempt(kms, stored).await;
     if !matches!(verdict, Verdict::Refused(_)) {
         return verdict;
     }
@@ -112,12 +112,13 @@ async fn verdict(kms: &dyn Kms, stored: &WrappedSeed) -> Verdict {
 
     let mut errors = 0;
     for _ in 0..CONFIRMATIONS {
-        verdict = attempt(kms, stored).await;
-        if !matches!(verdict, Verdict::Refused(_)) {
-            break;
-        }
+        let is_confirmed = match attempt(kms, stored).await {
+            Verdict::Opens => return Verdict::Opens,
+            Verdict::Refused(_) => kms::unwrap_seed(kms, &fresh).await.is_ok(),
+            Verdict::Unknown => false,
+        };
 
-        errors += usize::from(kms::unwrap_seed(kms, &fresh).await.is_err());
+        errors += usize::from(!is_confirmed);
         if errors > ERRORS_TOLERATED {
             return Verdict::Unknown;
         }

@@ -4,7 +4,7 @@ use pi_health::Inspection;
 use pi_health::alarm::Name;
 use pi_health::alarms::alarms;
 use pi_health::plan::Refusal;
-use pi_raft::{Member, NodeId};
+use pi_raft::{GroupId, Member, NodeId};
 use pi_state::query;
 use pi_transport::StatusDetail;
 
@@ -98,7 +98,7 @@ impl Operations {
                  the region uses format {needed}. Upgrade node {id} first"
             ));
         }
-        if peer.formed && !self.is_in_own_group(id, &member).await {
+        if peer.formed && !self.is_in_own_group(id, &member).await? {
             return not_ready(format!(
                 "node {id} at {address} already has a region's data. A new node needs an empty data \
                  directory and a new id (`pi cluster add-node -r {region}`)"
@@ -125,9 +125,14 @@ impl Operations {
 
     /// Whether a node has this Raft group's log. A node with a reserved id has it if a leader has
     /// added it, and has failed before that change was committed. The node has never voted.
-    async fn is_in_own_group(&self, id: NodeId, member: &Member) -> bool {
+    async fn is_in_own_group(&self, id: NodeId, member: &Member) -> Result<bool> {
         let limit = self.core.replica().elections().timing().delay_max();
         let status = self.network.status(id, member, StatusDetail::Full, limit).await;
-        status.is_ok_and(|status| status.group_id == self.core.group().to_string())
+        let status = status.map_err(|why| {
+            Refusal::NotReady(format!("node {id} does not answer: {why}. Repeat the command"))
+        })?;
+
+        let group = self.core.group();
+        Ok(group != GroupId::UNKNOWN && status.group_id == group.to_string())
     }
 }
