@@ -5,6 +5,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pi_cluster_file::phrases::NOTHING_CHANGED;
+use pi_types::phrases::{NO_CHANGE, NO_CHANGE_BY_ATTEMPT, NO_CHANGE_CLAUSE};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
@@ -16,10 +18,10 @@ const EXIT_INTERRUPTED: i32 = 130;
 /// The claims that a server or `pi-region` makes about one step, each with a wording that is also
 /// true in the middle of a command.
 const CLAIMS: [(&str, &str); 4] = [
-    ("Nothing was changed", "This step had no effect"),
-    ("Nothing changed", "This step had no effect"),
-    ("nothing was changed", "this step had no effect"),
-    ("nothing changed", "this step had no effect"),
+    (NO_CHANGE, "This step had no effect"),
+    (NOTHING_CHANGED, "This step had no effect"),
+    (NO_CHANGE_CLAUSE, "this step had no effect"),
+    (NO_CHANGE_BY_ATTEMPT, "this step had no effect"),
 ];
 
 /// The changes of all sessions of one command.
@@ -112,5 +114,24 @@ impl Changes {
             return Err(Failure::local("interrupted: no further changes were made"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_message_denies_an_earlier_change_of_a_machine() {
+        let claims = "Nothing was changed. Nothing changed, so nothing was changed; nothing changed";
+        let changes = Changes::default();
+        assert_eq!(changes.corrected(claims), claims);
+
+        changes.record_setup();
+        assert_eq!(
+            changes.corrected(claims),
+            "This step had no effect. This step had no effect, so this step had no effect; this step had no \
+             effect"
+        );
     }
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pi_raft::NodeId;
+use pi_types::phrases::NO_CHANGE;
 
 use crate::health::{CAUGHT_UP, Health, Link, vote_ms};
 use crate::quorum::QuorumState;
@@ -109,7 +110,7 @@ impl Health {
         let heard = voters.iter().filter(|id| self.nodes.contains_key(id));
         let problems: Vec<_> = heard.map(|id| format!("Node {id}: {}", self.describe_defects(*id))).collect();
         Refusal::NotReady(format!(
-            "no healthy voter would be left to become leader. Nothing was changed. {}. See `pi cluster status`",
+            "no healthy voter would be left to become leader. {NO_CHANGE}. {}. See `pi cluster status`",
             problems.join(". ")
         ))
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 
 use pi_types::RegionName;
+use pi_types::phrases::NO_CHANGE;
 
 use crate::position::Refused;
 
@@ -94,7 +95,7 @@ pub enum Error {
     NotEmpty { path: PathBuf, entry: String },
     /// `format` found the marker of a node, or a restore found a member's data.
     #[error(
-        "{path} is not empty: it holds a node's data and, by default, its audit trail. Nothing was changed. \
+        "{path} is not empty: it holds a node's data and, by default, its audit trail. {NO_CHANGE}. \
          To run that node: `pi-region serve --config FILE`. If the region is already restored, do not \
          restore it again: that would lose every later write (/usr/share/doc/pi-secrets/operating/backups.md)"
     )]

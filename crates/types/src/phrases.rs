@@ -23,6 +23,12 @@ pub const REMOVED_DATE: &str = "the expiry date of the login for";
 pub const SEEDS_SETTING: &str = "`seeds`";
 /// From a gateway: it cannot resolve the names of the region's nodes.
 pub const GATEWAY_NAME_SERVERS: &str = "the gateway's name servers";
+/// From a gateway: this attempt has reached no node that would act on it.
+pub const NO_CHANGE_BY_ATTEMPT: &str = "nothing changed";
+/// From a node, or `pi-region` on a machine: one step has had no effect.
+pub const NO_CHANGE: &str = "Nothing was changed";
+/// [`NO_CHANGE`] inside a sentence.
+pub const NO_CHANGE_CLAUSE: &str = "nothing was changed";
 /// From `docker-credential-pi list`: stands between a registry and the cause.
 pub const LEFT_OUT: &str = "is left out:";
 /// Stored with a pod: its machine sends no heartbeats.
@@ -55,6 +61,9 @@ mod tests {
         assert_eq!(REMOVED_DATE, "the expiry date of the login for");
         assert_eq!(SEEDS_SETTING, "`seeds`");
         assert_eq!(GATEWAY_NAME_SERVERS, "the gateway's name servers");
+        assert_eq!(NO_CHANGE_BY_ATTEMPT, "nothing changed");
+        assert_eq!(NO_CHANGE, "Nothing was changed");
+        assert_eq!(NO_CHANGE_CLAUSE, "nothing was changed");
         assert_eq!(LEFT_OUT, "is left out:");
         assert_eq!(MACHINE_SILENT, "has not been heard of");
         assert_eq!(POD_UNKNOWN, "what became of the pod is unknown");

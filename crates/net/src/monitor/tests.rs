@@ -267,3 +267,8 @@ async fn an_address_with_many_connections_displaces_only_its_own() {
     }
     assert_eq!((open.len(), open[0].1.id()), (CONNECTIONS_MAX, slow_probe));
 }
+
+#[test]
+fn released_phrases_do_not_change() {
+    assert_eq!(MONITORING_ON, "monitoring on");
+}

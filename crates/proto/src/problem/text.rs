@@ -6,6 +6,7 @@ use std::fmt;
 
 use pi_types::duration::span;
 use pi_types::limits::{VERSION_AGE_MS_MAX, VERSIONS_PER_NAME_MAX};
+use pi_types::phrases::{NO_CHANGE, NO_CHANGE_BY_ATTEMPT};
 
 use super::*;
 use crate::metadata::REQUEST_ID;
@@ -17,7 +18,7 @@ impl fmt::Display for Problem {
         match self.kind {
             Some(LeaderUnreachable(_) | RegionUnreachable(_) | RegionTimedOut(_) | RequestIncomplete(_)) => {
                 // Clients of 0.1.0 match this suffix, to strip it if an earlier try may have run.
-                f.write_str("; nothing changed, try again")
+                write!(f, "; {NO_CHANGE_BY_ATTEMPT}, try again")
             }
             _ => Ok(()),
         }
@@ -61,7 +62,7 @@ fn secrets(kind: &Kind, region: &str) -> Option<String> {
         Kind::SecretChanged(it) => changed("secret", it, region),
         Kind::SecretContended(Object { namespace, name }) => format!(
             "the update of secret \"{name}\" in namespace {namespace} timed out after repeated conflicts \
-             with concurrent updates. Nothing was changed. Try again"
+             with concurrent updates. {NO_CHANGE}. Try again"
         ),
         Kind::SecretQuota(it) => quota_reached("secret", it, region),
         Kind::PayloadUnreadable(Unreadable { namespace, name, cause }) => format!(
@@ -155,18 +156,18 @@ fn request_form(kind: &Kind, region: &str) -> Option<String> {
         Kind::RequestForgotten(it) => request_forgotten(it, region),
         Kind::RequestLate(it) => format!(
             "the request id ({REQUEST_ID}) has expired: it is {} old according to the clock of region \
-             {region}, and the limit is {}. Nothing was changed; {}",
+             {region}, and the limit is {}. {NO_CHANGE}; {}",
             span(it.skew_ms),
             span(it.limit_ms),
             clock_advice(it.node_clocks_differ_s, region)
         ),
         Kind::RequestFromFuture(Skew { skew_ms, limit_ms, node_clocks_differ_s }) => format!(
             "the timestamp in the request id ({REQUEST_ID}) is {skew_ms} ms ahead of the clock of region \
-             {region} (limit {limit_ms} ms). Nothing was changed; {}",
+             {region} (limit {limit_ms} ms). {NO_CHANGE}; {}",
             clock_advice(*node_clocks_differ_s, region)
         ),
         Kind::RequestReused(()) => format!(
-            "the request id ({REQUEST_ID}) was already used for a different request. Nothing was changed. \
+            "the request id ({REQUEST_ID}) was already used for a different request. {NO_CHANGE}. \
              Check the result of the earlier request, and use a new UUIDv7 for each change"
         ),
         Kind::RequestTableFull(Limit { tenant, limit }) => format!(
@@ -198,7 +199,7 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
             it.caller, it.namespace, it.allowed
         ),
         Kind::BeyondOwnRights(cause) => format!(
-            "permission denied: {cause}. Nothing was changed. To see your permissions: `pi auth whoami -r \
+            "permission denied: {cause}. {NO_CHANGE}. To see your permissions: `pi auth whoami -r \
              {region}`"
         ),
         Kind::IssuerUnavailable(cause) => {
@@ -222,8 +223,8 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
         Kind::RegionCredentialsFull(it) => credentials_full("region", it.limit, region),
         Kind::TenantCredentialsFull(it) => credentials_full("tenant", it.limit, region),
         Kind::LastOperator(key) => format!(
-            "credential {key} is the last enabled operator credential in region {region}. Nothing was \
-             changed. Create another one first: `pi credential create NAME --operator --output FILE -r \
+            "credential {key} is the last enabled operator credential in region {region}. {NO_CHANGE}. \
+             Create another one first: `pi credential create NAME --operator --output FILE -r \
              {region}`. With --force, all operators lose access, and regaining it requires a restart of the \
              nodes (/usr/share/doc/pi-secrets/operating/api-credentials.md)"
         ),
@@ -238,7 +239,7 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
             )
         }
         Kind::SealUnavailable(()) => format!(
-            "region {region} is temporarily unable to encrypt or decrypt payloads. Nothing was changed. \
+            "region {region} is temporarily unable to encrypt or decrypt payloads. {NO_CHANGE}. \
              You can still list and delete secrets, and read their metadata. Try again later, or ask an \
              operator to check `pi cluster status -r {region}`"
         ),
@@ -263,7 +264,7 @@ fn load_and_watches(kind: &Kind, region: &str) -> Option<String> {
              Retry with backoff"
         ),
         Kind::TooManyProposals(()) => format!(
-            "overloaded: region {region} has too many pending changes. Nothing was changed. Retry with \
+            "overloaded: region {region} has too many pending changes. {NO_CHANGE}. Retry with \
              backoff"
         ),
         Kind::TooManyReads(()) => format!(
@@ -271,7 +272,7 @@ fn load_and_watches(kind: &Kind, region: &str) -> Option<String> {
              read with consistency STALE"
         ),
         Kind::TooLateToPropose(()) => format!(
-            "the deadline passed before region {region} could start this change. Nothing was changed. Retry \
+            "the deadline passed before region {region} could start this change. {NO_CHANGE}. Retry \
              with a longer deadline"
         ),
         Kind::NodeWatchesFull(limit) => {
@@ -321,7 +322,7 @@ fn node_state(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
         }
         Kind::NoLeader(()) => format!(
             "region {region} has no known leader: an election is in progress, or a majority of its nodes is \
-             down. Nothing was changed. Try again"
+             down. {NO_CHANGE}. Try again"
         ),
         Kind::LeadershipUnconfirmed(()) => format!(
             "the leader of region {region} could not confirm its leadership before the deadline: a majority \
@@ -365,7 +366,7 @@ fn node_state(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
         Kind::NodeNotReady(cause) => format!("region {region}: {cause}"),
         Kind::UpgradeNotFinal(LogFormat { needed, allowed }) => format!(
             "the upgrade of region {region} is not finalized. This change needs Raft log format {needed}, \
-             but the region still uses format {allowed}. Nothing was changed. Once all nodes are upgraded \
+             but the region still uses format {allowed}. {NO_CHANGE}. Once all nodes are upgraded \
              and you do not plan to downgrade, run `pi cluster upgrade finalize -r {region}`"
         ),
         _ => return None,
@@ -546,10 +547,7 @@ fn rate_limited(Rate { source, per_s, wait_ns }: &Rate, region: &str) -> String 
         Some(source) => format!("{source} sent {rate} to this gateway without a credential"),
         None => format!("this credential sent {rate} to one node of region {region}"),
     };
-    format!(
-        "rate limit exceeded: {cause}. Nothing was changed. Try again in {} ms",
-        (wait_ns / 1_000_000).max(1)
-    )
+    format!("rate limit exceeded: {cause}. {NO_CHANGE}. Try again in {} ms", (wait_ns / 1_000_000).max(1))
 }
 
 fn storage_full(Disks { free_bytes, needed_bytes, voters, refuses_deletes }: &Disks, region: &str) -> String {
@@ -563,7 +561,7 @@ fn storage_full(Disks { free_bytes, needed_bytes, voters, refuses_deletes }: &Di
     };
     format!(
         "{refusal}: {count} of its {voters} nodes have less than {needed_mib} MiB of free disk space \
-         ({nodes}). Nothing was changed. {allowed}. An operator must free disk space. For details: \
+         ({nodes}). {NO_CHANGE}. {allowed}. An operator must free disk space. For details: \
          `pi cluster status -r {region}`"
     )
 }
@@ -580,7 +578,7 @@ fn quorum_at_risk(Quorum { voters, fit, needed, unfit_nodes }: &Quorum, region: 
     };
     format!(
         "this change could make region {region} lose its quorum: only {fit} of {voters} voters would be \
-         healthy, connected and up to date, and {needed} are required. Nothing was changed. {remedy}"
+         healthy, connected and up to date, and {needed} are required. {NO_CHANGE}. {remedy}"
     )
 }
 

@@ -22,6 +22,7 @@ use pi_runtime::time::now_ms;
 use pi_runtime::{errln, files};
 use pi_storage::marker::Marker;
 use pi_storage::rocks::RocksStore;
+use pi_types::phrases::{NO_CHANGE, NO_CHANGE_CLAUSE};
 use uuid::Uuid;
 
 use super::contents::{Contents, Input};
@@ -78,7 +79,7 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
     let comes_back = contents.what_comes_back(now_ms());
     if options.dry_run {
         check_key(config, &contents, options)?;
-        return Ok(format!("would restore {about}\n{comes_back}nothing was changed (dry run)\n"));
+        return Ok(format!("would restore {about}\n{comes_back}{NO_CHANGE_CLAUSE} (dry run)\n"));
     }
 
     // Check this first: the later errors advise stopping nodes, which would harm a live region.
@@ -149,7 +150,7 @@ fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow:
     match key::check(&config.seal, &contents.inventory.seeds) {
         Ok(_) => {}
         Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
-            "{error}. Nothing was changed. Set [seal] to the key that the region had at the time of the \
+            "{error}. {NO_CHANGE}. Set [seal] to the key that the region had at the time of the \
              backup. With a cluster file, add the retired key \
              (/usr/share/doc/pi-secrets/reference/machines.md). To restore without being able to read \
              these payloads, add --accept-wrong-key"

@@ -20,6 +20,7 @@ use anyhow::{Context as _, Result, bail};
 use pi_cluster_file::phrases::{GATEWAY_NAME, NEEDS_RESTART, NOT_STARTED};
 use pi_node::config::{Checked, RELOADED};
 use pi_runtime::{errln, outln};
+use pi_types::phrases::NO_CHANGE_CLAUSE;
 use toml::{Table, Value};
 
 use self::set_aside::{EarlierNode, STAYING};
@@ -69,7 +70,7 @@ pub(crate) fn run(bundle: &Bundle, options: &Options<'_>, machine: &dyn Machine)
     let plans = bundle.servers.iter().map(|server| Plan::new(server, options, machine));
     let plans: Vec<_> = plans
         .collect::<Result<_>>()
-        .with_context(|| format!("cannot install the file of {host}, and nothing was changed"))?;
+        .with_context(|| format!("cannot install the file of {host}, and {NO_CHANGE_CLAUSE}"))?;
 
     // Install every server even if one fails: a node without data must not block the gateway.
     let install = |plan: &Plan<'_>| {

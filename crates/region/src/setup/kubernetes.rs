@@ -15,6 +15,7 @@ use pi_auth::Grant;
 use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
 use pi_cluster_file::layout::{KEYS, KeyPaths, ROLLOUT};
+use pi_cluster_file::phrases::NEXT;
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
 use pi_runtime::errln;
@@ -189,7 +190,7 @@ impl<'a> Release<'a> {
         let dir = dir.join(self.region.name.as_str());
         let dir = dir.display();
         format!(
-            "Next: apply {dir}/secrets.yaml with kubectl, and pass {dir}/values.yaml to helm: \
+            "{NEXT} apply {dir}/secrets.yaml with kubectl, and pass {dir}/values.yaml to helm: \
              /usr/share/doc/pi-secrets/operating/kubernetes.md\n"
         )
     }

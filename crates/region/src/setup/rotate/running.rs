@@ -15,6 +15,7 @@ use pi_cluster_file::layout::CONFIG;
 use pi_cluster_file::{Cluster, Region};
 use pi_runtime::errln;
 use pi_types::RegionName;
+use pi_types::phrases::NO_CHANGE_CLAUSE;
 use tokio::runtime::Runtime;
 
 use super::Rotation;
@@ -128,7 +129,7 @@ pub(super) fn wait_until(
 
     let running = Poller::new(rotation, name)?.poll(limit, check).map_err(|unready| {
         let advice = unready.advice(&rotation.install());
-        anyhow!("this step is not safe yet, so nothing was changed: {unready}\n{advice}")
+        anyhow!("this step is not safe yet, so {NO_CHANGE_CLAUSE}: {unready}\n{advice}")
     })?;
     Ok(Some(running))
 }
