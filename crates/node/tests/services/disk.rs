@@ -94,12 +94,11 @@ async fn a_follower_with_a_full_disk_lags_and_then_catches_up() {
     let applied = async |node: usize| nodes[node].status().await.applied_index;
     nodes[follower].store.fill(MIB);
     let lag = || async {
-        // On a busy machine, the leader may hand over to the third node.
-        let leader = leader_but(&nodes, Some(follower)).await;
+        create(&nodes[leader]).await.unwrap();
         applied(leader).await.saturating_sub(applied(follower).await)
     };
     wait_for("lag", lag, |lag| *lag >= 10).await;
     nodes[follower].store.fill(10_000 * MIB);
-    let goal = applied(leader_but(&nodes, None).await).await;
+    let goal = applied(leader).await;
     wait_for("catch up", || applied(follower), |now| *now >= goal).await;
 }
