@@ -1,5 +1,7 @@
 //! Replaces the parts of an output that differ between runs with named placeholders.
 
+use pi_test_support::is_waiting_note;
+
 use crate::{EU, US};
 
 /// Patterns and their replacements. `#` matches digits, `%` hexadecimal digits, and `*` the
@@ -44,14 +46,9 @@ pub struct Mask {
     literals: Vec<(String, &'static str)>,
 }
 
-/// Whether this line is the note that `pi` prints while an answer is slow.
-pub(crate) fn is_progress(line: &str) -> bool {
-    line.starts_with("waiting for ") && line.ends_with(" to respond\n")
-}
-
 /// Whether `pi` prints this note only if an answer is slow, or only if another region's is quick.
 fn depends_on_speed(line: &str) -> bool {
-    is_progress(line) || line.starts_with("note: this command left out ")
+    is_waiting_note(line) || line.starts_with("note: this command left out ")
 }
 
 impl Mask {

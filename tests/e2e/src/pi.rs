@@ -8,7 +8,6 @@ use pi_dev::{Cluster, Keys, Process, bin_dir, eventually};
 use serde_json::Value;
 
 use crate::command::{execute, output_of, program, with_input};
-use crate::mask::is_progress;
 use crate::{CommandOutput, Exit, US};
 
 /// Runs `pi` for one tenant against one cluster; requests are signed.
@@ -90,9 +89,7 @@ impl Pi {
     /// # Errors
     /// `pi` cannot be started.
     pub async fn run(&self, args: &[&str]) -> Result<CommandOutput> {
-        let ran = output_of(self.command(args)?).await?;
-        let err = ran.err.split_inclusive('\n').filter(|line| !is_progress(line)).collect();
-        Ok(CommandOutput { err, ..ran })
+        Ok(output_of(self.command(args)?).await?.without_waiting_notes())
     }
 
     /// Runs a credential plugin with the same configuration, and `input` as its standard input.

@@ -107,6 +107,13 @@ impl CommandOutput {
         self
     }
 
+    /// Leaves out `pi`'s notes about slow answers, because they depend on the machine's speed.
+    #[must_use]
+    pub fn without_waiting_notes(self) -> Self {
+        let err = self.err.split_inclusive('\n').filter(|line| !is_waiting_note(line)).collect();
+        Self { err, ..self }
+    }
+
     /// Standard output, followed by standard error.
     pub fn printed(self) -> String {
         self.out + &self.err
@@ -131,6 +138,11 @@ impl From<Output> for CommandOutput {
         let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
         Self { code: output.status.into(), out: text(output.stdout), err: text(output.stderr) }
     }
+}
+
+/// Whether this line is the note that `pi` prints while an answer is slow.
+pub fn is_waiting_note(line: &str) -> bool {
+    line.starts_with("waiting for ") && line.trim_end().ends_with(" to respond")
 }
 
 /// Runs a command that must succeed, and returns its standard output.

@@ -23,7 +23,7 @@ pub mod store;
 pub mod tmpfs;
 mod wait;
 
-pub use command::{CommandOutput, Exit, run};
+pub use command::{CommandOutput, Exit, is_waiting_note, run};
 pub use pauses::ignore_pauses;
 pub use pi_test_report::skip;
 pub use wait::{HANG_GUARD, retry, until, wait_for};

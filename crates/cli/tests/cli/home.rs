@@ -94,7 +94,7 @@ impl Home {
         let _ = child.stdin.take().expect("piped").write_all(stdin.as_bytes());
         let ran = CommandOutput::from(child.wait_with_output().expect("pi ends"));
         assert!(!matches!(ran.code, Exit::Signal(_)), "{ran:#?}");
-        ran
+        ran.without_waiting_notes()
     }
 }
 

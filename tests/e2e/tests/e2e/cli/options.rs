@@ -17,6 +17,7 @@ use std::process::Stdio;
 use pi_e2e::Exit;
 use pi_e2e::command::program;
 use pi_e2e::mask::replace_pattern;
+use pi_test_support::is_waiting_note;
 use tempfile::TempDir;
 
 use self::cases::{COMPANIONS, EXCUSED, FILES, LINES, VALUES};
@@ -181,7 +182,7 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
 /// Drops new keys, the times in a token, and the notes that show no effect of an option.
 fn masked(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let is_kept = |line: &&str| !line.starts_with("waiting for ") && !line.contains("your shell history");
+    let is_kept = |line: &&str| !is_waiting_note(line) && !line.contains("your shell history");
     let mask = |line: &str| match line {
         _ if line.starts_with("eyJ") => identity(line),
         _ if line.contains("pisk_") => replace_pattern(line, "pisk_*", "<key>"),
