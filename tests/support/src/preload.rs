@@ -30,6 +30,14 @@ pub fn slow_clock(dir: &Path, programs: &[&str]) -> Result<PathBuf> {
     compile(dir, "slow_clock", include_str!("preload/slow_clock.c"), &options)
 }
 
+/// Writes a library into `dir` that stops the timers of `program` while the machine pauses, and
+/// returns its path. It does for a child process what [`ignore_pauses`](crate::ignore_pauses) does
+/// for the test's own runtime.
+pub fn without_pauses(dir: &Path, program: &str) -> Result<PathBuf> {
+    let options = [format!("-DPROGRAM={program:?}"), "-pthread".to_owned()];
+    compile(dir, "without_pauses", include_str!("preload/without_pauses.c"), &options)
+}
+
 /// Writes a library into `dir` that moves a cluster's ports to another base. Returns its path.
 pub fn moved_ports(dir: &Path, from: u16, to: u16) -> Result<PathBuf> {
     compile(dir, "ports", include_str!("preload/ports.c"), &[format!("-DFROM={from}"), format!("-DTO={to}")])

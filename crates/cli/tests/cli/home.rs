@@ -68,6 +68,8 @@ impl Home {
     fn program(&self, name: &str) -> Command {
         let mut command = Command::new(name);
         command.env_clear().env("HOME", self.directory.path());
+        #[cfg(target_os = "linux")]
+        command.env("LD_PRELOAD", clock_without_pauses());
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).envs(self.vars.clone());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
@@ -96,6 +98,22 @@ impl Home {
         assert!(!matches!(ran.code, Exit::Signal(_)), "{ran:#?}");
         ran.without_waiting_notes()
     }
+}
+
+/// The path of a library that keeps a pause of the machine from using up a timeout of `pi`. Some of
+/// those timeouts are short, and no option changes them.
+#[cfg(target_os = "linux")]
+fn clock_without_pauses() -> String {
+    use std::fs::File;
+    use std::os::fd::AsRawFd;
+    use std::sync::LazyLock;
+
+    // All tests share this open file. Its directory is deleted at once, so nothing stays behind.
+    static LIBRARY: LazyLock<File> = LazyLock::new(|| {
+        let directory = TempDir::new().expect("a temporary directory");
+        File::open(pi_test_support::preload::without_pauses(directory.path(), "pi").unwrap()).unwrap()
+    });
+    format!("/proc/{}/fd/{}", std::process::id(), LIBRARY.as_raw_fd())
 }
 
 /// Configures `fake` as the gateway, without a credential or a region.

@@ -26,6 +26,8 @@ mod members;
 mod offline;
 mod operator;
 mod outdated;
+#[cfg(target_os = "linux")]
+mod pauses;
 mod rotate;
 mod service;
 mod sign_on;
