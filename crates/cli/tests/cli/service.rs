@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader, Read};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use pi_test_support::Exit;
+use pi_test_support::{CommandOutput, Exit};
 
 use crate::fake::Fake;
 use crate::home::{Home, create, home_of, numbered_manifests};
@@ -311,4 +311,15 @@ fn a_pipe_gets_the_rows_of_a_slow_region_in_their_place() {
     let table = String::from_utf8(pi.wait_with_output().unwrap().stdout).unwrap();
     let regions = Vec::from_iter(table.lines().filter_map(|row| row.split(' ').next()));
     assert_eq!(regions, ["eu-west1", "us-central1"]);
+}
+
+/// The other tests cannot notice this, because `Home::pi` leaves out such notes.
+#[test]
+fn only_an_answer_that_takes_over_a_second_gets_a_note() {
+    let home = home();
+    let started = Instant::now();
+    let ran = CommandOutput::from(home.command().args(["get", "secrets", "-o=name"]).output().unwrap());
+
+    let was_slow = started.elapsed() > Duration::from_secs(1);
+    assert!(ran.prints("").err.is_empty() || was_slow, "{ran:?}");
 }
