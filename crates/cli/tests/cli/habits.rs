@@ -420,7 +420,8 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
         create(&home, name, &[]);
     }
 
-    // Completion gives up after 900 ms, which a busy machine can exceed.
+    // Completion gives up after 900 ms, which a busy machine can exceed. So this test replaces the
+    // clock of `Home` with a slow one.
     #[cfg(target_os = "linux")]
     let clock = pi_test_support::preload::slow_clock(&home.path(""), &["pi"]).unwrap();
     let completed = |words: &[&str]| {

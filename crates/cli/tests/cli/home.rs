@@ -100,17 +100,18 @@ impl Home {
     }
 }
 
-/// The path of a library that keeps a pause of the machine from using up a timeout of `pi`. Some of
-/// those timeouts are short, and no option changes them.
+/// Returns the path of a library that stops `pi`'s clock while the machine pauses. Some of `pi`'s
+/// timeouts are short, and no option changes them.
 #[cfg(target_os = "linux")]
 fn clock_without_pauses() -> String {
     use std::fs::File;
     use std::os::fd::AsRawFd;
     use std::sync::LazyLock;
 
-    // All tests share this open file. Its directory is deleted at once, so nothing stays behind.
+    // The directory is deleted immediately, so nothing stays behind. `pi` reaches the open file
+    // through `/proc`.
     static LIBRARY: LazyLock<File> = LazyLock::new(|| {
-        let directory = TempDir::new().expect("a temporary directory");
+        let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
         File::open(pi_test_support::preload::without_pauses(directory.path(), "pi").unwrap()).unwrap()
     });
     format!("/proc/{}/fd/{}", std::process::id(), LIBRARY.as_raw_fd())

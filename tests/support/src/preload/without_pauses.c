@@ -1,6 +1,6 @@
 /* An LD_PRELOAD library that stops the monotonic clock while the process does not run, in the
  * program that PROGRAM names. preload.rs defines that name. A thread advances the clock in short
- * steps, so a pause of any length counts as one step. */
+ * steps, so a pause of any length counts as at most 10 ms. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
