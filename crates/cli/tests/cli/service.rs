@@ -313,7 +313,7 @@ fn a_pipe_gets_the_rows_of_a_slow_region_in_their_place() {
     assert_eq!(regions, ["eu-west1", "us-central1"]);
 }
 
-/// The other tests cannot notice this, because `Home::pi` leaves out such notes.
+/// `Home::pi` leaves out the notes about slow answers, so no other test notices a needless one.
 #[test]
 fn only_an_answer_that_takes_over_a_second_gets_a_note() {
     let home = home();
