@@ -240,7 +240,7 @@ pub(crate) enum ClusterCommand {
     /// the backup, run `pi cluster restore`.
     Backup {
         /// File to write. An earlier backup is replaced once the new one is complete. Any other
-        /// file is refused
+        /// file is refused. In a directory, the new file is named REGION-TIME-GROUP.pibackup
         #[arg(short = 'o', long, value_name = "FILE", value_parser = output_file())]
         output: PathBuf,
     },

@@ -61,6 +61,11 @@ impl Partial {
         rename(&self.temporary, &self.path)?;
         crate::directory::sync_parent(&self.path)
     }
+
+    /// Changes the destination to `path`, which must be in the same directory.
+    pub fn set_destination(&mut self, path: &Path) {
+        path.clone_into(&mut self.path);
+    }
 }
 
 impl Drop for Partial {

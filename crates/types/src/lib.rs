@@ -16,6 +16,7 @@
 //! - [`pod`]: `v1 Pod` manifests, status and events.
 //! - [`Payload`] and [`docker_config`]: a secret's content, and matching it with images.
 //! - [`document`]: JSON and YAML trees that keep duplicate keys and wipe their strings.
+//! - [`backup_name`]: the names of backup files.
 //! - [`phrases`]: the released texts that our programs recognize.
 //! - [`text`]: decoding files and passwords from UTF-8 or UTF-16.
 //! - [`terminal`] and [`duration`]: escaping, shell quoting, and durations such as `1m30s`.
@@ -30,6 +31,7 @@
 #![warn(unreachable_pub)]
 
 pub mod authorize;
+pub mod backup_name;
 pub mod credential;
 pub mod docker_config;
 pub mod document;

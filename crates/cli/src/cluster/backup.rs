@@ -1,12 +1,14 @@
 //! `pi cluster backup`: downloads a region's backup, and overwrites nothing but an earlier one.
 
 use std::io::{self, Read as _, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use pi_client::admin::BackupRequest;
 use pi_client::{Client, plain};
 use pi_proto::raft::v1::BackupHeader;
 use pi_runtime::partial::Partial;
+use pi_types::backup_name::{self, TIME_FORMAT};
 use pi_types::terminal::shell_word;
 use prost::Message as _;
 
@@ -45,6 +47,29 @@ impl Download {
         }
         Ok(Self { partial, header: header_of(&start), revision, size })
     }
+
+    /// Downloads a region's backup for `output`, a file or a directory. Returns its destination.
+    async fn for_output(region: Region<'_>, output: &Path) -> Result<(Self, PathBuf)> {
+        if !output.is_dir() {
+            check_replaceable(output)?;
+            return Ok((Self::to(region, output).await?, output.to_owned()));
+        }
+
+        // The name has the time and the Raft group, which only the download reveals.
+        let prefix = region.to_string();
+        let mut download = Self::to(region, &output.join(&prefix)).await?;
+        let header = download.header.as_ref().ok_or_else(|| {
+            Failure::local(
+                "cannot name the backup, because its header is unreadable. Pass a file name to --output",
+            )
+        })?;
+        let time = Timestamp::from_millisecond(header.time_ms).unwrap_or_default().strftime(TIME_FORMAT);
+        let path = output.join(backup_name::of(&prefix, time, &header.group));
+
+        check_replaceable(&path)?;
+        download.partial.set_destination(&path);
+        Ok((download, path))
+    }
 }
 
 /// The error for a file that cannot be written.
@@ -52,25 +77,19 @@ pub(super) fn failed(what: &str, cause: io::Error) -> Failure {
     Failure::local(format!("cannot write {what}: {}", plain(&cause)))
 }
 
-/// Downloads a region's backup. The file appears at `path` only once it is complete.
-pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
+/// Downloads a region's backup. The file gets its name only once it is complete.
+pub(super) async fn run(region: Region<'_>, output: &Path) -> Result {
     let cx = region.cx();
+    let (Download { partial, revision, size, header: new }, path) =
+        Download::for_output(region, output).await?;
     let shown = &path.display().to_string();
 
-    if !is_replaceable(path).map_err(|cause| failed(shown.as_str(), cause))? {
-        return Err(Failure::local(format!(
-            "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
-        )));
-    }
-
-    let Download { partial, revision, size, header: new } = Download::to(region, path).await?;
-
     // The file is read only now, because another backup may have finished during the download.
-    let old = start_of(path).ok().and_then(|start| header_of(&start));
+    let old = start_of(&path).ok().and_then(|start| header_of(&start));
     if let Some(aside) = old.zip(new.as_ref()).and_then(|(old, new)| Aside::of(&old, new)) {
         // Keep the old backup under a new name. An error would stop scheduled scripts.
         let kept = path.with_added_extension(aside.extension);
-        std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
+        std::fs::rename(&path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
         cx.changes.record();
         cx.warn(&format!("{shown} was {}. It was moved to {}{}", aside.what, kept.display(), aside.advice));
     }
@@ -92,6 +111,16 @@ pub(super) async fn run(region: Region<'_>, path: &Path) -> Result {
         shell_word(shown)
     ));
     Ok(())
+}
+
+fn check_replaceable(path: &Path) -> Result {
+    let shown = path.display().to_string();
+    if is_replaceable(path).map_err(|cause| failed(&shown, cause))? {
+        return Ok(());
+    }
+    Err(Failure::local(format!(
+        "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
+    )))
 }
 
 /// Whether `path` is absent, an empty file or an earlier backup. Any other file may be the only

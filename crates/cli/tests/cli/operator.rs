@@ -147,7 +147,22 @@ fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
         assert_eq!(std::fs::read_to_string(file.with_extension("41414141")).unwrap(), other);
         assert_eq!(std::fs::read_to_string(file).unwrap(), new);
     }
-    home.pi(&["cluster", "backup", "--output", "."]).fails(Exit::Error, "exists and is not a backup");
+}
+
+#[test]
+fn a_backup_into_a_directory_is_named_by_its_region_time_and_raft_group() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    std::fs::create_dir(home.path("out")).unwrap();
+    let name = "out/us-central1-19700101T000000.000Z-6e6577.pibackup";
+    let files = || std::fs::read_dir(home.path("out")).unwrap().count();
+
+    let ran = home.run("cluster backup --output out");
+    assert!(ran.code == Exit::Success && ran.out.contains(&format!("backed up: {name} (")), "{ran:?}");
+    assert_eq!((home.read(name), files()), (backup("pi", "us-central1", "new"), 1));
+
+    home.file(name, "a key", 0o600);
+    home.run("cluster backup --output out").fails(Exit::Error, "exists and is not a backup");
+    assert_eq!((home.read(name).as_str(), files()), ("a key", 1));
 }
 
 #[test]

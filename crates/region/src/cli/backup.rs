@@ -1,12 +1,14 @@
 //! The arguments of `pi-region backup`, `restore` and `recover`. `crate::backup` does the work.
 
+use std::fs;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use pi_node::config::Checked;
-use pi_runtime::errln;
+use pi_runtime::{console, errln};
+use pi_types::backup_name::EXTENSION;
 
 use crate::backup::contents::{Contents, Input};
 use crate::backup::recover::{Mode, Survivor};
@@ -27,7 +29,8 @@ pub(super) enum Command {
         /// Also check that the key file or KMS of this node's configuration opens the backup.
         #[arg(long, value_name = "FILE", conflicts_with = "key_file")]
         config: Option<PathBuf>,
-        /// The backup file.
+        /// The backup file, or a directory. In a directory, every *.pibackup is checked, and there
+        /// must be at least one.
         #[arg(value_name = "BACKUP")]
         path: PathBuf,
     },
@@ -38,22 +41,62 @@ impl Command {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let Self::Verify { key_file, config, path } = self;
         let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
-        let contents = Contents::read(path)?;
-        contents.warning().lines().for_each(|line| errln!("{line}"));
+        let seal = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file));
 
-        let path = path.display();
-        let good = format!("{path}: good: {}\n", contents.about);
-        let age = format!("{path}: has every change up to {}\n", contents.data_time());
-
-        let Some(seal) = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file)) else {
+        let output = if path.is_dir() {
+            verify_directory(path, seal.as_ref())?
+        } else {
+            verify_file(path, seal.as_ref())?
+        };
+        if seal.is_none() {
             errln!(
                 "note: to also check that your key opens the backup, add --key-file FILE or --config FILE"
             );
-            return Ok(format!("{good}{age}"));
-        };
-        key::check(&seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
-        Ok(format!("{good}{age}{path}: the key opens the backup\n"))
+        }
+        Ok(output)
     }
+}
+
+/// Verifies one backup, with the key of `seal` if there is one. Returns the result's lines.
+fn verify_file(path: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<String> {
+    let contents = Contents::read(path)?;
+    contents.warning().lines().for_each(|line| errln!("{line}"));
+
+    let path = path.display();
+    let good = format!("{path}: good: {}\n", contents.about);
+    let age = format!("{path}: has every change up to {}\n", contents.data_time());
+
+    let Some(seal) = seal else { return Ok(format!("{good}{age}")) };
+    key::check(seal, &contents.inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
+    Ok(format!("{good}{age}{path}: the key opens the backup\n"))
+}
+
+/// Verifies the backups in `dir`, prints each result, and returns a summary. It continues after a
+/// failure, because the operator may be looking for a backup that is still good.
+fn verify_directory(dir: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Result<String> {
+    let shown = dir.display();
+    let mut paths: Vec<PathBuf> = fs::read_dir(dir)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
+        .with_context(|| format!("cannot list {shown}"))?;
+    paths.retain(|path| path.to_string_lossy().ends_with(EXTENSION));
+    paths.sort();
+    ensure!(
+        !paths.is_empty(),
+        "{shown} has no file whose name ends with {EXTENSION}. If the backup has another name, pass the file"
+    );
+
+    let mut failures = 0;
+    for path in &paths {
+        match verify_file(path, seal) {
+            Ok(lines) => console::print(lines),
+            Err(error) => {
+                errln!("{error:#}");
+                failures += 1;
+            }
+        }
+    }
+    ensure!(failures == 0, "{failures} of {} backup(s) in {shown} failed the check", paths.len());
+    Ok(format!("{shown}: {} backup(s) verified\n", paths.len()))
 }
 
 /// `pi-region restore`.

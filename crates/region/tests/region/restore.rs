@@ -97,6 +97,31 @@ async fn verify_and_restore_show_the_age_of_the_data() {
 }
 
 #[tokio::test]
+async fn verify_checks_every_backup_in_a_directory_and_fails_without_one() {
+    let source = Machine::new();
+    let machine = with_backup_of(&source).await;
+    std::fs::copy(source.path("seal-keys"), machine.path("right")).unwrap();
+    let backup = std::fs::read(machine.path("backup")).unwrap();
+    let write = |name: &str, bytes: &[u8]| std::fs::write(machine.path("all").join(name), bytes).unwrap();
+
+    // A killed download leaves such a file.
+    std::fs::create_dir(machine.path("all")).unwrap();
+    write("us-central1.partial-1", &backup);
+    machine.assert_fails("backup verify all", "all has no file whose name ends with .pibackup");
+
+    write("b.pibackup", &backup);
+    machine.assert_run("backup verify all", Exit::Success, "all: 1 backup(s) verified");
+    machine.assert_run("backup verify all --key-file right", Exit::Success, "all/b.pibackup: the key opens");
+    machine
+        .assert_fails("backup verify all --config node.toml", "all/b.pibackup is undamaged: the key cannot");
+
+    write("a.pibackup", &backup[..backup.len() - 1]);
+    for part in ["all/a.pibackup: ", "all/b.pibackup: good: ", "1 of 2 backup(s) in all failed the check"] {
+        machine.assert_run("backup verify all", Exit::Error, part);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_refuses_a_wrong_key_file_and_only_warns_of_a_missing_one() {
     let source = Machine::new();
     let machine = with_backup_of(&source).await;

@@ -4,8 +4,8 @@
 //! group. So a file is the node's own only if its header names the node's current group. A former
 //! group's files are never deleted: after a restore, that group may be another installation's.
 //!
-//! A name is `REGION-nodeID-TIME-GROUP.pibackup`, with the last 12 digits of the group's id.
-//! Releases before 0.7.0 write no `-GROUP`, and so neither count nor delete files that have one.
+//! A name is `REGION-nodeID-TIME-GROUP.pibackup` ([`backup_name`]). Releases before 0.7.0 write no
+//! `-GROUP`, and so neither count nor delete files that have one.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -14,11 +14,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use jiff::Timestamp;
 use pi_raft::GroupId;
+use pi_types::backup_name::{self, EXTENSION, TIME_FORMAT};
 
 use super::file::{Backup, Metadata};
 use crate::config::Identity;
-
-const EXTENSION: &str = ".pibackup";
 
 /// The directory of scheduled backups, as one node sees it.
 #[derive(Clone)]
@@ -38,14 +37,13 @@ pub(super) struct OwnBackup {
 impl Directory {
     /// The path of a backup that is being written.
     pub(super) fn unfinished(&self) -> PathBuf {
-        self.path.join(format!("{}unfinished{}", self.prefix(), self.suffix()))
+        self.path.join(format!("{}-unfinished{}", self.prefix(), self.suffix()))
     }
 
-    /// The path of a verified backup. Its time, as in `20261217T093000.123Z`, sorts
-    /// chronologically.
+    /// The path of a verified backup.
     pub(super) fn finished(&self, time_ms: i64) -> PathBuf {
-        let time = Timestamp::from_millisecond(time_ms).unwrap_or_default().strftime("%Y%m%dT%H%M%S%.3fZ");
-        self.path.join(format!("{}{time}{}{EXTENSION}", self.prefix(), self.suffix()))
+        let time = Timestamp::from_millisecond(time_ms).unwrap_or_default().strftime(TIME_FORMAT);
+        self.path.join(backup_name::of(&self.prefix(), time, &self.group.to_bytes()))
     }
 
     /// The node's newest backup. Ignores backups that a wrong clock dated after `now_ms`, because
@@ -88,18 +86,18 @@ impl Directory {
     }
 
     fn time_in_name(&self, path: &Path) -> Option<jiff::civil::DateTime> {
-        let rest = path.file_name()?.to_str()?.strip_prefix(&self.prefix())?.strip_suffix(EXTENSION)?;
+        let name = path.file_name()?.to_str()?;
+        let rest = name.strip_prefix(&self.prefix())?.strip_prefix('-')?.strip_suffix(EXTENSION)?;
         let time = rest.strip_suffix(&self.suffix()).unwrap_or(rest);
         jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S%.fZ", time).ok()
     }
 
     fn prefix(&self) -> String {
-        format!("{}-node{}-", self.identity.region, self.identity.node_id)
+        format!("{}-node{}", self.identity.region, self.identity.node_id)
     }
 
     fn suffix(&self) -> String {
-        let digits: String = self.group.to_bytes()[10..].iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("-{digits}")
+        format!("-{}", backup_name::short_group(&self.group.to_bytes()))
     }
 }
 
