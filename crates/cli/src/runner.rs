@@ -135,8 +135,8 @@ impl Session {
         self.change_deferring(|_| false, find, format, change).await
     }
 
-    /// Like [`Self::change_found`], but changes the deferred items after all others. The results
-    /// are still printed in the order of the items.
+    /// Like [`Self::change_found`], but changes the deferred items after all others. The
+    /// successes are still printed in the order of the items.
     pub(crate) async fn change_deferring<I, D: Into<Option<Done>>>(
         &self,
         is_deferred: impl Fn(&I) -> bool,

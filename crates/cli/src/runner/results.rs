@@ -1,5 +1,5 @@
 //! Counts and prints one region's results in the order of their items, whatever the order in which
-//! the changes were sent.
+//! the changes were sent. Failures go to standard error, and are printed as they happen.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,8 +22,8 @@ pub(super) struct Results<'a> {
     tally: &'a RefCell<Tally>,
     /// The position of the first item without a result.
     next: usize,
-    /// The results of later items, by position.
-    waiting: BTreeMap<usize, Outcome>,
+    /// The results of later items, by position. `None` has nothing left to print.
+    waiting: BTreeMap<usize, Option<Done>>,
     /// The output for `-o json` and `-o yaml`, which is printed at the end.
     objects: Vec<Value>,
 }
@@ -33,12 +33,17 @@ impl<'a> Results<'a> {
         Self { region, format, tally, next: 0, waiting: BTreeMap::new(), objects: Vec::new() }
     }
 
-    /// Prints an item's result as soon as all earlier items have one.
+    /// Prints a failure immediately, and a success as soon as all earlier items have a result.
     pub(super) fn add(&mut self, position: usize, outcome: Outcome) {
-        self.waiting.insert(position, outcome);
-        while let Some(outcome) = self.waiting.remove(&self.next) {
+        let done = outcome.unwrap_or_else(|failure| {
+            self.print(Err(failure));
+            None
+        });
+
+        self.waiting.insert(position, done);
+        while let Some(done) = self.waiting.remove(&self.next) {
             self.next += 1;
-            self.print(outcome);
+            self.print(Ok(done));
         }
     }
 
@@ -56,8 +61,8 @@ impl<'a> Results<'a> {
 
     /// Prints the results that wait for earlier items, because those may never be sent.
     pub(super) fn print_waiting(&mut self) {
-        for outcome in std::mem::take(&mut self.waiting).into_values() {
-            self.print(outcome);
+        for done in std::mem::take(&mut self.waiting).into_values() {
+            self.print(Ok(done));
         }
     }
 

@@ -311,29 +311,53 @@ fn an_unknown_outcome_ends_with_the_command_that_completes_it() {
     assert!(command.ends_with("# with the same standard input"), "{command}");
 }
 
-/// Presses Ctrl-C once the request for the secret `hangs` has arrived.
-fn interrupt_hanging(fake: &Fake, child: Child) -> CommandOutput {
+/// Waits until the request for the secret `hangs` has arrived.
+fn await_hanging(fake: &Fake) {
     let until = Instant::now() + Duration::from_secs(30);
     while !fake.hanging.load(Ordering::Relaxed) {
         assert!(Instant::now() < until, "the request arrives");
         std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Presses Ctrl-C once the request for the secret `hangs` has arrived.
+fn interrupt_hanging(fake: &Fake, child: Child) -> CommandOutput {
+    await_hanging(fake);
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT)
         .unwrap();
     child.wait_with_output().unwrap().into()
+}
+
+/// Starts `pi VERB` with three documents: a pod, the secret `name`, and the secret `hangs`.
+fn start_with_pod_first(home: &Home, verb: &str, name: &str) -> Child {
+    let payload = r#"{"auths":{"r.io":{"auth":"Ym9iOnB3"}}}"#;
+    let pod = home.run("run web --image=app --dry-run=client -o yaml").out;
+    let documents = [pod, secret_manifest(name, payload), secret_manifest("hangs", payload)];
+    home.file("all.yaml", &documents.join("---\n"), 0o600);
+    home.start(&[verb, "-f", "all.yaml"], home.directory.path())
+}
+
+#[test]
+fn a_failed_write_is_reported_before_the_next_one_even_if_a_pod_comes_earlier() {
+    for verb in ["create", "apply"] {
+        let fake = Fake::start(&["us-central1"], &[]);
+        let home = home_of(&fake);
+        let mut child = start_with_pod_first(&home, verb, "refused");
+
+        // Unlike Ctrl-C, this signal leaves `pi` no time to print what it has held back.
+        await_hanging(&fake);
+        child.kill().unwrap();
+        CommandOutput::from(child.wait_with_output().unwrap()).reports("error: all.yaml: document 2: ");
+    }
 }
 
 #[test]
 fn ctrl_c_reports_the_secrets_that_were_stored_before_an_earlier_pod() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
-    let payload = r#"{"auths":{"r.io":{"auth":"Ym9iOnB3"}}}"#;
-    let pod = home.run("run web --image=app --dry-run=client -o yaml").out;
-    let documents = [pod, secret_manifest("stored", payload), secret_manifest("hangs", payload)];
-    home.file("all.yaml", &documents.join("---\n"), 0o600);
 
     let CommandOutput { code, out, err } =
-        interrupt_hanging(&fake, home.start(&["create", "-f", "all.yaml"], home.directory.path()));
+        interrupt_hanging(&fake, start_with_pod_first(&home, "create", "stored"));
 
     assert_eq!((code, out.as_str()), (Exit::Unknown, "secret/stored created\n"), "{err}");
     assert!(err.contains("document 3") && !err.contains("document 1"), "{err}");
