@@ -1,4 +1,7 @@
-//! Tests of the ways to ask for help, and of the global options that the help pages omit.
+//! What `pi` prints about itself: the help, the completions and the reference page. Also tests the
+//! global options that the help pages omit.
+
+use std::path::Path;
 
 use pi_test_support::Exit;
 
@@ -39,4 +42,23 @@ fn shell_completion_offers_the_global_options() {
     for option in ["--region", "--namespace", "--request-timeout", "--selector"] {
         assert!(ran.out.lines().any(|line| line.starts_with(option)), "{option}: {ran:?}");
     }
+}
+
+#[test]
+fn completion_and_version_print_to_stdout() {
+    let home = Home::new();
+    home.pi(&["version"]).prints(concat!("pi ", env!("CARGO_PKG_VERSION"), "\n"));
+    for shell in ["bash", "zsh", "fish"] {
+        let ran = home.pi(&["completion", shell]);
+        assert!(ran.code == Exit::Success && ran.out.contains("COMPLETE="), "{shell}: {ran:?}");
+    }
+}
+
+#[test]
+fn the_reference_page_is_up_to_date() {
+    let path = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))
+        .join("../../docs/reference/cli.md");
+    let page = std::fs::read_to_string(&path).unwrap_or_default();
+    let expected = Home::new().pi(&["internal-docs"]).out;
+    assert!(page == expected, "refresh it: pi internal-docs > docs/reference/cli.md");
 }

@@ -1,14 +1,17 @@
-//! Integration tests of the `pi` binary. `offline`, `input` and `docker` need no server. The other
-//! tests use the in-memory gateway in `fake`.
+//! Integration tests of the `pi` binary. Those that need a server use the in-memory gateway in
+//! `fake`.
 
 mod audit;
 mod changes;
+mod client_dry_run;
 mod compare;
+mod config;
 mod config_writes;
 mod credential_copy;
 mod credentials;
 mod docker;
 mod docker_config;
+mod docker_helpers;
 mod expiry;
 mod fake;
 mod fake_credentials;
@@ -23,7 +26,6 @@ mod kubectl_scripts;
 mod later_fields;
 mod logins;
 mod members;
-mod offline;
 mod operator;
 mod outdated;
 #[cfg(target_os = "linux")]
@@ -34,5 +36,6 @@ mod sign_on;
 mod slips;
 mod terminal;
 mod text;
+mod usage;
 mod version;
 mod yaml;
