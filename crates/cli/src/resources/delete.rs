@@ -72,7 +72,7 @@ pub(crate) async fn files(files: &[PathBuf], options: &DeleteOptions, cx: &Conte
     }
     headers.iter().try_for_each(|header| locate::check_may_delete(header, &session))?;
 
-    let ids = headers.iter().map(|header| locate::locate(header, &session)).collect::<Result<Vec<Id>>>()?;
+    let ids = locate::locate_all(&headers, &session)?;
     delete_named(&ids, options, &session).await
 }
 

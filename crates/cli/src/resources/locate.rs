@@ -1,5 +1,7 @@
 //! Finds the namespace and the region of a manifest's object.
 
+use std::collections::BTreeMap;
+
 use pi_types::terminal::shell_word;
 
 use crate::context::Context;
@@ -33,6 +35,21 @@ pub(super) fn check_may_delete(header: &Header, session: &Session) -> Result {
 pub(super) fn locate(header: &Header, session: &Session) -> Result<Id> {
     let namespace = namespace(header, &session.cx)?.map_or_else(|| session.namespace(), str::to_owned);
     Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
+}
+
+/// Identifies the documents' objects, in their order. An export of several regions defines an
+/// object once for each region, so only the first of those regions counts.
+pub(super) fn locate_all(headers: &[Header], session: &Session) -> Result<Vec<Id>> {
+    let mut first_regions = BTreeMap::new();
+    let mut ids = Vec::new();
+    for header in headers {
+        let id = locate(header, session)?;
+        let first_region = *first_regions.entry(id.clone()).or_insert(&header.region);
+        if header.region == *first_region {
+            ids.push(id);
+        }
+    }
+    Ok(ids)
 }
 
 /// Returns the namespace of the document or of `-n`. Fails if both are given and differ.

@@ -85,8 +85,7 @@ pub(crate) async fn run(args: &WaitArgs, cx: &Context) -> Result {
         ));
     }
 
-    let mut ids =
-        headers.iter().map(|header| locate::locate(header, &session)).collect::<Result<Vec<_>>>()?;
+    let mut ids = locate::locate_all(&headers, &session)?;
     for Names { kind, names } in &groups {
         ids.extend(names.iter().map(|name| session.id(*kind, name)));
     }

@@ -137,6 +137,29 @@ async fn each_region_takes_only_its_own_pod() {
 }
 
 #[tokio::test]
+async fn delete_and_wait_take_each_object_of_an_export_once() {
+    with_cluster(|shell| {
+        export_secret(shell, ["for-us", "for-eu"]);
+        ok(shell, &format!("pi run web {POD}:v1 --all-regions"));
+        ok(shell, "pi get pod web --all-regions -o yaml >pods.yaml");
+        let inputs = "-f export.yaml -f pods.yaml";
+
+        for (regions, lines) in [("--all-regions", 4), ("-r eu-west1", 2)] {
+            for command in ["wait --for=create", "delete --dry-run=client", "delete --dry-run=server"] {
+                assert_quiet(&shell.execute(&format!("pi {command} {inputs} {regions}")), lines);
+            }
+        }
+        assert_quiet(&shell.execute(&format!("pi delete {inputs} --all-regions")), 4);
+        assert_eq!(ok(shell, "pi get secrets --all-regions -o name; pi get pods --all-regions -o name"), "");
+
+        // As in kubectl, a document that is given twice is deleted twice.
+        ok(shell, &format!("pi secret create db {LOGIN}=pw -o yaml >one.yaml"));
+        shell.execute("cat one.yaml | pi delete -f one.yaml -f -").exits(Exit::Partial).reports("not found");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn secrets_are_stored_before_pods_and_reported_in_the_order_of_the_documents() {
     with_cluster(|shell| {
         let inputs = "-f web.yaml -f z.yaml -f job.yaml -f a.yaml";
