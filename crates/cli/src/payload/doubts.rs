@@ -23,7 +23,8 @@ pub(crate) fn doubts(payload: &Payload) -> Vec<String> {
     for entry in keyring.entries() {
         let registry = entry.shown_registry().unwrap_or_else(|| "a registry".to_owned());
         // Some registries ignore the username, and Docker calls that of a token `<token>`.
-        if is_variable(entry.username()) && entry.username() != super::IDENTITY_TOKEN_USER {
+        let is_unfilled = is_variable(entry.username()) || is_leftover(entry.username());
+        if is_unfilled && entry.username() != super::IDENTITY_TOKEN_USER {
             doubts.push(format!("the username for {registry} {VARIABLE}"));
         }
         // GitHub accepts a token as the username, with this fixed password.
@@ -66,7 +67,7 @@ fn doubt(password: &str) -> Option<&'static str> {
 
     if is_variable(text) {
         Some(VARIABLE)
-    } else if is_mask || STAND_INS.iter().any(|word| word.eq_ignore_ascii_case(text)) {
+    } else if is_mask || is_leftover(text) || STAND_INS.iter().any(|word| word.eq_ignore_ascii_case(text)) {
         Some("looks like a placeholder for a missing value. Check the file or command that supplied it")
     } else if text.contains('\n') && !(text.starts_with('{') && text.ends_with('}')) {
         Some("has several lines and is not a JSON key. Pass only the line with the password")
@@ -96,6 +97,22 @@ fn is_variable(text: &str) -> bool {
     let inside = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
     let bare = text.strip_prefix("$env:").or_else(|| text.strip_prefix('$')).or_else(|| inside(("%", "%")));
     ENCLOSURES.into_iter().any(|ends| inside(ends).is_some()) || bare.is_some_and(is_upper_case_name)
+}
+
+/// Whether Helm or SOPS has left the text in place of a value.
+fn is_leftover(text: &str) -> bool {
+    // Helm's `printf` writes `%!s(<nil>)` for a missing value, and `%!s(int64=1234)` for a number.
+    let is_format_error = text.ends_with(')')
+        && text
+            .split("%!")
+            .skip(1)
+            .any(|rest| matches!(rest.as_bytes(), [b'(', ..] | [b'a'..=b'z', b'(', ..]));
+    // Elsewhere, Helm writes a long number of a values file as `1.2345678e+07`.
+    let is_float = text.contains("e+") && text.parse::<f64>().is_ok();
+    // An encrypted value has colons, so in `auth` its beginning may count as the username.
+    let is_encrypted = text.contains("ENC[AES256_GCM,") || (text.starts_with("ENC[") && text.ends_with(']'));
+
+    is_format_error || is_float || is_encrypted
 }
 
 fn is_upper_case_name(text: &str) -> bool {

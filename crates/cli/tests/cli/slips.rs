@@ -1,6 +1,7 @@
 //! Valid commands that the user probably did not mean get a warning. They are refused if their harm
 //! would be final.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pi_test_support::Exit;
 
 use crate::home::{Home, secret_manifest, two_regions};
@@ -41,6 +42,43 @@ fn an_unlikely_password_gets_a_warning_and_the_way_back() {
     created.reports("Warning: the password for r.io ");
     home.run_stdin("secret update db --docker-server=r.io --docker-password -", "pw")
         .fails(Exit::Usage, "use --docker-password-stdin");
+}
+
+#[test]
+fn what_helm_or_sops_leaves_in_place_of_a_login_gets_a_warning() {
+    const ENCRYPTED: &str = "ENC[AES256_GCM,data:c2VjcmV0,iv:aXY=,tag:dGFn,type:str]";
+    let home = home();
+    let apply = |login: serde_json::Value| {
+        let payload = serde_json::json!({"auths": {"r.io": login}});
+        home.run_stdin("apply -f -", &secret_manifest("db", &payload.to_string()))
+    };
+    let auth = |login: String| serde_json::json!({"auth": BASE64_STANDARD.encode(login)});
+
+    let of_helm = [
+        "%!s(<nil>)",
+        "%!s(int64=1234)",
+        "%!s(float64=1.2345678e+07)",
+        "%!s(MISSING)",
+        "%!d(string=pw)",
+        "pw%!(EXTRA string=more)",
+        "1.2345678e+07",
+    ];
+    for leftover in of_helm.into_iter().chain([ENCRYPTED]) {
+        let as_fields = serde_json::json!({"username": "bob", "password": leftover});
+        for login in [as_fields, auth(format!("bob:{leftover}"))] {
+            let ran = apply(login);
+            ran.reports("the password for r.io looks like a placeholder").reports(UNDO);
+            assert!(!ran.err.contains(leftover), "{ran:?}");
+        }
+    }
+    for leftover in ["%!s(<nil>)", ENCRYPTED] {
+        apply(auth(format!("{leftover}:pw"))).reports("the username for r.io looks like");
+    }
+
+    for real in ["100%!", "%!sure)", "a%!s(b", "ENC[ore", "12345678", "1e5", "1e+x"] {
+        let ran = apply(auth(format!("bob:{real}")));
+        assert!(!ran.prints("secret/db configured\n").err.contains("looks like"), "{real}: {ran:?}");
+    }
 }
 
 #[test]
