@@ -14,7 +14,11 @@ use serde_json::Value;
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Template(Vec<Part>);
+pub(crate) struct Template {
+    parts: Vec<Part>,
+    /// The filters' unquoted values that begin with a dot. They are text, but look like paths.
+    dotted_values: Vec<String>,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 enum Part {
@@ -52,26 +56,36 @@ enum Comparison {
 }
 
 impl Template {
+    /// A warning for each value of a filter that may have been meant as a path.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.dotted_values.iter().map(|value| {
+            format!(
+                "the filter's value {value} is read as text, not as a path. If you mean the text, put it in \
+                 quotes, inside those for the shell: '…=={value:?}…'"
+            )
+        })
+    }
+
     /// Whether a path refers to `field`, other than below one of the fields in `parents`.
     pub(crate) fn names_outside(&self, field: &str, parents: &[&str]) -> bool {
-        Search { field, parents }.in_parts(&self.0)
+        Search { field, parents }.in_parts(&self.parts)
     }
 
     pub(crate) fn render(&self, root: &Value) -> String {
         let mut text = String::new();
-        render(&self.0, root, root, &mut text);
+        render(&self.parts, root, root, &mut text);
         text
     }
 
     /// Whether the template is one path into the object, without text or ranges.
     pub(crate) fn is_one_path(&self) -> bool {
-        let mut parts = self.0.iter().filter(|part| !matches!(part, Part::Text(text) if text.is_empty()));
+        let mut parts = self.parts.iter().filter(|part| !matches!(part, Part::Text(text) if text.is_empty()));
         matches!((parts.next(), parts.next()), (Some(Part::Path(path)), None) if !path.steps.is_empty())
     }
 
     /// The values that the paths outside of ranges match.
     pub(crate) fn values<'v>(&self, root: &'v Value) -> impl Iterator<Item = &'v Value> {
-        self.0.iter().flat_map(move |part| match part {
+        self.parts.iter().flat_map(move |part| match part {
             Part::Path(path) => path.find(root, root),
             Part::Text(_) | Part::Range(..) => Vec::new(),
         })

@@ -21,14 +21,14 @@ impl Template {
             let mut reader = Reader::new(&text);
             let path = reader.path(&mut Scope::default())?;
             return match reader.peek() {
-                None => Ok(Template(vec![Part::Path(path)])),
+                None => Ok(reader.into_template(vec![Part::Path(path)])),
                 Some(c) => Err(format!("unexpected {c:?} after the path")),
             };
         }
 
         let mut reader = Reader::new(text);
         let parts = reader.parts(Scope::default())?;
-        Ok(Template(parts))
+        Ok(reader.into_template(parts))
     }
 }
 
@@ -60,11 +60,16 @@ impl Scope {
 
 struct Reader<'t> {
     rest: std::iter::Peekable<std::str::Chars<'t>>,
+    dotted_values: Vec<String>,
 }
 
 impl<'t> Reader<'t> {
     fn new(text: &'t str) -> Self {
-        Self { rest: text.chars().peekable() }
+        Self { rest: text.chars().peekable(), dotted_values: Vec::new() }
+    }
+
+    fn into_template(self, parts: Vec<Part>) -> Template {
+        Template { parts, dotted_values: self.dotted_values }
     }
 
     fn peek(&mut self) -> Option<char> {
@@ -322,7 +327,12 @@ impl<'t> Reader<'t> {
         match serde_json::from_str(&word) {
             Ok(value) => Ok(value),
             Err(_) if is_expression(&word) => Err(unsupported(&word)),
-            Err(_) => Ok(Value::String(word)),
+            Err(_) => {
+                if word.starts_with('.') {
+                    self.dotted_values.push(word.clone());
+                }
+                Ok(Value::String(word))
+            }
         }
     }
 
@@ -336,7 +346,6 @@ impl<'t> Reader<'t> {
 /// such a value would match nothing.
 fn is_expression(word: &str) -> bool {
     matches!(word, "@" | "$")
-        || word.strip_prefix('.').is_some_and(|field| field.starts_with(char::is_alphabetic))
         || ["@.", "@[", "$.", "$[", "&&", "||"].iter().any(|part| word.contains(part))
         || ["\\\"", "\\'", "['", "`", "“", "‘"].iter().any(|quote| word.starts_with(quote))
 }
@@ -345,6 +354,7 @@ fn is_expression(word: &str) -> bool {
 fn unsupported(part: &str) -> String {
     format!(
         "cannot evaluate {part} in a filter. A filter has one path, and may compare it with one value by ==, \
-         !=, <, <=, > or >=, as in [?(@.name==\"web\")]. For other conditions, use `-o json` and jq"
+         !=, <, <=, > or >=, as in [?(@.name==\"web\")]. If the value is text, put it in quotes. For \
+         other conditions, use `-o json` and jq"
     )
 }

@@ -126,7 +126,7 @@ fn a_filter_takes_a_single_equals_sign_and_unquoted_words() {
 fn a_filter_that_cannot_be_evaluated_is_refused() {
     let operators = "=~ !~ ==~ ~= === !== <> =< => << ^= $= *= |=".split(' ');
     let values =
-        r#"@.id @ $ $.kind $[0].name @['id'] .id a&&@.id a||b a,@.id==b \"a\" `a` “a” ['a']"#.split(' ');
+        r#"@.id @ $ $.kind $[0].name @['id'] .id&&.id a&&@.id a||b a,@.id==b \"a\" `a` “a” ['a']"#.split(' ');
     let others = [
         "",
         "@.name=~/^a$/",
@@ -152,7 +152,20 @@ fn a_filter_that_cannot_be_evaluated_is_refused() {
         .chain(others.map(str::to_owned));
     for condition in conditions {
         let why = selected(&condition).expect_err(&condition);
-        assert!(why.starts_with("cannot evaluate "), "{condition}: {why}");
+        assert!(why.starts_with("cannot evaluate ") && why.contains("in quotes"), "{condition}: {why}");
+    }
+}
+
+#[test]
+fn only_an_unquoted_value_that_begins_with_a_dot_gets_a_warning() {
+    for (template, warnings) in [
+        ("{[?(@.a==.b)]}", 1),
+        (".items[?(@.a != ..b)]", 1),
+        ("{range [?(@.a==._b)]}{[?(@[?(@==.c)])]}{end}", 2),
+        ("{[?(.a=='.b')]}", 0),
+        ("{[?(@.a==b.c)]}", 0),
+    ] {
+        assert_eq!(Template::parse(template).unwrap().warnings().count(), warnings, "{template}");
     }
 }
 

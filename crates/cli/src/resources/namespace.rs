@@ -86,6 +86,7 @@ pub(crate) async fn get(words: &[String], read: &ReadOptions, cx: &Context) -> R
     let names = Vec::from_iter(names(words)?.iter().map(Namespace::to_string));
     read.allow_only(&["--field-selector", "--all-namespaces", "--stale", "--show-labels"])?;
     read.check_fields(&names, &["metadata.name", "status.phase"])?;
+    read.warn_of_templates(cx);
 
     let mut session = Session::open(cx).await?;
     session.offers_stale = !read.stale;

@@ -101,6 +101,13 @@ impl ReadOptions {
         }
     }
 
+    /// Prints the warnings about the templates of `-o jsonpath` and `--sort-by`.
+    pub(super) fn warn_of_templates(&self, cx: &Context) {
+        let output = if let Some(Format::JsonPath(template)) = self.output { Some(template) } else { None };
+        let templates = output.into_iter().chain(&self.table.sort_by);
+        templates.flat_map(Template::warnings).for_each(|warning| cx.warn_once(&warning));
+    }
+
     /// Applies `--field-selector` and `--sort-by` to rows. Returns each with its JSON form.
     pub(super) fn arrange<T>(&self, rows: Vec<T>, value: impl Fn(&T) -> Value) -> (Vec<Value>, Vec<T>) {
         let mut rows = Vec::from_iter(rows.into_iter().map(|row| (value(&row), row)));
@@ -151,6 +158,7 @@ struct Query {
 /// Prints objects as a table or in the format of `-o`.
 pub(crate) async fn get(names: Names, read: ReadOptions, style: Style, cx: &Context) -> Result {
     check_get(&names, &read)?;
+    read.warn_of_templates(cx);
     if read.field_selector.as_ref().is_some_and(|fields| fields.names("status.phase")) {
         cx.warn(
             "Pi runs no containers, so a pod's phase stays Pending whether its pull has succeeded or failed. \

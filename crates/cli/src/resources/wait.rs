@@ -75,6 +75,11 @@ pub(crate) async fn run(args: &WaitArgs, cx: &Context) -> Result {
         if args.files.is_empty() { (args.groups()?, Vec::new()) } else { (Vec::new(), args.headers(cx)?) };
     let kinds = Vec::from_iter(groups.iter().map(|it| it.kind).chain(headers.iter().map(|it| it.kind)));
     let goals = args.goals(&kinds)?;
+    for goal in &goals {
+        if let Goal::Field(template, _) = goal {
+            template.warnings().for_each(|warning| cx.warn_once(&warning));
+        }
+    }
 
     let session = Session::open(cx).await?;
     if let Some(own) = headers.iter().find_map(|header| locate::other_region(header, &session)) {

@@ -82,6 +82,28 @@ fn what_helm_or_sops_leaves_in_place_of_a_login_gets_a_warning() {
 }
 
 #[test]
+fn an_unquoted_filter_value_with_a_leading_dot_is_text_and_gets_a_warning() {
+    const WARNING: &str = "Warning: the filter's value .key is read as text";
+    let home = home();
+    let annotated = manifest("good").replace("{name: db}", "{name: db, annotations: {file: .key}}");
+    home.run_stdin("apply -f -", &annotated).succeeded();
+    let filter = |value| format!("{{.items[?(@.metadata.annotations.file=={value})].metadata.name}}");
+
+    assert_eq!(home.run(&format!("get secrets -o jsonpath={}", filter("'.key'"))).prints("db").err, "");
+    let unquoted = filter(".key");
+    home.run(&format!("get secrets -o jsonpath={unquoted}")).prints("db").reports(r#"==".key""#);
+
+    let readers = ["secret list", "pod list", "get secrets", "get namespaces", "get events", "get tenants"];
+    let options = [format!("-o jsonpath={unquoted}"), format!("--sort-by={unquoted}")];
+    let reads =
+        readers.iter().flat_map(|reader| options.iter().map(move |option| format!("{reader} {option}")));
+    for line in reads.chain([format!("wait secret/db --timeout=0 --for=jsonpath={unquoted}")]) {
+        let ran = home.run(&line);
+        assert_eq!(ran.err.matches(WARNING).count(), 1, "{line}: {ran:?}");
+    }
+}
+
+#[test]
 fn a_purge_makes_no_slip_final() {
     let home = home();
     let typo = format!("secret update db {}", LOGIN.replace("r.io", "t.io"));

@@ -41,6 +41,7 @@ impl Listing {
     /// Prints the objects as a table or in the format of `-o`.
     pub(crate) async fn print(&self, read: &ReadOptions, cx: &Context) -> Result {
         read.allow_only(&[])?;
+        read.warn_of_templates(cx);
         let session = Session::open_as(Side::Operator, cx).await?;
         let now_ms = cx.now_ms();
         let list = async |region: Region<'_>| self.of.rows(region, now_ms).await;

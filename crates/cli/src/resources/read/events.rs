@@ -35,6 +35,7 @@ pub(crate) async fn get(words: &[String], read: &ReadOptions, cx: &Context) -> R
     }
     read.allow_only(&["--field-selector", "--all-namespaces", "--stale"])?;
     read.check_fields(&[], &FIELDS)?;
+    read.warn_of_templates(cx);
 
     let of_pods = ReadOptions {
         select: read.select.clone(),
