@@ -131,8 +131,8 @@ impl Pods {
                 "kubelets need permission to request service account tokens for pods. To grant it: `pi \
                  integrate kubelet --pods {file} --rbac | kubectl apply -f -`"
             ),
-            "once a private image is cached on a node, any pod on that node can run it without credentials. \
-             To prevent this, enable the admission plugin AlwaysPullImages"
+            "up to Kubernetes 1.34, any pod can by default run a private image that is cached on its node, \
+             without credentials. To prevent this in every version, enable the admission plugin AlwaysPullImages"
                 .to_owned(),
         ];
         notes.extend(inputs.gateways_note());

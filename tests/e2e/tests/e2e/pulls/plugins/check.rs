@@ -311,7 +311,9 @@ async fn the_check_of_a_setup_for_pods_needs_no_token() {
     let machine = Machine::with(&cluster, "acme", "pull").await;
     store(&cluster.client("acme", US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
     let print = ["pi", "integrate", "kubelet", "--pods", file, "r.example.com", "*.example.org"];
-    let printed = machine.ok(&print, "").await.replace("/etc/pi/config", file);
+    let printed = machine.run(&print, "").await;
+    let printed =
+        printed.reports("up to Kubernetes 1.34, any pod").succeeded().replace("/etc/pi/config", file);
 
     let bin = bin_dir().unwrap();
     let check = async |config: &str, images: &[&str], code: Exit, expected: &str| {
