@@ -39,7 +39,7 @@ enum Standing {
 }
 
 /// Replaces the configured operator if a region has disabled it. `empty` has the regions that start
-/// without data. Returns a line about the change.
+/// without data. Returns a line about the change. Warns if the operator cannot be checked.
 pub(super) fn review(
     file: &Path,
     cluster: &Cluster,
@@ -58,8 +58,18 @@ pub(super) fn review(
     let standing = asked.map(|name| standing(file, cluster, name, configured, empty.contains(&name))).max();
 
     let path = keys.operator();
-    let problem = match (standing.unwrap_or(Standing::Unknown), own) {
-        (Standing::Revoked, Some((id, secret))) => {
+    let keep_unchecked = |cause: &str| {
+        errln!(
+            "warning: cannot check whether the operator {configured} of {} is still enabled, because {cause}\n\
+             A region without data accepts only that operator. If it was disabled, replace the configured \
+             operator before you form a region ({GUIDE})",
+            path.display()
+        );
+        Ok(None)
+    };
+
+    let problem = match (standing, own) {
+        (Some(Standing::Revoked), Some((id, secret))) => {
             keys.set_operator(&id, &secret.public_key())?;
             return Ok(Some(format!(
                 "Replaced the operator {configured} in {} with {id} of `config`, because a region has \
@@ -68,25 +78,21 @@ pub(super) fn review(
                 keys.dir.display()
             )));
         }
-        (Standing::Revoked, None) => {
+        (Some(Standing::Revoked), None) => {
             format!("the disabled operator {configured} of {}. Replace it ({GUIDE})", path.display())
         }
-        (Standing::CallerRefused(cause), _) if is_own => format!(
+        (Some(Standing::CallerRefused(cause)), _) if is_own => format!(
             "the operator {configured}, which another region refuses: {cause}\n\
              Put an enabled operator's credential into {config}, and repeat the command: `pi --config {config} \
              config set-credentials root --from-file FILE`. If no operator is left: {GUIDE}",
             config = shell_path(&file.with_file_name(CONFIG))
         ),
-        (Standing::Unknown, Some(_)) if !is_own => {
-            errln!(
-                "warning: a region without data accepts only the operator {configured} of {}, but `config` \
-                 has another credential, and no region has answered. If {configured} was disabled, replace \
-                 the configured operator before you form a region ({GUIDE})",
-                path.display()
-            );
-            return Ok(None);
+        (Some(Standing::CallerRefused(cause)), _) => {
+            return keep_unchecked(&format!("a region refuses the credential of `config`: {cause}"));
         }
-        _ => return Ok(None),
+        (Some(Standing::Unknown), _) => return keep_unchecked("no region has answered"),
+        (None, _) => return keep_unchecked("there is no other region to ask"),
+        (Some(Standing::Enabled), _) => return Ok(None),
     };
 
     // A region that was formed before may get its data from its old nodes or from a backup. That

@@ -2,12 +2,13 @@
 
 use std::fs;
 
-use pi_e2e::{CommandOutput, Generated, Pi, US};
+use pi_e2e::{CommandOutput, Exit, Generated, Pi, US};
 
 use super::{assert_fails, assert_refused, assert_succeeds};
 
 const ONE_REGION: &str = "nodes.1 = '@1'";
 const TWO_REGIONS: &str = "nodes.1 = '@1'\n[regions.eu-west1]\nnodes.1 = '@2'";
+const UNCHECKED: &str = "warning: cannot check whether the operator";
 
 async fn form(pi: &Pi, cluster: &Generated, options: &[&str]) -> CommandOutput {
     pi.run(&[&["cluster", "form", "-f", &cluster.file(), "--wait=2m"], options].concat()).await.unwrap()
@@ -25,6 +26,17 @@ async fn taken_over_by_bob() -> (Generated, Pi) {
     pi.ok(&["config", "set-credentials", "root", "--from-file", &bob]).await;
     let first = Pi::with_config(cluster.path("first"));
     (cluster, first)
+}
+
+/// Asserts that `generate` succeeds, keeps the configured operator, and warns with `cause`.
+async fn assert_kept_unchecked(cluster: &Generated, options: &[&str], cause: &str) {
+    let configured = || fs::read_to_string(cluster.path("keys/operator.toml")).unwrap();
+    let before = configured();
+
+    let generated = cluster.generate(options).await.unwrap();
+    assert_succeeds(&generated, "replace the configured operator");
+    generated.reports(UNCHECKED).reports(cause);
+    assert_eq!(configured(), before);
 }
 
 async fn assert_unknown(pi: &Pi, region: &str) {
@@ -55,6 +67,8 @@ async fn a_new_region_does_not_trust_a_disabled_or_deleted_first_operator() {
 async fn an_enabled_first_operator_stays_configured_and_form_names_it() {
     let (mut cluster, first) = taken_over_by_bob().await;
     cluster.write_file(TWO_REGIONS).unwrap();
+    let generated = cluster.generate(&["--new"]).await.unwrap();
+    assert!(!generated.exits(Exit::Success).err.contains(UNCHECKED), "{generated:#?}");
     cluster.roll_out(&["--new"]).await.unwrap();
 
     let new_region = ["-r", "eu-west1"];
@@ -69,10 +83,7 @@ async fn if_no_region_answers_the_operator_stays_until_it_is_replaced_as_the_war
     cluster.wipe(1).unwrap();
 
     // No region can confirm that the credential of `config` is an enabled operator's.
-    let configured = || fs::read_to_string(cluster.path("keys/operator.toml")).unwrap();
-    let before = configured();
-    assert_succeeds(&cluster.generate(&["--format", "1"]).await.unwrap(), "replace the configured operator");
-    assert_eq!(configured(), before);
+    assert_kept_unchecked(&cluster, &["--format", "1"], "no region has answered").await;
 
     // The steps of the guide.
     fs::copy(cluster.path("bob.yaml"), cluster.path("keys/root.yaml")).unwrap();
@@ -80,6 +91,35 @@ async fn if_no_region_answers_the_operator_stays_until_it_is_replaced_as_the_war
     cluster.roll_out(&["--format", "1"]).await.unwrap();
     assert_succeeds(&form(&cluster.operator(), &cluster, &["--again", "-r", US]).await, "formed");
     assert_unknown(&first, US).await;
+}
+
+#[tokio::test]
+async fn a_refused_credential_of_another_operator_gets_a_warning() {
+    let (cluster, first) = taken_over_by_bob().await;
+    first.ok(&["credential", "disable", "bob"]).await;
+    cluster.write_file(TWO_REGIONS).unwrap();
+
+    assert_kept_unchecked(&cluster, &["--new"], "a region refuses the credential of `config`").await;
+}
+
+#[tokio::test]
+async fn the_configured_operator_itself_gets_a_warning_if_no_region_can_confirm_it() {
+    let (mut cluster, _) = taken_over_by_bob().await;
+    fs::copy(cluster.path("first"), cluster.path("config")).unwrap();
+    cluster.wipe(1).unwrap();
+    assert_kept_unchecked(&cluster, &["--format", "1"], "there is no other region to ask").await;
+
+    cluster.write_file(TWO_REGIONS).unwrap();
+    assert_kept_unchecked(&cluster, &["--new"], "no region has answered").await;
+}
+
+#[tokio::test]
+async fn a_config_without_a_key_gets_a_warning() {
+    let (cluster, _) = taken_over_by_bob().await;
+    fs::write(cluster.path("config"), "kind: Config\n").unwrap();
+    cluster.write_file(TWO_REGIONS).unwrap();
+
+    assert_kept_unchecked(&cluster, &["--new"], "no region has answered").await;
 }
 
 #[tokio::test]
