@@ -189,7 +189,7 @@ fn is_invisible(c: char) -> bool {
     !c.is_ascii() && (c.is_whitespace() || IGNORABLE.iter().any(|range| range.contains(&c)))
 }
 
-/// Explains why an entry's address matches no image, and how to correct it.
+/// Explains why an entry's address matches no image, or few, and how to correct it.
 fn key_warning(entry: &RawEntry) -> Option<String> {
     let path = &entry.path;
     let key = entry.key.as_str();
@@ -209,12 +209,19 @@ fn key_warning(entry: &RawEntry) -> Option<String> {
 
     // A placeholder such as `REGISTRY` is not a host, so lower case would not help.
     let is_placeholder = !url.host.contains(['.', ':']) && !url.host.eq_ignore_ascii_case("localhost");
-    let Some(Misspelled { why, right }) = misspelled(scheme, &url).filter(|_| !is_placeholder) else {
+    let Some(Misspelled { why, right, matches_same_spelling }) =
+        misspelled(scheme, &url).filter(|_| !is_placeholder)
+    else {
         let url = GoUrl { host: url.host.to_ascii_lowercase(), ..url };
         return impossible(&url).map(|why| format!("{path}: {MATCHES_NO_IMAGE}, because {why}"));
     };
-    let advice = if read::is_address(&right) { format!(". Use {right:?}") } else { String::new() };
-    Some(format!("{path}: kubelets will not use this entry for any image, because {why}{advice}"))
+    let (effect, remedy) = if matches_same_spelling {
+        ("use this entry only for images that spell the host in the same way", "If your images do not, use")
+    } else {
+        ("will not use this entry for any image", "Use")
+    };
+    let advice = if read::is_address(&right) { format!(". {remedy} {right:?}") } else { String::new() };
+    Some(format!("{path}: kubelets {effect}, because {why}{advice}"))
 }
 
 /// Finds what no image name can contain, although a URL may. Returns the cause and the remedy.
@@ -265,6 +272,8 @@ fn example_of(pattern: &str) -> String {
 struct Misspelled {
     why: String,
     right: String,
+    /// Whether the address still matches images that spell the host and port in the same way.
+    matches_same_spelling: bool,
 }
 
 /// Finds mistakes in an address that is syntactically valid.
@@ -272,28 +281,29 @@ fn misspelled(scheme: &str, url: &GoUrl) -> Option<Misspelled> {
     let host = url.host.to_ascii_lowercase();
     let (name, port) = host.rsplit_once(':').unwrap_or((&host, ""));
     let has_api_path = matches!(url.path.as_str(), "/v1" | "/v2");
+    let is_known_scheme = matches!(scheme, "" | "https://" | "http://");
+    let repository = url.path.split(':').next().unwrap_or_default().to_ascii_lowercase();
+    let matches_same_spelling = is_known_scheme && !has_api_path && repository == url.path;
 
-    // No spelling of such a host works, so the other checks do not matter.
+    // The correction replaces the whole address, so the other checks do not matter.
     if HUB_ALIASES.contains(&name) {
         let why = format!("Docker Hub image names use the host docker.io, not {name}");
-        return Some(Misspelled { why, right: DEFAULT_SERVER.to_owned() });
+        return Some(Misspelled { why, right: DEFAULT_SERVER.to_owned(), matches_same_spelling });
     }
 
     // Collect every mistake, so that one correction is enough.
     let mut why = Vec::new();
-    let is_known_scheme = matches!(scheme, "" | "https://" | "http://");
     if !is_known_scheme {
         why.push("the scheme must be https:// or http://".to_owned());
     }
     let scheme = if is_known_scheme { scheme } else { "" };
     if host != url.host {
-        why.push("the registry host must be in lower case".to_owned());
+        why.push("the host has upper-case letters, but image names normally have none".to_owned());
     }
     let is_default_port = port == "443" || (port == "80" && scheme == "http://");
     if is_default_port {
         why.push(format!("the address includes port {port}, but image names normally omit that port"));
     }
-    let repository = url.path.split(':').next().unwrap_or_default().to_ascii_lowercase();
     if has_api_path {
         why.push("a registry address that ends in /v1 or /v2 needs a trailing slash".to_owned());
     } else if repository != url.path {
@@ -308,5 +318,5 @@ fn misspelled(scheme: &str, url: &GoUrl) -> Option<Misspelled> {
     let slash = if has_api_path { "/" } else { "" };
     let is_hub = matches!(host, HUB | HUB_KEY) && (has_api_path || repository.is_empty());
     let right = if is_hub { DEFAULT_SERVER.to_owned() } else { format!("{scheme}{host}{repository}{slash}") };
-    Some(Misspelled { why: why.join("; "), right })
+    Some(Misspelled { why: why.join("; "), right, matches_same_spelling })
 }

@@ -185,16 +185,37 @@ fn a_misspelled_address_gets_a_suggestion() {
         let document = format!(r#"{{"auths":{{"{address}":{{"auth":"Ym9iOnB3"}}}}}}"#);
         let warnings = check(document.as_bytes()).unwrap();
         assert_eq!(warnings.len(), 1, "{address}: {warnings:?}");
-        assert!(
-            warnings[0].starts_with(&format!("payload.auths[\"{address}\"]: kubelets will not use this")),
-            "{warnings:?}"
-        );
-        assert!(warnings[0].ends_with(&format!("Use \"{right}\"")), "{address}: {warnings:?}");
+        assert!(warnings[0].starts_with(&format!("payload.auths[\"{address}\"]: kubelets ")), "{warnings:?}");
+        assert!(warnings[0].ends_with(&format!("se \"{right}\"")), "{address}: {warnings:?}");
     }
 }
 
 #[test]
-fn only_the_suggested_spelling_matches_images() {
+fn the_warning_says_whether_an_image_with_the_same_host_matches() {
+    for (address, image, is_used) in [
+        ("Quay.io", "Quay.io/a", true),
+        ("https://LocalHost:5000/v2/", "LocalHost:5000/a", true),
+        ("r.example.com:443", "r.example.com:443/a", true),
+        ("R.example.com:443/team", "R.example.com:443/team/a", true),
+        ("http://r.example.com:80", "r.example.com:80/a", true),
+        ("registry-1.docker.io", "registry-1.docker.io/team/a", true),
+        ("oci://Quay.io", "Quay.io/a", false),
+        ("r.example.com:443/v2", "r.example.com:443/a", false),
+        ("Quay.io/Team", "Quay.io/team/a", false),
+    ] {
+        let document = format!(r#"{{"auths":{{"{address}":{{"auth":"Ym9iOnB3"}}}}}}"#);
+        let keyring = Keyring::parse([document.as_bytes()]).unwrap();
+        assert_eq!(keyring.lookup(image).len(), usize::from(is_used), "{address}");
+
+        let warning = check(document.as_bytes()).unwrap().concat();
+        let claim =
+            if is_used { "only for images that spell the host" } else { "not use this entry for any image" };
+        assert!(warning.contains(claim), "{warning}");
+    }
+}
+
+#[test]
+fn only_the_suggested_spelling_matches_ordinary_images() {
     for (address, right) in MISSPELLED {
         let image = match *right {
             DEFAULT_SERVER => "docker.io/library/alpine".to_owned(),
