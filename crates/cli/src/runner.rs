@@ -156,7 +156,7 @@ impl Session {
             for (left, (position, item)) in (1..=items.len()).rev().zip(items) {
                 if let Err(stop) = self.check_may_continue(over_quota, left) {
                     results.print_waiting();
-                    results.print(Err(stop));
+                    results.print_failure(stop);
                     break;
                 }
 

@@ -9,11 +9,8 @@ use serde_json::Value;
 
 use super::Done;
 use crate::args::Format;
-use crate::failure::{Result, Tally};
+use crate::failure::{Failure, Result, Tally};
 use crate::session::Region;
-
-/// The result of one item. `None` is neither printed nor counted.
-type Outcome = Result<Option<Done>>;
 
 pub(super) struct Results<'a> {
     region: Region<'a>,
@@ -34,21 +31,26 @@ impl<'a> Results<'a> {
     }
 
     /// Prints a failure immediately, and a success as soon as all earlier items have a result.
-    pub(super) fn add(&mut self, position: usize, outcome: Outcome) {
+    /// `Ok(None)` is neither printed nor counted.
+    pub(super) fn add(&mut self, position: usize, outcome: Result<Option<Done>>) {
         let done = outcome.unwrap_or_else(|failure| {
-            self.print(Err(failure));
+            self.print_failure(failure);
             None
         });
 
         self.waiting.insert(position, done);
         while let Some(done) = self.waiting.remove(&self.next) {
             self.next += 1;
-            self.print(Ok(done));
+            if let Some(done) = done {
+                self.print_success(done);
+            }
         }
     }
 
-    /// Awaits an item's change. Ctrl-C does not cancel the change's reads, and a second Ctrl-C ends
-    /// the process, so the first one prints the results that wait.
+    /// Awaits an item's change, and prints the waiting results if the user presses Ctrl-C.
+    ///
+    /// The first Ctrl-C cancels a write, but not a read, so the change may still take long. If the
+    /// user then presses Ctrl-C again, [`crate::changes`] ends the process without further output.
     pub(super) async fn await_change<T>(&mut self, change: impl Future<Output = T>) -> T {
         let mut change = pin!(change);
         tokio::select! {
@@ -61,15 +63,21 @@ impl<'a> Results<'a> {
 
     /// Prints the results that wait for earlier items, because those may never be sent.
     pub(super) fn print_waiting(&mut self) {
-        for done in std::mem::take(&mut self.waiting).into_values() {
-            self.print(Ok(done));
+        for done in std::mem::take(&mut self.waiting).into_values().flatten() {
+            self.print_success(done);
         }
     }
 
-    pub(super) fn print(&mut self, outcome: Outcome) {
-        let (cx, label) = (self.region.cx(), self.region.label());
-        let done = outcome.transpose().and_then(|outcome| self.tally.borrow_mut().record(cx, label, outcome));
-        self.objects.extend(done.and_then(|done| done.print(label, self.format, cx)));
+    /// Counts and prints a failure.
+    pub(super) fn print_failure(&self, failure: Failure) {
+        self.tally.borrow_mut().record::<()>(self.region.cx(), self.region.label(), Err(failure));
+    }
+
+    /// Counts and prints a success. For JSON and YAML, keeps its object instead of printing it.
+    fn print_success(&mut self, done: Done) {
+        self.tally.borrow_mut().done += 1;
+        let object = done.print(self.region.label(), self.format, self.region.cx());
+        self.objects.extend(object);
     }
 
     /// Prints the remaining results, and returns the objects for `-o`.
