@@ -14,7 +14,7 @@ use super::route::{Routed, route};
 use super::send;
 use crate::args::{ManifestFiles, ServerDryRun};
 use crate::context::Context;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Tally};
 use crate::manifest::NewSecret;
 use crate::manifest::import::{self, Candidate};
 use crate::object::Id;
@@ -62,22 +62,15 @@ pub(super) async fn run(args: &SecretImportArgs, cx: &Context) -> Result {
         return Err(Failure::local("nothing was imported"));
     }
 
-    let of_region =
-        async |region: Region<'_>| secrets.iter().filter(|it| it.goes_to(region)).map(Ok).collect();
-    let store = async |region: Region<'_>, Routed { id, document, .. }: &Routed<NewSecret>| {
-        let stored = store(region, id, document).await;
-        stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
-    };
     let ids = Vec::from_iter(secrets.iter().map(|secret| secret.id.clone()));
-    let outcome =
-        session.noting_other_regions(&ids, session.change_found(of_region, None, store)).await.outcome();
+    let tally = session.noting_other_regions(&ids, store_all(&secrets, &session)).await;
     if secrets.len() < total {
         cx.note(&format!(
             "note: skipped {} of {total} objects. The warnings name them",
             total - secrets.len()
         ));
     }
-    outcome
+    tally.outcome()
 }
 
 /// The secrets to store, in the order of their namespaces and names. Warns of all others.
@@ -130,6 +123,7 @@ async fn check_quota(region: Region<'_>, secrets: &[Routed<NewSecret>]) -> Resul
     let mut new = 0;
     for Routed { id, document, .. } in secrets.iter().filter(|it| it.goes_to(region)) {
         new += u64::from(compare(region, id, document).await? == ExistingSecret::Nothing);
+        // Many secrets take long, but a region that answers must not be reported as slow.
         region.session.has_progressed.set(true);
     }
 
@@ -158,6 +152,21 @@ async fn compare(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Exis
     }
 }
 
+/// Stores in each region the secrets that go to it, and prints a line for each.
+async fn store_all(secrets: &[Routed<NewSecret>], session: &Session) -> Tally {
+    let secrets_of =
+        async |region: Region<'_>| secrets.iter().filter(|it| it.goes_to(region)).map(Ok).collect();
+    let store_one = async |region: Region<'_>, Routed { id, document, .. }: &Routed<NewSecret>| {
+        let in_namespace = |failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) };
+        store(region, id, document).await.map_err(in_namespace)
+    };
+
+    // An import has no option `-o`.
+    let format = None;
+    session.change_found(secrets_of, format, store_one).await
+}
+
+/// Creates a secret unless the region has it. Fails if the region's payload differs.
 async fn store(region: Region<'_>, id: &Id, secret: &NewSecret) -> Result<Done> {
     let Id { namespace, name, .. } = id;
     let verb = match compare(region, id, secret).await? {
