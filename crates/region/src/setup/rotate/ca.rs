@@ -24,7 +24,7 @@ use crate::setup::steps_back::{Action, StepsBack};
 /// Takes the step. Returns advice for the operator, and the step that the rotation has reached.
 pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<(String, Step)> {
     let mut cas = Cas::read(rotation)?;
-    let was_active = cas.position()? == Some(0);
+    let was_active = cas.stage()? == CaStage::Activated;
     let step = rotation.options.step;
     match step {
         Step::Add => cas.add()?,
@@ -33,7 +33,7 @@ pub(super) fn take_step(rotation: &Rotation<'_>) -> Result<(String, Step)> {
         Step::Abandon => return Ok((cas.abandon()?, step)),
     }
 
-    let is_active = cas.position()? == Some(0);
+    let is_active = cas.stage()? == CaStage::Activated;
     let (trusted, keys) = (cas.current.certificate.display(), rotation.directory.keys.dir.display());
     let advice = match step {
         Step::Add if was_active => format!(
@@ -94,6 +94,17 @@ fn read_certificates(path: &Path) -> Result<Vec<Certificate>> {
     Ok(all)
 }
 
+/// How far the directory `keys/ca` has come in a rotation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CaStage {
+    /// No new CA is trusted.
+    Idle,
+    /// The new CA is at this position among the trusted ones. The old CA still signs.
+    Added { at: usize },
+    /// The new CA signs.
+    Activated,
+}
+
 /// The directory `keys/ca`.
 struct Cas<'a> {
     rotation: &'a Rotation<'a>,
@@ -110,10 +121,22 @@ impl<'a> Cas<'a> {
         Ok(Self { rotation, trusted: read_certificates(&current.certificate)?, current, next })
     }
 
-    /// The position of the new CA among the trusted ones.
-    fn position(&self) -> Result<Option<usize>> {
+    fn stage(&self) -> Result<CaStage> {
         let next = disk::read_if_exists(&self.next.certificate)?.and_then(|pem| Description::first(&pem));
-        Ok(self.trusted.iter().position(|ca| Some(ca.about.ca_id()) == next.as_ref().map(Description::ca_id)))
+        let next = next.as_ref().map(Description::ca_id);
+        Ok(match self.trusted.iter().position(|ca| Some(ca.about.ca_id()) == next) {
+            None => CaStage::Idle,
+            Some(0) => CaStage::Activated,
+            Some(at) => CaStage::Added { at },
+        })
+    }
+
+    fn new_ca(&self, stage: CaStage) -> Option<Description> {
+        match stage {
+            CaStage::Idle => None,
+            CaStage::Added { at } => Some(self.trusted[at].about.clone()),
+            CaStage::Activated => Some(self.trusted[0].about.clone()),
+        }
     }
 
     fn steps_back(&self) -> PathBuf {
@@ -135,13 +158,14 @@ impl<'a> Cas<'a> {
         // If `abandon` has returned to the old CA, record that the rotation continues. The next
         // `abandon` then drops the new CA, instead of repeating the return to the old one.
         let active = ca_id(&self.trusted[0].about);
-        if let Some(at) = self.position()?
+        let stage = self.stage()?;
+        if let Some(new) = self.new_ca(stage)
             && StepsBack::read(&self.steps_back())?.ends_with(Action::Returned, &active)
         {
-            StepsBack::append(&self.steps_back(), Action::Resumed, &ca_id(&self.trusted[at].about), &active)?;
+            StepsBack::append(&self.steps_back(), Action::Resumed, &ca_id(&new), &active)?;
         }
 
-        if self.position()?.is_none() {
+        if stage == CaStage::Idle {
             if !self.next.key.exists() {
                 // An interrupted run can leave a certificate without a key.
                 disk::remove(&self.next.certificate)?;
@@ -156,25 +180,28 @@ impl<'a> Cas<'a> {
     }
 
     fn activate(&mut self) -> Result<()> {
-        let at = self.position()?;
-        let at = at
+        let stage = self.stage()?;
+        let new = self
+            .new_ca(stage)
             .with_context(|| format!("there is no new CA. First run {}", self.rotation.command(Step::Add)))?;
-        let new = self.trusted[at].about.clone();
+        let is_active = stage == CaStage::Activated;
 
         let mut outdated = self.rotation.directory.keys.issued();
         outdated.retain(|pair| {
             let issued = disk::read(&pair.certificate).ok().and_then(|pem| Description::first(&pem));
             pair.key.exists() && !issued.is_some_and(|issued| issued.is_from(&new))
         });
-        if at > 0 || !outdated.is_empty() {
+        if !is_active || !outdated.is_empty() {
             self.check_key(&new)?;
         }
-        if at > 0 && !self.has_expired() {
+        if !is_active && !self.has_expired() {
             self.wait_until("does not trust the new CA", |server| server.trusted_cas.contains(&new.ca_id()))?;
         }
 
         self.switch_keys(&new)?;
-        self.trusted[..=at].rotate_right(1);
+        if let CaStage::Added { at } = stage {
+            self.trusted[..=at].rotate_right(1);
+        }
         self.write()?;
 
         // Delete the servers' old keys, which may have leaked. `generate` then creates new ones.
@@ -215,7 +242,7 @@ impl<'a> Cas<'a> {
 
     fn retire(&mut self) -> Result<()> {
         ensure!(
-            !self.next.certificate.exists() || self.position()? == Some(0),
+            !self.next.certificate.exists() || self.stage()? == CaStage::Activated,
             "the new CA is not active. First run {}",
             self.rotation.command(Step::Activate)
         );

@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use pi_auth::pki::Description;
 use pi_cluster_file::layout::Pair;
 
-use super::Cas;
+use super::{CaStage, Cas};
 use crate::setup::disk;
 use crate::setup::import::EMERGENCIES;
 use crate::setup::rotate::running::{self, Outdated, Running};
@@ -29,18 +29,20 @@ struct InUse {
 impl Cas<'_> {
     /// Takes the step back. Returns advice for the operator.
     pub(super) fn abandon(&mut self) -> Result<String> {
-        let position = self.position()?;
-        let old = self.trusted.get(usize::from(position == Some(0)));
+        let stage = self.stage()?;
+        let (old, rest) = match stage {
+            CaStage::Idle | CaStage::Added { .. } => (self.trusted.first(), Step::Add),
+            CaStage::Activated => (self.trusted.get(1), Step::Retire),
+        };
         let old = old.map(|ca| ca.about.clone()).filter(|ca| SystemTime::now() < ca.validity.not_after);
         let Some(old) = old else {
-            let rest = if position == Some(0) { Step::Retire } else { Step::Add };
             bail!("the old CA is expired or retired. Continue with {}", self.rotation.command(rest));
         };
 
         let steps_back = StepsBack::read(&self.steps_back())?;
-        let new = position.map(|at| self.trusted[at].about.clone());
+        let new = self.new_ca(stage);
         let in_use = match &new {
-            Some(new) if position == Some(0) => {
+            Some(new) if stage == CaStage::Activated => {
                 self.check_old_key(&old)?;
                 return self.return_to(&old, new);
             }
