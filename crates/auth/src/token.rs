@@ -21,8 +21,8 @@ pub struct Token(Kind);
 #[derive(Clone)]
 enum Kind {
     Text(Zeroizing<String>),
-    /// A placeholder that carries a token source through the enum `pi_client::Credential`, which
-    /// cannot gain a variant without breaking released programs.
+    /// A placeholder that carries a token source through the enum `pi_client::Credential`.
+    /// Compatibility with 0.3.0: a new variant of that enum would break the programs that match it.
     Source(Arc<dyn TokenSource>),
 }
 

@@ -3,8 +3,8 @@
 use pi_proto::problem::Kind;
 use pi_proto::status::Details;
 use pi_types::phrases::{
-    ANY_ACCESS_KEY, GATEWAY_NAME_SERVERS, INVALID_CREDENTIAL, LEFT_OUT, LOGINS_PATH, REMOVED_DATE,
-    SEEDS_SETTING,
+    ANY_ACCESS_KEY, CONTACTS_SETTING, GATEWAY_NAME_SERVERS, INVALID_CREDENTIAL, LEFT_OUT, LOGINS_PATH,
+    REMOVED_DATE,
 };
 
 use crate::Unavailable;
@@ -15,9 +15,10 @@ pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
     matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if cause == INVALID_CREDENTIAL)
 }
 
-/// Whether the gateway's `seeds` setting names servers outside the region, which may itself be up.
+/// Whether the gateway's contacts (the setting `seeds`) name servers outside the region, which may
+/// itself be up.
 pub fn has_wrong_seeds(unavailable: &Unavailable) -> bool {
-    unavailable.cause.contains(SEEDS_SETTING)
+    unavailable.cause.contains(CONTACTS_SETTING)
 }
 
 /// Whether the gateway cannot resolve the names of the region's nodes, which may themselves be up.
@@ -35,7 +36,8 @@ pub fn is_about_a_removed_date(warning: &str) -> bool {
     warning.contains(REMOVED_DATE)
 }
 
-/// The registry and the cause in a warning of `docker-credential-pi list` before 0.5.0.
+/// Compatibility with 0.4.0: reads the registry and the cause from a warning of its
+/// `docker-credential-pi list`.
 pub fn left_out_registry(warning: &str) -> Option<(String, String)> {
     let (registry, cause) = warning.split_once(&format!(" {LEFT_OUT} "))?;
     Some((registry.to_owned(), cause.to_owned()))

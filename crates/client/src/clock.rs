@@ -89,7 +89,8 @@ fn is_correctable(ahead_ms: i64) -> bool {
     (ahead_ms / 1_000).abs() <= CORRECTION_S_MAX
 }
 
-/// Releases 0.1.0 and 0.2.0 report no time, so this reads their refusal of a future token.
+/// Compatibility with 0.2.0: its servers report no time, so this reads their refusal of a future
+/// token.
 fn released_ahead_s(message: &str) -> Option<u16> {
     message.strip_prefix(TOKEN_BEGINS_IN)?.split_whitespace().next()?.parse().ok()
 }

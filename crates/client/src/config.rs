@@ -4,8 +4,9 @@
 //!
 //! [`crate::settings`] decides which values apply, and `pi config` edits the file.
 //!
-//! Other programs build these structs with literals, so a new field would break them. They keep the
-//! fields of version 0.2.0. [`crate::ConfigFile`] has the whole configuration.
+//! Compatibility with 0.2.0: other programs build these structs with literals, so a new field would
+//! break them. They keep the fields of that release. [`crate::ConfigFile`] has the whole
+//! configuration.
 
 mod views;
 

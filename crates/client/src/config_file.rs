@@ -1,5 +1,6 @@
-//! A whole configuration for other programs. [`Config`] has only the fields of version 0.2.0, so
-//! this type keeps the complete private `Model`, and offers the other fields through methods.
+//! A whole configuration for other programs.
+//! Compatibility with 0.2.0: [`Config`] has only the fields of that release, so this type keeps the
+//! complete private `Model`, and offers the other fields through methods.
 //!
 //! A [`ConfigFile`] has two parts, and neither is complete alone. Its `Config` is authoritative for
 //! the fields that `Config` has, because callers edit them there. Its `Model` is authoritative for

@@ -20,7 +20,7 @@ const HEADER: &str = "# This region was formed. While this file exists, `pi clus
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// The voters that were last seen. Empty if they are unknown, as in a record of 0.4.0.
+    /// The voters that were last seen. Empty if they are unknown.
     pub voters: Vec<Voter>,
     /// The voters that an unfinished `pi cluster apply` was changing to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -43,7 +43,8 @@ impl Record {
     pub fn read(path: &Path) -> io::Result<Option<Self>> {
         match files::read_text(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            // Release 0.4.0 wrote a sentence instead of TOML, which counts as an empty record.
+            // Compatibility with 0.4.0: it wrote a sentence instead of TOML, which counts as an
+            // empty record.
             read => Ok(Some(toml::from_str(&read?).unwrap_or_default())),
         }
     }
@@ -70,7 +71,7 @@ impl Record {
 
     /// The recorded nodes that the cluster file lacks, but whose addresses gateways need to find
     /// the region. Empty if the file lists most voters: one of those runs whenever the region does.
-    pub fn extra_seeds(&self, file: &Region) -> Vec<&Voter> {
+    pub fn extra_contacts(&self, file: &Region) -> Vec<&Voter> {
         let listed = file.voters();
         let is_found = |set: &[Voter]| {
             set.is_empty() || 2 * set.iter().filter(|it| listed.contains(it)).count() > set.len()
@@ -103,10 +104,10 @@ mod tests {
     }
 
     #[test]
-    fn unlisted_nodes_stay_seeds_only_if_the_region_could_run_on_them_alone() {
+    fn unlisted_nodes_stay_contacts_only_if_the_region_could_run_on_them_alone() {
         let extra = |planned: &[u64], file: &[u64]| {
             let record = Record { voters: region(&[1, 2, 3]).voters(), planned: region(planned).voters() };
-            Vec::from_iter(record.extra_seeds(&region(file)).iter().map(|node| node.id))
+            Vec::from_iter(record.extra_contacts(&region(file)).iter().map(|node| node.id))
         };
         assert!(extra(&[1, 2, 3], &[1, 2, 4]).is_empty());
         assert_eq!(extra(&[1, 2, 3], &[1, 4, 5]), [2, 3]);

@@ -89,8 +89,8 @@ impl Gateway {
     }
 
     /// The `host:port` at which the gateway dials each node of a region.
-    pub fn seeds_of(&self, region: &Region) -> Vec<String> {
-        let Some(domain) = self.domain_of(region) else { return region.seeds() };
+    pub fn contacts_of(&self, region: &Region) -> Vec<String> {
+        let Some(domain) = self.domain_of(region) else { return region.contacts() };
         let nodes = region.nodes.iter();
         nodes
             .map(|(id, node)| format!("{}.{domain}:{}", Kubernetes::node_name(*id), node.client_port))

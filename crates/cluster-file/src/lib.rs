@@ -138,7 +138,7 @@ impl Region {
     }
 
     /// The client addresses with which a gateway finds the region: those of all its nodes.
-    pub fn seeds(&self) -> Vec<String> {
+    pub fn contacts(&self) -> Vec<String> {
         self.nodes.values().map(Node::client_address).collect()
     }
 }

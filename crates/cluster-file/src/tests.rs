@@ -15,7 +15,7 @@ fn ports_have_defaults_and_each_can_be_changed() {
     let region = cluster.regions.values().next().unwrap();
 
     assert_eq!(cluster.gateways[0].address(), "pi.example.com:7100");
-    assert_eq!(region.seeds(), ["10.0.0.1:7101", "[fd00::2]:7101", "c:7101"]);
+    assert_eq!(region.contacts(), ["10.0.0.1:7101", "[fd00::2]:7101", "c:7101"]);
     assert_eq!(region.nodes[&1].raft_address(), "10.0.0.1:7102");
     assert_eq!(region.nodes[&10].raft_address(), "c:9");
     assert_eq!(region.removed, BTreeSet::from([3]));
@@ -28,7 +28,7 @@ fn a_list_of_ids_is_a_region_in_kubernetes() {
         let (region, kubernetes) = cluster.in_kubernetes().next().unwrap();
 
         assert_eq!(kubernetes.namespace(), namespace);
-        assert_eq!(region.seeds(), [1, 4].map(|id| format!("pi-node-{id}.{namespace}.svc:7101")));
+        assert_eq!(region.contacts(), [1, 4].map(|id| format!("pi-node-{id}.{namespace}.svc:7101")));
     }
     assert!(!parse(&format!("{START}nodes = {{ 1 = 'a' }}")).unwrap().is_in_kubernetes());
 
@@ -49,9 +49,9 @@ fn only_the_gateways_of_other_regions_dial_a_regions_domain() {
     let [in_us, in_eu] = &cluster.gateways[..] else { panic!("{cluster:?}") };
     let [eu, us] = Vec::from_iter(cluster.regions.values())[..] else { panic!("{cluster:?}") };
 
-    assert_eq!(in_us.seeds_of(eu), ["pi-node-1.eu.nodes.example.com:7101"]);
-    assert_eq!(in_eu.seeds_of(eu), ["pi-node-1.pi-eu.svc:7101"]);
-    assert_eq!(in_eu.seeds_of(us), ["pi-node-1.pi.svc:7101", "pi-node-2.pi.svc:7101"]);
+    assert_eq!(in_us.contacts_of(eu), ["pi-node-1.eu.nodes.example.com:7101"]);
+    assert_eq!(in_eu.contacts_of(eu), ["pi-node-1.pi-eu.svc:7101"]);
+    assert_eq!(in_eu.contacts_of(us), ["pi-node-1.pi.svc:7101", "pi-node-2.pi.svc:7101"]);
 
     let names = Vec::from_iter(cluster.names_of(in_eu).iter().map(Host::to_string));
     assert_eq!(names, ["eu.example.com", "pi.example.com", "pi-gateway.pi-eu.svc", "127.0.0.1"]);

@@ -210,8 +210,8 @@ impl State {
     fn gateway_config(&self, gateway: &Process) -> String {
         let mut text = format!("listen = \"{}\"\n{}", gateway.address, self.tls_config(gateway));
         for region in &self.spec.regions {
-            let seeds: Vec<_> = self.nodes(region.as_str()).iter().map(|node| &node.address).collect();
-            text += &format!("\n[[regions]]\nname = \"{region}\"\nseeds = {seeds:?}\n");
+            let contacts: Vec<_> = self.nodes(region.as_str()).iter().map(|node| &node.address).collect();
+            text += &format!("\n[[regions]]\nname = \"{region}\"\nseeds = {contacts:?}\n");
         }
         text
     }

@@ -331,16 +331,16 @@ fn check_regions(regions: &[Region], problems: &mut Problems) {
         ));
     }
     let mut names = BTreeSet::new();
-    for Region { name, seeds, domain } in regions {
+    for Region { name, seeds: contacts, domain } in regions {
         if !names.insert(name) {
             problems.push(Problem::found("regions.name", format!("`{name}` twice"), "unique region names"));
         }
-        if seeds.is_empty() {
+        if contacts.is_empty() {
             let found = format!("no seeds for `{name}`");
             problems.push(Problem::found("regions.seeds", found, "at least one \"host:port\""));
         }
-        for seed in seeds.iter().filter(|seed| !is_host_port(seed)) {
-            problems.push(Problem::found("regions.seeds", format!("`{seed}`"), "\"host:port\""));
+        for contact in contacts.iter().filter(|it| !is_host_port(it)) {
+            problems.push(Problem::found("regions.seeds", format!("`{contact}`"), "\"host:port\""));
         }
         if let Some(domain) = domain.as_ref().filter(|domain| !is_domain(domain)) {
             problems.push(Problem::found("regions.domain", format!("`{domain}`"), "a DNS name"));

@@ -104,11 +104,10 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         return (node, None);
     }
 
-    let seeds = region.seeds.lock().clone();
-    // Seeds are the node addresses in the configuration. The poll reports the outdated ones, for an
-    // alarm, only if fewer than two valid ones remain: with two, a restarted gateway finds the
-    // region even while one of the nodes is down.
-    let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
+    let contacts = region.contacts.lock().clone();
+    // The poll reports the outdated contacts, for an alarm, only if fewer than two valid ones
+    // remain: with two, a restarted gateway finds the region even while one of the nodes is down.
+    let is_urgent = contacts.configured.len() < contacts.outdated.len() + 2;
     let expiring = region.certificates.expiry().filter(|expiry| expiry.is_near(now_ms()));
     // The poll also reports this gateway's observations to the node. `out_of_reach` lists the
     // members that have not answered for 3 s. `certificate_end_ms` is 0 unless a certificate
@@ -116,7 +115,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
     let request = GetMembersRequest {
         region: region.name().to_owned(),
         out_of_reach: region.route().out_of_reach(),
-        outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
+        outdated_seeds: if is_urgent { contacts.outdated } else { Vec::new() },
         round_trip_ms: region.route().round_trips.iter().map(|(id, time)| (*id, millis(*time))).collect(),
         certificate_end_ms: expiring.map_or(0, |expiry| expiry.end_ms),
         gateway_id: region.gateway_id.get(),

@@ -2,9 +2,8 @@
 //!
 //! `docs/reference/metrics.md` lists every metric; an end-to-end test checks that list.
 //!
-//! A region's *seeds* are its node addresses in the gateway's configuration. Its *route* is what
-//! the gateway knows about its nodes and its leader. Of a check's results, only `Unready` makes
-//! `/readyz` fail.
+//! A region's *route* is what the gateway knows about its nodes and its leader. Of a check's
+//! results, only `Unready` makes `/readyz` fail.
 
 use std::sync::Arc;
 
@@ -75,12 +74,12 @@ impl Monitored for Page {
         };
 
         gauge("region_seeds", "Number of seed addresses configured for the region", |region| {
-            region.seeds.lock().configured.len()
+            region.contacts.lock().configured.len()
         });
         gauge(
             "region_seeds_outdated",
             "Number of configured seed addresses that do not belong to a member of the region",
-            |region| region.seeds.lock().outdated.len(),
+            |region| region.contacts.lock().outdated.len(),
         );
         gauge("region_reachable", "1 if at least one node of the region is reachable", |region| {
             region.route().state.is_reachable().into()
@@ -153,7 +152,7 @@ impl Monitored for Page {
             const NOT_FOUND: &str = "no seed address has responded since startup; check `seeds`";
             // A failed region does not make this gateway unready: it has failed for every gateway,
             // and the other regions are still served.
-            let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
+            let has_outdated_contacts = !region.contacts.lock().outdated.is_empty();
             let route = region.route();
             let found = match route.state {
                 _ if !route.was_found && region.is_needed_for_readiness() => CheckResult::Unready(NOT_FOUND),
@@ -161,7 +160,7 @@ impl Monitored for Page {
                 State::Ignored => CheckResult::Warning(IGNORED),
                 state if !state.is_reachable() => CheckResult::Warning(UNREACHABLE),
                 _ if !route.leader.is_available() => CheckResult::Warning("the region has no leader"),
-                _ if has_outdated_seeds => {
+                _ if has_outdated_contacts => {
                     CheckResult::Warning("the configured seed addresses are outdated; see the gateway's log")
                 }
                 _ => CheckResult::Passed,

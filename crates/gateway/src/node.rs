@@ -38,7 +38,7 @@ const FAILURE_SHARED: Duration = Duration::from_millis(50);
 
 /// A node's client listener.
 pub(crate) struct Node {
-    /// 0 for a *seed*, an address from the configuration whose node is unknown. Ids start at 1.
+    /// 0 for a contact, whose node is unknown. Ids start at 1.
     pub(crate) id: u64,
     pub(crate) address: String,
     /// Notified by `view.rs` while the node hangs and another one leads. The watches that wait for
@@ -79,7 +79,7 @@ impl Drop for Connection {
 impl Node {
     /// `connector` must accept no other node. `None` if the address is not `host:port`.
     pub(crate) fn new(id: u64, address: &str, connector: Connector, config: &Nodes) -> Option<Arc<Self>> {
-        // A seed is only polled, or serves requests until the members are known.
+        // A contact is only polled, or serves requests until the members are known.
         let connections = if id == 0 { 1 } else { config.connections };
         Some(Arc::new(Self {
             id,

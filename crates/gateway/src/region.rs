@@ -1,6 +1,5 @@
-//! One region: its limits, its *seeds*, and its [`Route`] (the known members and leader), which
-//! `view.rs` keeps current. In the gateway, a seed is a node's address from the configuration. It
-//! has nothing to do with the encryption seeds of the nodes.
+//! One region: its limits, its contacts, and its [`Route`] (the known members and leader), which
+//! `view.rs` keeps current.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -17,13 +16,13 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::body::Refusal;
 use crate::config::{self, Config, ReadyNeeds};
+use crate::contacts::Contacts;
 use crate::fair_share::FairShares;
 use crate::headers::Size;
 use crate::node::Node;
 use crate::refusal;
-use crate::route::{Leader, Route, State, seeds_advice};
+use crate::route::{Leader, Route, State, contacts_advice};
 use crate::secure::Certificates;
-use crate::seeds::Seeds;
 use crate::token_limit::TokenLimits;
 
 pub(crate) struct Region {
@@ -32,9 +31,9 @@ pub(crate) struct Region {
     pub(crate) certificates: Certificates,
     /// Identifies this gateway to the region's nodes, which count their gateways.
     pub(crate) gateway_id: NonZeroU64,
-    /// Accepts any node of the region. It is for seeds, whose node ids are not known.
+    /// Accepts any node of the region. It is for contacts, whose node ids are not known.
     any_node: Connector,
-    pub(crate) seeds: Mutex<Seeds>,
+    pub(crate) contacts: Mutex<Contacts>,
     /// Each request that waits for another leader holds a receiver.
     route: watch::Sender<Arc<Route>>,
     /// Makes `follow.rs` poll the nodes early.
@@ -75,7 +74,7 @@ impl Region {
             certificates: certificates.clone(),
             gateway_id: rand::random(),
             any_node: certificates.connector(name, None)?,
-            seeds: Mutex::new(Seeds::new(configured)),
+            contacts: Mutex::new(Contacts::new(configured)),
             route: watch::Sender::default(),
             refresh: Notify::new(),
             leaders: Leaders::default(),
@@ -90,7 +89,7 @@ impl Region {
             streams_full: full("streams", limits.streams_per_region_max),
             counts: OnceLock::new(),
         };
-        region.route_to_seeds();
+        region.route_to_contacts();
         Ok(Arc::new(region))
     }
 
@@ -167,32 +166,35 @@ impl Region {
                     region = self.name(),
                     node = address,
                     "ignoring a server: {why}. {}",
-                    seeds_advice()
+                    contacts_advice()
                 );
             }
         });
     }
 
-    /// Removes from the route the seeds that are no longer configured. If no member is known, adds
-    /// all configured seeds. In the route, a seed is a node with the id 0.
-    pub(crate) fn route_to_seeds(&self) {
+    /// Removes from the route the contacts that are no longer configured. If no member is known,
+    /// adds all configured contacts. In the route, a contact is a node with the id 0.
+    pub(crate) fn route_to_contacts(&self) {
         self.update(|Route { nodes, .. }| {
-            nodes.retain(|node| node.id != 0 || self.is_seed(node));
+            nodes.retain(|node| node.id != 0 || self.is_contact(node));
             if nodes.iter().all(|node| node.id == 0) {
-                nodes.extend(self.other_seeds(nodes));
+                nodes.extend(self.other_contacts(nodes));
             }
         });
     }
 
-    pub(crate) fn is_seed(&self, node: &Node) -> bool {
-        self.seeds.lock().configured.contains(&node.address)
+    pub(crate) fn is_contact(&self, node: &Node) -> bool {
+        self.contacts.lock().configured.contains(&node.address)
     }
 
-    /// The seeds that are not among `nodes`.
-    pub(crate) fn other_seeds(&self, nodes: &[Arc<Node>]) -> Vec<Arc<Node>> {
-        let seeds = self.seeds.lock();
-        let others = seeds.configured.iter().filter(|seed| nodes.iter().all(|node| node.address != **seed));
-        others.filter_map(|seed| Node::new(0, seed, self.any_node.clone(), &self.config.nodes)).collect()
+    /// The contacts that are not among `nodes`.
+    pub(crate) fn other_contacts(&self, nodes: &[Arc<Node>]) -> Vec<Arc<Node>> {
+        let contacts = self.contacts.lock();
+        let others =
+            contacts.configured.iter().filter(|contact| nodes.iter().all(|node| node.address != **contact));
+        others
+            .filter_map(|contact| Node::new(0, contact, self.any_node.clone(), &self.config.nodes))
+            .collect()
     }
 
     /// Replaces `nodes` with `members`, keeping the connections of nodes that stay.
@@ -200,19 +202,19 @@ impl Region {
         let region = self.name();
         // The address to dial. If the region is configured with a `domain`, `translate` replaces
         // the domain in the member's host name with that one.
-        let address = |member: &Member| self.seeds.lock().translate(&member.client_address);
+        let address = |member: &Member| self.contacts.lock().translate(&member.client_address);
         let known = |member: &Member| {
             nodes.iter().find(|node| node.id == member.id && node.address == address(member)).cloned()
         };
         let is_same = nodes.len() == members.len() && members.iter().all(|member| known(member).is_some());
-        // A region has no members before its bootstrap. Then the seeds stay.
+        // A region has no members before its bootstrap. Then the contacts stay.
         if is_same || members.is_empty() {
             return;
         }
 
         // Unchanged members keep their `Node`, and so their connections.
         let new = |member: &Member| {
-            // Not expected to fail: the same certificates made the connector for the seeds.
+            // Not expected to fail: the same certificates made the connector for the contacts.
             let connector = self.certificates.connector(&self.name, Some(member.id)).ok()?;
             Node::new(member.id, &address(member), connector, &self.config.nodes)
         };

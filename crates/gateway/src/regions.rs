@@ -1,7 +1,7 @@
 //! The regions that a running gateway serves, and their tasks.
 //!
-//! **Invariant:** a reload adds regions and changes their seeds (node addresses), but removes none.
-//! So an outdated configuration cannot end a region's requests and watches before a restart.
+//! **Invariant:** a reload adds regions and changes their contacts, but removes none. So an
+//! outdated configuration cannot end a region's requests and watches before a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::config::{self, Config};
 use crate::region::Region;
 use crate::secure::Certificates;
-use crate::{follow, seed_check};
+use crate::{contact_check, follow};
 
 type ByName = BTreeMap<String, Arc<Region>>;
 
@@ -39,13 +39,13 @@ impl Regions {
         self.by_name.load()
     }
 
-    /// Takes the regions and seeds of a reloaded configuration.
+    /// Takes the regions and contacts of a reloaded configuration.
     pub(crate) fn reload(&self, configured: &[config::Region]) {
         let served = self.load();
         for new in configured {
             let name = new.name.as_str();
             if let Some(region) = served.get(name) {
-                region.seeds.lock().replace(new);
+                region.contacts.lock().replace(new);
                 region.refresh.notify_one();
             } else if let Err(error) = self.add(new) {
                 tracing::error!(region = name, error = format!("{error:#}"), "cannot add the region");
@@ -81,7 +81,7 @@ pub(crate) async fn follow_all(regions: Arc<Regions>, shutdown: Shutdown) -> any
     loop {
         for (name, region) in regions.load().iter() {
             if followed.insert(name.clone()) {
-                tasks.spawn(seed_check::check(Arc::clone(region), shutdown.clone()));
+                tasks.spawn(contact_check::check(Arc::clone(region), shutdown.clone()));
                 tasks.spawn(follow::follow(Arc::clone(region), shutdown.clone()));
             }
         }

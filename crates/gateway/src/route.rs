@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_types::phrases::{GATEWAY_NAME_SERVERS, SEEDS_SETTING};
+use pi_types::phrases::{CONTACTS_SETTING, GATEWAY_NAME_SERVERS};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -23,9 +23,9 @@ pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from
      restored or recovered. The gateway ignores these nodes";
 
 /// The advice for a server that is no node of the region.
-pub(crate) fn seeds_advice() -> String {
+pub(crate) fn contacts_advice() -> String {
     format!(
-        "In the gateway's configuration, {SEEDS_SETTING} must list the client addresses of this region's own \
+        "In the gateway's configuration, {CONTACTS_SETTING} must list the client addresses of this region's own \
          nodes, and [tls] their CA. Check the DNS records of those addresses. If a setting is wrong, correct \
          it and reload the gateway. With a cluster file, correct and deploy that instead"
     )
@@ -33,7 +33,7 @@ pub(crate) fn seeds_advice() -> String {
 
 #[derive(Clone, Default)]
 pub(crate) struct Route {
-    /// The members or, until they are known, the seeds: the configured addresses, with the id 0.
+    /// The members or, until they are known, the contacts: the configured addresses, with the id 0.
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) leader: Leader,
     pub(crate) state: State,
@@ -147,7 +147,7 @@ impl Route {
             addresses.iter().map(|address| pi_net::dns::problem(address)).collect();
         match addresses.iter().find_map(|address| self.foreign_servers.get_key_value(*address)) {
             Some((address, why)) => {
-                format!("{tried}. {address} runs, but is refused: {why}. {}", seeds_advice())
+                format!("{tried}. {address} runs, but is refused: {why}. {}", contacts_advice())
             }
             None if let Some([problem, ..]) = dns_problems.as_deref() => {
                 format!("{tried}: {problem}. Check the name, and {GATEWAY_NAME_SERVERS}")
@@ -170,7 +170,7 @@ impl Route {
 
     /// Sends requests to `node` too. It replaces a member that had the same address.
     pub(crate) fn include(&mut self, node: &Arc<Node>) {
-        // Nothing changes if the route has this address as the same node, or as a seed.
+        // Nothing changes if the route has this address as the same node, or as a contact.
         let covers =
             |known: &Arc<Node>| known.address == node.address && (known.id == 0 || known.id == node.id);
         if !self.nodes.iter().any(covers) {

@@ -6,9 +6,8 @@
 //! failed or is overdue. The followed group is *lost* once none of its nodes has answered for the
 //! setting `silent_after_ms`.
 //!
-//! Seeds are the node addresses in the gateway's configuration. They are polled until the members
-//! are known, when no member answers, and after a *reload* of the configuration until they lead to
-//! a working region.
+//! Contacts are polled until the members are known, when no member answers, and after a *reload* of
+//! the configuration until they lead to a working region.
 //!
 //! For example, node 1 leads and then freezes. Its poll becomes overdue, so it is silent. Nodes 2
 //! and 3 still name it, but a leader counts only if it names itself, so the region is `Leaderless`.
@@ -23,11 +22,11 @@ use bytes::Bytes;
 use pi_proto::raft::v1::GetMembersResponse;
 use tokio::time::Instant;
 
+use crate::contacts::Reload;
 use crate::groups::{Groups, is_pristine};
 use crate::node::Node;
 use crate::region::Region;
 use crate::route::{IGNORED, Leader, Route, State};
-use crate::seeds::Reload;
 
 /// The longest wait for a poll's answer over an open connection. The node counts as silent much
 /// earlier, but its late answer still counts.
@@ -49,10 +48,11 @@ pub(crate) struct PollAnswer {
 /// results. After each one, it updates the region's `Route`, by which requests choose their node.
 #[derive(Default)]
 pub(crate) struct View {
-    /// By id and address. A seed has the id 0, and may have the address of a member.
+    /// By id and address. A contact has the id 0, and may have the address of a member.
     reports: BTreeMap<(u64, String), Report>,
     groups: Groups,
-    /// A reload whose seeds have not led to a leader yet. The value shows whether it changed them.
+    /// A reload whose contacts have not led to a leader yet. The value shows whether it changed
+    /// them.
     reload: Option<Reload>,
     /// When the last node of the followed group stopped answering.
     silent_since: Option<Instant>,
@@ -61,7 +61,7 @@ pub(crate) struct View {
     logged_leader: u64,
 }
 
-/// What the polls have shown about one member or seed.
+/// What the polls have shown about one member or contact.
 struct Report {
     node: Arc<Node>,
     /// `None` before the first answer, and after a failed or overdue poll.
@@ -108,9 +108,9 @@ impl Report {
     }
 }
 
-/// The Raft group with a leader that a region's seeds lead to after a reload: the one that the
+/// The Raft group with a leader that a region's contacts lead to after a reload: the one that the
 /// gateway already follows, or another one with this id.
-enum AtSeeds {
+enum AtContacts {
     Followed,
     Other(Bytes),
 }
@@ -125,30 +125,30 @@ impl View {
             self.conclude(region);
         }
 
-        let reload = region.seeds.lock().reload.take();
+        let reload = region.contacts.lock().reload.take();
         if reload.is_some() {
-            // If an earlier reload is still pending, `OtherSeeds` wins over `SameSeeds`.
+            // If an earlier reload is still pending, `OtherContacts` wins over `SameContacts`.
             self.reload = self.reload.max(reload);
-            region.route_to_seeds();
+            region.route_to_contacts();
         }
 
         let mut nodes = region.route().nodes.clone();
         if is_lost || self.reload.is_some() {
-            // Also poll the seeds whose addresses are not in `covered`. While there is a leader, a
-            // member's poll covers its address. Without one it does not: a node with another id may
-            // now run there. TLS accepts only the member's id on a member's connection, but any
-            // node of the region on a seed's.
+            // Also poll the contacts whose addresses are not in `covered`. While there is a leader,
+            // a member's poll covers its address. Without one it does not: a node with another id
+            // may now run there. TLS accepts only the member's id on a member's connection, but any
+            // node of the region on a contact's.
             let mut covered = nodes.clone();
             covered.retain(|node| node.id == 0 || region.route().leader.is_available());
-            nodes.extend(region.other_seeds(&covered));
+            nodes.extend(region.other_contacts(&covered));
         }
         self.reports.retain(|key, _| nodes.iter().any(|node| key_of(node) == *key));
 
         let mut polled = Vec::new();
         for node in nodes {
             let report = self.reports.entry(key_of(&node)).or_insert_with(|| Report::new(Arc::clone(&node)));
-            // A member's `Node` comes from the route. A seed's may have been created just above, so
-            // its report keeps the earlier `Node`, which has the open connection.
+            // A member's `Node` comes from the route. A contact's may have been created just above,
+            // so its report keeps the earlier `Node`, which has the open connection.
             if node.id != 0 {
                 report.node = node;
             }
@@ -199,11 +199,11 @@ impl View {
         let answers = self.reports.values().filter_map(Report::answered);
         let by_address = answers.map(|(node, answer)| (node.address.as_str(), answer));
         self.groups.observe(region.name(), by_address, is_lost);
-        // After a reload, the seeds decide which group to follow. The reload is complete once they
-        // lead to the followed group and that group has a leader.
-        match self.reload.and_then(|reload| self.group_at_seeds(region, reload)) {
-            Some(AtSeeds::Followed) => self.reload = None,
-            Some(AtSeeds::Other(group)) => self.groups.switch_to(group, region.name()),
+        // After a reload, the contacts decide which group to follow. The reload is complete once
+        // they lead to the followed group and that group has a leader.
+        match self.reload.and_then(|reload| self.group_at_contacts(region, reload)) {
+            Some(AtContacts::Followed) => self.reload = None,
+            Some(AtContacts::Other(group)) => self.groups.switch_to(group, region.name()),
             None => {}
         }
 
@@ -275,33 +275,34 @@ impl View {
         };
     }
 
-    /// The Raft group that the configured seeds lead to, and that a restarted gateway would
+    /// The Raft group that the configured contacts lead to, and that a restarted gateway would
     /// therefore follow. `None` while the answers do not show it.
-    fn group_at_seeds(&self, region: &Region, reload: Reload) -> Option<AtSeeds> {
-        let mut seeds = self.reports.values().filter(|report| region.is_seed(&report.node));
-        // Wait until every seed has been polled. That includes the seeds of a newer reload, which
-        // `start_polls` has not seen yet.
-        if seeds.clone().any(|report| report.is_new) || region.seeds.lock().reload.is_some() {
+    fn group_at_contacts(&self, region: &Region, reload: Reload) -> Option<AtContacts> {
+        let mut contacts = self.reports.values().filter(|report| region.is_contact(&report.node));
+        // Wait until every contact has been polled. That includes the contacts of a newer reload,
+        // which `start_polls` has not seen yet.
+        if contacts.clone().any(|report| report.is_new) || region.contacts.lock().reload.is_some() {
             return None;
         }
 
-        let answers = seeds.clone().filter_map(|report| report.answer.as_ref());
+        let answers = contacts.clone().filter_map(|report| report.answer.as_ref());
         if answers.clone().any(|answer| self.groups.follows(answer) && !is_pristine(answer)) {
-            return region.route().leader.is_available().then_some(AtSeeds::Followed);
+            return region.route().leader.is_available().then_some(AtContacts::Followed);
         }
 
-        // No seed has answered for the followed group. Another group may have old data, so switch
-        // only if the operator has changed the seeds. If a seed is a current member's address, also
-        // wait until the followed group is lost: that member may have missed just one poll.
-        let awaits_member = seeds.any(|report| report.node.id != 0) && !self.is_lost(region);
-        if reload == Reload::SameSeeds || awaits_member {
+        // No contact has answered for the followed group. Another group may have old data, so
+        // switch only if the operator has changed the contacts. If a contact is a current member's
+        // address, also wait until the followed group is lost: that member may have missed just one
+        // poll.
+        let awaits_member = contacts.any(|report| report.node.id != 0) && !self.is_lost(region);
+        if reload == Reload::SameContacts || awaits_member {
             return None;
         }
 
         // Of the groups with a leader (0 means none), take the greatest id. An id begins with its
         // group's creation time, so that is usually the newest group.
         let working = answers.filter(|answer| answer.leader_id != 0);
-        working.map(|answer| answer.group.clone()).max().map(AtSeeds::Other)
+        working.map(|answer| answer.group.clone()).max().map(AtContacts::Other)
     }
 
     /// Ends the watches of nodes that hang while `leader` leads: they would miss every change.
@@ -310,7 +311,7 @@ impl View {
             let id = report.node.id;
             // A node hangs if it is silent, or still reports itself as the leader.
             let hangs = report.answer.as_ref().map_or(!report.is_new, |answer| answer.leader_id == id);
-            // `leader` is 0 while none is known, and `id` is 0 for a seed.
+            // `leader` is 0 while none is known, and `id` is 0 for a contact.
             if leader == 0 || id == 0 || id == leader || !hangs {
                 report.outdated_since = None;
             } else if report.outdated_since.get_or_insert_with(Instant::now).elapsed() >= DEPOSED_AFTER {
@@ -345,7 +346,7 @@ struct Summary<'a> {
 
 impl<'a> Summary<'a> {
     /// Takes the newest membership, and the leader of the highest term that has one. Each response
-    /// is paired with its node's id, which is 0 for a seed.
+    /// is paired with its node's id, which is 0 for a contact.
     fn of(answers: impl Iterator<Item = (u64, &'a GetMembersResponse)> + Clone) -> Option<Self> {
         let (_, members) =
             answers.clone().max_by_key(|(_, answer)| (answer.membership_index, answer.nodes.len()))?;

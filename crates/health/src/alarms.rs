@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_proto::admin::v1::{Alarm, StatusResponse};
+use pi_proto::alarm::{Name, alarm};
 use pi_proto::{reason, restart};
 use pi_raft::NodeId;
 use pi_seal::health::State as ProviderState;
 use pi_transport::PeerError;
 
 use crate::advice::{Region, Setup};
-use crate::alarm::{Name, alarm};
 use crate::disk::{Levels, full_disks};
 use crate::health::{Health, NodeHealth};
 use crate::leadership::Defect;
@@ -30,7 +30,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let health = &seen.health();
     let mut all = check_region(seen, health, region);
     all.extend(check_changes(seen, health));
-    all.extend(check_seeds(seen, region));
+    all.extend(check_contacts(seen, region));
     all.extend(certificates::check_gateways(seen));
     all.extend(crate::issuers::alarms(seen));
     all.extend(crate::loaded::alarms(seen));
@@ -219,8 +219,9 @@ fn check_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
         .then(|| alarm(Name::ChangesRefused, 0, format!("recent writes failed: {cause}"), remedy))
 }
 
-/// One alarm for each gateway whose `seeds`, the node addresses that it starts with, are outdated.
-fn check_seeds(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
+/// One alarm for each gateway whose contacts are outdated. The setting and the API call them
+/// `seeds`.
+fn check_contacts(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
     let reports: BTreeSet<_> = seen.answering().flat_map(|(_, status)| &status.outdated_seeds).collect();
     let members: Vec<_> = seen.members.nodes.values().map(|member| &member.client_address).collect();
     let of_gateway = |report| {
@@ -235,14 +236,14 @@ fn check_seeds(seen: &Inspection, region: Region<'_>) -> Vec<Alarm> {
                 if setup == Setup::Chart { " for that gateway's release" } else { "" }
             ),
         };
-        alarm(Name::SeedsOutdated, 0, text, remedy)
+        alarm(Name::ContactsOutdated, 0, text, remedy)
     };
     reports.into_iter().map(of_gateway).collect()
 }
 
 /// Describes each clock's offset from the earliest one, if the skew exceeds the tolerance.
 fn clocks_differ(seen: &Inspection) -> Option<String> {
-    // Older versions do not report their clock.
+    // Compatibility with 0.1.0: its nodes do not report their clock.
     let clocks: Vec<_> =
         seen.answering().map(|(id, status)| (id, status.clock_ms)).filter(|(_, clock)| *clock != 0).collect();
     let (first, first_ms) = *clocks.iter().min_by_key(|(_, clock)| clock)?;

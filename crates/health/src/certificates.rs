@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use pi_net::Expiry;
 use pi_proto::admin::v1::{Alarm, StatusResponse};
+use pi_proto::alarm::{Name, alarm};
 use pi_raft::NodeId;
 use pi_types::duration::span;
 
 use crate::Inspection;
 use crate::advice::{Region, Setup};
-use crate::alarm::{Name, alarm};
 
 pub(crate) fn check_node(
     status: &StatusResponse,
@@ -17,7 +17,8 @@ pub(crate) fn check_node(
     region: Region<'_>,
     now_ms: i64,
 ) -> Option<Alarm> {
-    // Without TLS, the expiry is 0. An older version reports no time for the warning.
+    // Without TLS, the expiry is 0.
+    // Compatibility with 0.3.0: its nodes report no time for the warning.
     let end_ms = Some(status.certificate_end_ms).filter(|end_ms| *end_ms != 0)?;
     let expiry = match status.certificate_warn_ms {
         0 => Expiry::ending_at(end_ms),

@@ -95,7 +95,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// What the node with this status can do. Each node judges itself, except older versions.
+    /// What the node with this status can do. Each node judges itself.
+    /// Compatibility with 0.3.0: its nodes do not, so others judge them by their status.
     pub fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
         let speed = status.speed.clone().unwrap_or_default();
         let log = speed.log_disk.unwrap_or_default();
@@ -273,7 +274,8 @@ impl NodeHealth {
         measured_ms.saturating_sub(self.speed.delay_ms.saturating_mul(WAITS_PER_PROBE))
     }
 
-    /// The latest sync of the slower disk; 0 from older versions.
+    /// The latest sync of the slower disk.
+    /// Compatibility with 0.2.0: its nodes report none, which gives 0.
     pub(crate) fn slowest_sync_ms(&self) -> u64 {
         disks(&self.speed).into_iter().map(|(_, disk)| disk.latest_ms).max().unwrap_or_default()
     }
@@ -298,7 +300,7 @@ fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
             let missing = reach.missing.get(&id).copied().unwrap_or(1);
             (missing, reach.reaching.saturating_sub(missing))
         }
-        // Older versions do not count gateways.
+        // Compatibility with 0.2.0: its nodes do not count gateways.
         None => (1, 0),
     });
     let (missing, reaching) = counts.max().unwrap_or_default();

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use pi_proto::admin::v1::{Alarm, IssuerStatus, StatusResponse};
+use pi_proto::alarm::{Name, alarm};
 use pi_raft::NodeId;
 use pi_types::duration::span;
 
 use crate::Inspection;
-use crate::alarm::{Name, alarm};
 
 const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";
 

@@ -15,7 +15,6 @@
 #![warn(unreachable_pub)]
 
 mod advice;
-pub mod alarm;
 pub mod alarms;
 mod certificates;
 pub mod disk;

@@ -1,9 +1,9 @@
 //! The alarms about servers whose loaded settings, CAs or keys are outdated or differ.
 
 use pi_proto::admin::v1::{Alarm, Loaded};
+use pi_proto::alarm::{Name, alarm};
 use pi_raft::NodeId;
 
-use crate::alarm::{Name, alarm};
 use crate::{Inspection, Setup};
 
 /// A node or gateway that reports what it has loaded.
@@ -24,8 +24,9 @@ pub(crate) fn alarms(seen: &Inspection) -> Vec<Alarm> {
     servers.iter().flat_map(of).flatten().chain(of_region.into_iter().flatten()).collect()
 }
 
-/// A leader encrypts the region's encryption seeds with the first key of its key file. A node
-/// without that key cannot decrypt them after a restart. A KMS and release 0.4.0 report no keys.
+/// A leader encrypts the region's seeds with the first key of its key file. A node without that key
+/// cannot decrypt them after a restart. A KMS reports no keys.
+/// Compatibility with 0.4.0: its nodes report none either.
 fn check_seal_keys(seen: &Inspection) -> Option<Alarm> {
     let nodes = seen.answering().filter_map(|(id, status)| Some((id, &status.seal.as_ref()?.key_ids)));
     let nodes: Vec<_> = nodes.filter(|(_, keys)| !keys.is_empty()).collect();

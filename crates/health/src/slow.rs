@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use pi_proto::admin::v1::{Alarm, DiskSpeed};
+use pi_proto::alarm::{Name, alarm};
 use pi_raft::NodeId;
 
 use crate::advice::Region;
-use crate::alarm::{Name, alarm};
 use crate::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, duration};
 
 /// A usual sync or round trip of this duration is slow. `deploy/prometheus/alerts.yml` repeats it.

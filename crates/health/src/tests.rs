@@ -11,11 +11,11 @@ mod thresholds;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
+use pi_proto::alarm::Name;
 use pi_proto::reason;
 use pi_raft::{Member, Members, NodeId, StoreId, Timing};
 use pi_transport::PeerError;
 
-use crate::alarm::Name;
 use crate::alarms::alarms;
 use crate::disk::Levels;
 use crate::health::Limits;

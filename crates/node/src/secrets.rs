@@ -67,9 +67,8 @@ impl SecretService {
         }
     }
 
-    /// Whether this seed is probably lost for good. Payloads' keys are derived from a *seed*, which
-    /// is stored encrypted by the key management service (KMS). A seed counts as lost if the KMS
-    /// cannot decrypt it, although it works and has decrypted the active seed.
+    /// Whether this seed is probably lost for good. It counts as lost if the key management service
+    /// (KMS) cannot decrypt it, although it works and has decrypted the active seed.
     fn is_lost(&self, seed_id: SeedId) -> bool {
         // The keyring holds the seeds that this node has decrypted. If its active seed is not the
         // state's, it is merely behind a rotation, and the missing seed may still arrive.

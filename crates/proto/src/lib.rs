@@ -6,6 +6,7 @@
 
 #![warn(unreachable_pub)]
 
+pub mod alarm;
 pub mod audit_rows;
 mod credential;
 pub mod fields;

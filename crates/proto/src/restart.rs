@@ -1,9 +1,11 @@
 //! Decides from a node's status and its region's alarms whether it would return from a restart.
 //!
-//! The leader applies this rule to a drain. `pi` applies it too, because an older leader does not,
-//! and because a rollout restarts a region of one or two nodes without a drain.
+//! The leader applies this rule to a drain. `pi` applies it too, because a rollout restarts a
+//! region of one or two nodes without a drain.
+//! Compatibility with 0.6.0: its leaders do not apply the rule, so only `pi` does.
 
 use crate::admin::v1::{Alarm, InspectRegionResponse, StatusResponse};
+use crate::alarm::Name;
 
 /// The alarm whose cause would keep the node with this status from starting or from rejoining.
 ///
@@ -14,14 +16,14 @@ pub fn obstacle<'a>(status: &StatusResponse, alarms: &'a [Alarm]) -> Option<&'a 
     let key_file = status.seal.as_ref().filter(|seal| !seal.key_ids.is_empty());
 
     let mut of_node = alarms.iter().filter(|alarm| alarm.node_id == status.node_id);
-    of_node.find(|alarm| match alarm.name.as_str() {
-        "CERTIFICATE_UNREADABLE" | "CERTIFICATE_REFUSED" | "RELOAD_REFUSED" => true,
-        "CERTIFICATE_ENDS" => status.certificate_end_ms <= status.clock_ms,
+    of_node.find(|alarm| match Name::of(alarm) {
+        Some(Name::CertificateUnreadable | Name::CertificateRefused | Name::ReloadRefused) => true,
+        Some(Name::CertificateEnds) => status.certificate_end_ms <= status.clock_ms,
         // A node with a reverted disk starts, and must restart to get its original disk back.
-        "DATA_LOST" => !status.lost_file.is_empty(),
-        "SEAL_FAILS" => key_file.is_some_and(|seal| seal.state != "healthy"),
+        Some(Name::DataLost) => !status.lost_file.is_empty(),
+        Some(Name::SealFails) => key_file.is_some_and(|seal| seal.state != "healthy"),
         // The node's memory may have the only usable copy of the seed.
-        "KMS_REFUSES_SEED" => true,
+        Some(Name::KmsRefusesSeed) => true,
         _ => false,
     })
 }

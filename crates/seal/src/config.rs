@@ -1,5 +1,5 @@
-//! The `[seal]` section of a node's configuration. To *seal* a payload is to encrypt it with a key
-//! derived from a *seed*. The *provider*, a key file or a KMS, *wraps* (encrypts) the seeds.
+//! The `[seal]` section of a node's configuration. The *provider*, a key file or a KMS, *wraps*
+//! (encrypts) the region's seeds.
 
 use std::path::PathBuf;
 use std::sync::Arc;

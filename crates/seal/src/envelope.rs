@@ -1,5 +1,5 @@
 //! The format of a sealed (encrypted) payload. As in Kubernetes' KMS v2, each write derives its own
-//! key from the region's *seed*, a random secret. To *open* a payload is to decrypt it.
+//! key from the region's seed. To *open* a payload is to decrypt it.
 //!
 //! ```text
 //! version 1 | seed id 16 | info 32 | nonce 12 | ciphertext, as long as the plaintext | tag 16

@@ -1,5 +1,5 @@
-//! A node's decrypted ("unwrapped") seeds, the secrets from which payload keys are derived. The
-//! active seed seals (encrypts) new payloads, and each seed opens (decrypts) those that it sealed.
+//! A node's decrypted ("unwrapped") seeds. The active seed seals (encrypts) new payloads, and each
+//! seed opens (decrypts) those that it sealed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -20,12 +20,12 @@ mod machines;
 mod nodes;
 mod placement;
 mod pods;
-mod quota;
 mod refusal;
 mod requests;
 mod secrets;
 mod seeds;
 mod self_service;
+mod set_quota;
 mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! The commands that the state machine applies. `pi-raft` encodes them as log entries. The node
 //! that submits one is its *proposer*. The *log format* is the region's feature level: an operator
-//! raises it once all nodes are upgraded. To *seal* is to encrypt with a key derived from a *seed*.
+//! raises it once all nodes are upgraded.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::{AccessKeyId, Grant, NodeName, PublicKey, Roles};
@@ -12,39 +12,43 @@ use pi_types::{
 use crate::pod::{NewKubelet, NewPod, Placement, PodReport};
 
 /// The first log format in which the time that request ids are checked against can move back, after
-/// fast clocks are corrected. Before, it only increases. The rules are in `apply/requests.rs`.
+/// fast clocks are corrected. The rules are in `apply/requests.rs`.
+/// Compatibility with 0.1.0: on its nodes, that time only increases.
 pub const CLOCKS_MAY_GO_BACK: u32 = 6;
 
-/// The first log format with payload summaries (registries and expiry time) and the role `pull`. An
-/// older node would drop summaries, and could not decode the role.
+/// The first log format with payload summaries (registries and expiry time) and the role `pull`.
+/// Compatibility with 0.1.0: its nodes would drop summaries, and could not decode the role.
 pub const SUMMARIES_AND_PULLERS: u32 = 7;
 
-/// The first log format in which a command can ask to keep the last enabled operator. An older node
-/// would ignore that and revoke the operator.
+/// The first log format in which a command can ask to keep the last enabled operator.
+/// Compatibility with 0.2.0: its nodes would ignore that and revoke the operator.
 pub const KEEPS_AN_OPERATOR: u32 = 8;
 
-/// The first log format in which a reseal gives a summary to a secret that has none. An older node
-/// would ignore the summary.
+/// The first log format in which a reseal gives a summary to a secret that has none.
+/// Compatibility with 0.2.0: its nodes would ignore the summary.
 pub const RESEALS_ADD_SUMMARIES: u32 = 8;
 
-/// The first log format with restricted credentials and the role `manage`. An older node could not
-/// decode either.
+/// The first log format with restricted credentials and the role `manage`.
+/// Compatibility with 0.2.0: its nodes could not decode either.
 pub const RESTRICTED_CREDENTIALS: u32 = 8;
 
-/// The first log format that can keep earlier payloads. An older node would erase them.
+/// The first log format that can keep earlier payloads.
+/// Compatibility with 0.2.0: its nodes would erase them.
 pub const PAYLOAD_HISTORY: u32 = 8;
 
 /// The first log format in which a rollback evicts no earlier payload, and restores the annotation
-/// that lists the payload's personal logins (`apply/history.rs`). An older node would evict, and
-/// would leave the annotations unchanged.
+/// that lists the payload's personal logins (`apply/history.rs`).
+/// Compatibility with 0.3.0: its nodes would evict, and would leave the annotations unchanged.
 pub const LOSSLESS_ROLLBACKS: u32 = 9;
 
 /// The first log format in which a tenant at its limit of remembered requests may still make some
-/// (`apply/full_table.rs`). An older node would refuse them.
+/// (`apply/full_table.rs`).
+/// Compatibility with 0.3.0: its nodes would refuse them.
 pub const REQUEST_RESERVES: u32 = 9;
 
-/// The first log format with [`CommandKind::ApplyCredential`]. An older node could not decode it,
-/// and would refuse OIDC tokens for a credential that an access manifest declares.
+/// The first log format with [`CommandKind::ApplyCredential`].
+/// Compatibility with 0.3.0: its nodes could not decode it, and would refuse OIDC tokens for a
+/// credential that an access manifest declares.
 pub const DECLARED_CREDENTIALS: u32 = 9;
 
 /// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
@@ -272,7 +276,8 @@ pub enum CommandKind {
         labels: Labels,
         /// The machine's capacity in pods.
         pods_max: u32,
-        /// The registering kubelet. Older versions send `None`, which keeps the active kubelet.
+        /// The registering kubelet. Entries of log formats before 4 have `None`, which keeps the
+        /// active kubelet.
         kubelet: Option<NewKubelet>,
     },
     /// Marks a machine as deleted. It is removed once each of its pods is

@@ -12,8 +12,8 @@
 //! - Equal logs give equal bytes and equal answers, however entries are grouped into transactions.
 //! - A command changes nothing if its credential does not allow it at that place in the log.
 //! - A kubelet reports only on pods that are bound to its machine, and only a node binds them.
-//! - The state has the *seed* of every encrypted payload: the random value from which its key
-//!   derives. Once there is a seed, no unencrypted payload is accepted.
+//! - The state has the seed of every encrypted payload. Once there is a seed, no unencrypted
+//!   payload is accepted.
 //! - A refusal is an answer, replicated and remembered like any other (`OVERVIEW.md` lists those
 //!   that are not remembered). Every other failure is [`Fatal`]. No command is fatal, whatever it
 //!   contains.

@@ -48,7 +48,8 @@ impl std::fmt::Debug for NewPod {
 /// the region sets them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodReport {
-    /// The reporting kubelet, which must be the machine's active one. Older versions send `None`.
+    /// The reporting kubelet, which must be the machine's active one. `None` in log formats before
+    /// 4.
     pub instance: Option<Uid>,
     /// The pod's complete status.
     pub status: Status,

@@ -2,7 +2,7 @@
 //!
 //! Most answers are stored ("remembered") by request id for retries, so field and variant numbers
 //! must never change (`codec.rs`). They need not be consecutive: a new variant takes a number above
-//! the highest. To *seal* is to encrypt with a key derived from a *seed*.
+//! the highest.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::CredentialRecord;

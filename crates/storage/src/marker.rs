@@ -74,7 +74,7 @@ struct MarkerJson {
     node_id: u64,
     store_uuid: String,
     group_id: Option<String>,
-    /// `Marker::rebootstrap`, under the name that released versions store.
+    /// `Marker::rebootstrap`. The stored name must not change.
     founding: Option<Rebootstrap>,
 }
 

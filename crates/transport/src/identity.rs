@@ -130,7 +130,7 @@ fn check_store(node: NodeId, joined_with: StoreId, now: StoreId) -> Result<(), E
 }
 
 /// The node that a refusal of [`check_store`] is about: the receiver or the sender. It is read from
-/// the text, because earlier versions send the id nowhere else.
+/// the text, because the refusal has the id nowhere else.
 pub(crate) fn node_with_other_store(refusal: &str) -> Option<NodeId> {
     let (subject, _) = refusal.split_once(JOINED_WITH_STORE)?;
     subject.split_whitespace().next_back()?.parse().ok()

@@ -63,8 +63,8 @@ impl fmt::Debug for Recorded {
 
 /// The one of `candidate` and `voter` whose store would have to be among `stores`, and is not.
 fn unrecorded(stores: &BTreeMap<NodeId, StoreId>, candidate: NodeId, voter: NodeId) -> Option<NodeId> {
-    // Releases up to 0.2.0 restore a region with all its voters, and record only one store. That
-    // node must win one election before it can record the others.
+    // Compatibility with 0.2.0: it restores a region with all its voters, and records only one
+    // store. That node must win one election before it can record the others.
     if stores.keys().all(|id| *id == candidate) {
         return None;
     }

@@ -45,7 +45,8 @@ impl RaftService {
 
     /// Answers requests in order. A refusal ends the stream, after the answers to earlier requests.
     ///
-    /// Does not wait for the first request: a leader of release 0.4.0 awaits the response headers.
+    /// Does not wait for the first request.
+    /// Compatibility with 0.4.0: its leaders await the response headers.
     pub(crate) fn append_stream(
         self: &Arc<Self>,
         request: Request<Streaming<pb::AppendRequest>>,

@@ -177,8 +177,9 @@ pub enum Grant {
     /// An operator, who administers regions and cannot read secrets.
     #[n(3)]
     Operator,
-    /// A user of one tenant with restrictions. It is a variant of its own so that an older version
-    /// fails to read it: that version would skip a new field of [`Self::Tenant`].
+    /// A user of one tenant with restrictions.
+    /// Compatibility with 0.2.0: it is a variant of its own to make that release refuse it. That
+    /// release would skip a new field of [`Self::Tenant`].
     #[n(4)]
     Restricted {
         /// The user's tenant.

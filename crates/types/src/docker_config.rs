@@ -54,6 +54,7 @@ pub use summary::Summary;
 pub use write::{Login, write};
 
 /// The former name of [`Login`], with which programs build their payloads.
+// Compatibility with 0.6.0: programs use this name.
 #[deprecated(since = "0.6.1", note = "renamed to `Login`")]
 pub type Credential = Login;
 
@@ -64,7 +65,8 @@ pub const IDENTITY_TOKEN_USER: &str = "<token>";
 /// already served. Such personal logins are chosen last: see [`Offer::deferring`].
 pub const PERSONAL_LOGINS: &str = "secrets.pi/personal-logins";
 
-/// The annotation of a secret that `docker login` created. Helpers before 0.4.0 do not set it.
+/// The annotation of a secret that `docker login` created.
+/// Compatibility with 0.3.0: its helper does not set it.
 pub const CREATED_BY_LOGIN: &str = "secrets.pi/created-by-docker-login";
 
 /// The API's name for the payload field, used in errors.

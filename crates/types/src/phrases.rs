@@ -19,8 +19,8 @@ pub const UNNAMED_ENTRY: &str = "entry";
 pub const MATCHES_NO_IMAGE: &str = "matches no image";
 /// From a node: a write has removed the expiry date of the registry that follows.
 pub const REMOVED_DATE: &str = "the expiry date of the login for";
-/// From a gateway: this setting names servers outside the region.
-pub const SEEDS_SETTING: &str = "`seeds`";
+/// From a gateway: its contacts, which this setting lists, are outside the region.
+pub const CONTACTS_SETTING: &str = "`seeds`";
 /// From a gateway: it cannot resolve the names of the region's nodes.
 pub const GATEWAY_NAME_SERVERS: &str = "the gateway's name servers";
 /// From a gateway: this attempt has reached no node that would act on it.
@@ -59,7 +59,7 @@ mod tests {
         assert_eq!(UNNAMED_ENTRY, "entry");
         assert_eq!(MATCHES_NO_IMAGE, "matches no image");
         assert_eq!(REMOVED_DATE, "the expiry date of the login for");
-        assert_eq!(SEEDS_SETTING, "`seeds`");
+        assert_eq!(CONTACTS_SETTING, "`seeds`");
         assert_eq!(GATEWAY_NAME_SERVERS, "the gateway's name servers");
         assert_eq!(NO_CHANGE_BY_ATTEMPT, "nothing changed");
         assert_eq!(NO_CHANGE, "Nothing was changed");

@@ -216,7 +216,7 @@ pub fn machine_of(path: &Path) -> usize {
     name.and_then(|name| name.parse().ok()).expect("the path's last part is the machine's index")
 }
 
-/// The configuration of a plaintext gateway for `regions`, each given with its seeds.
+/// The configuration of a plaintext gateway for `regions`, each given with its contacts.
 #[must_use]
 pub fn gateway_config(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>) -> GatewayConfig {
     use pi_gateway::config::{Limits, Reflection, Region};
@@ -228,7 +228,10 @@ pub fn gateway_config(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>
         reflection: Reflection::Off,
         insecure_plaintext: true,
         tls: None,
-        regions: regions.into_iter().map(|(name, seeds)| Region { name, seeds, domain: None }).collect(),
+        regions: regions
+            .into_iter()
+            .map(|(name, contacts)| Region { name, seeds: contacts, domain: None })
+            .collect(),
         // All clients have one address.
         limits: Limits {
             connections_per_address_max: 0,

@@ -117,7 +117,7 @@ enum State {
 }
 
 /// A region and the addresses at which a gateway looks for it.
-type RegionSeeds = (RegionName, Vec<String>);
+type RegionContacts = (RegionName, Vec<String>);
 
 struct World<'s> {
     sim: Sim<'s>,
@@ -132,8 +132,8 @@ struct World<'s> {
     /// The faults that have not begun, sorted by start.
     waiting: VecDeque<Fault>,
     present: Vec<Present>,
-    /// The regions and their seeds, for the gateway's next start.
-    seeds: Arc<Mutex<Vec<RegionSeeds>>>,
+    /// The regions and their contacts, for the gateway's next start.
+    contacts: Arc<Mutex<Vec<RegionContacts>>>,
     orders: Arc<Operator>,
     found: Vec<Violation>,
     /// Pending restarts: time, region and machine.
@@ -307,7 +307,7 @@ impl World<'_> {
             kubelets: Vec::new(),
             waiting: VecDeque::new(),
             present: Vec::new(),
-            seeds: Arc::default(),
+            contacts: Arc::default(),
             orders: Arc::default(),
             found: Vec::new(),
             restarts: Vec::new(),
@@ -315,8 +315,8 @@ impl World<'_> {
         for region in 0..theme.regions() {
             (0..nodes).for_each(|at| world.start(region, at));
         }
-        let seeds = Arc::clone(&world.seeds);
-        let gateway = move || hosts::gateway(hosts::gateway_config(GATEWAY, seeds.lock().clone()));
+        let contacts = Arc::clone(&world.contacts);
+        let gateway = move || hosts::gateway(hosts::gateway_config(GATEWAY, contacts.lock().clone()));
         world.sim.host(machine(GATEWAY), gateway);
         world.restart_gateway();
         Ok(world)
@@ -494,13 +494,13 @@ impl World<'_> {
         Some(self.sites[region][at].machine.clone())
     }
 
-    /// Restarts the gateway with the current members as seeds, unless a fault keeps it down.
+    /// Restarts the gateway with the current members as contacts, unless a fault keeps it down.
     fn restart_gateway(&mut self) {
-        let seeds_of = |(region, sites): (usize, &Vec<Site>)| {
-            let seeds = self.members(region).into_iter().map(|at| sites[at].machine.client_address());
-            (sites[0].machine.region.clone(), seeds.collect())
+        let contacts_of = |(region, sites): (usize, &Vec<Site>)| {
+            let contacts = self.members(region).into_iter().map(|at| sites[at].machine.client_address());
+            (sites[0].machine.region.clone(), contacts.collect())
         };
-        *self.seeds.lock() = self.sites.iter().enumerate().map(seeds_of).collect();
+        *self.contacts.lock() = self.sites.iter().enumerate().map(contacts_of).collect();
         if !self.has(Effect::GatewayDown) {
             self.sim.bounce(machine(GATEWAY));
         }

@@ -55,7 +55,7 @@ pub enum Error {
     #[error(transparent)]
     Issuer(#[from] crate::oidc::Error),
     /// The token is for another region or cluster.
-    // Clients of 0.1.0 match "the token is for ".
+    // Compatibility with 0.1.0: its clients match "the token is for ".
     #[error("the token is for {token}, but this region is {here}: sign a token for this region")]
     WrongAudience {
         /// The token's audience.

@@ -46,8 +46,8 @@ impl Kind {
             (Self::Gitlab, "project_id" | "namespace_id" | "user_id") if !is_number => {
                 Some("a number, not a name. GitLab shows it in the settings of the project, group or user")
             }
-            // Refuse only what looks like a misspelt service account. Release 0.3.0 accepts a plain
-            // name, so that must stay valid.
+            // Refuse only what looks like a misspelt service account.
+            // Compatibility with 0.3.0: it accepts a plain name, so that must stay valid.
             (Self::Kubernetes, "sub") if !is_account && value.contains([':', '/']) => {
                 Some("system:serviceaccount:NAMESPACE:NAME")
             }

@@ -127,7 +127,7 @@ pub(super) async fn move_node(region: Region<'_>, node_id: u64, address: &str) -
     let validate_only = region.cx().dry_run.is_set();
     let raft_address = address.to_owned();
     let request = admin::MoveNodeRequest { region: region.to_string(), node_id, raft_address, validate_only };
-    let seed = region
+    let contact = region
         .change(Completion::Typed, Client::move_node, request)
         .await?
         .member
@@ -138,7 +138,7 @@ pub(super) async fn move_node(region: Region<'_>, node_id: u64, address: &str) -
     }
 
     let note = format!(
-        "the node's client address is {seed}. With a cluster file, finish with `pi cluster deploy -f FILE`. \
+        "the node's client address is {contact}. With a cluster file, finish with `pi cluster deploy -f FILE`. \
          Without one, make sure that `seeds` lists this address in each gateway's configuration"
     );
     Ok(Done { note: Some(note), ..Done::line(format!("node/{node_id} moved to {address}")) })

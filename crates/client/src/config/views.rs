@@ -1,5 +1,6 @@
 //! Converts between the private `Model`, which has every field of a configuration, and the public
-//! structs (*views*), which have only the fields of version 0.2.0.
+//! structs (*views*).
+//! Compatibility with 0.2.0: the views have only the fields of that release.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! One request's search for the leader: which node to try next, when to pause, and when to stop.
+//! One request's search for the leader: when to try again, when to pause, and when to stop.
+//! `route.rs` chooses the node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -403,7 +403,7 @@ async fn an_unanswered_read_never_has_an_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn a_seeds_connection_is_closed_once_the_members_are_known() {
+async fn a_contacts_connection_is_closed_once_the_members_are_known() {
     let [node] = nodes().await;
     node.state.lock().unwrap().keeps_relay_open = true;
     let mut raw = gateway(std::slice::from_ref(&node), &[]).await;
@@ -432,7 +432,7 @@ async fn a_stream_outlives_its_nodes_membership() {
     }
 }
 
-/// Each gateway polls the node as a seed, and then over another connection as a member.
+/// Each gateway polls the node as a contact, and then over another connection as a member.
 #[tokio::test]
 async fn each_gateway_polls_with_one_id_over_all_of_its_connections() {
     let all: [Node; 1] = nodes().await;

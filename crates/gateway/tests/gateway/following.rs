@@ -106,7 +106,7 @@ async fn a_node_is_always_polled_over_the_same_connection() {
     let _gateway = Gateway::with(&[&node], &[("nodes.connections", "4"), ("nodes.refresh_ms", "100")]).await;
     until("the node is polled", async || node.polled_from().len() >= 8).await;
 
-    // The first polls may have come over the seed's connection.
+    // The first polls may have come over the contact's connection.
     let polls = node.polled_from().split_off(4);
     assert!(polls.iter().all(|from| *from == polls[0]), "{polls:?}");
 }

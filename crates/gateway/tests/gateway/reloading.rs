@@ -1,10 +1,10 @@
 //! Tests that a reload of the configuration finds a region wherever a restart would, and does not
 //! lose a working one.
 //!
-//! `Gateway::reload` sets the *seeds*, the configured node addresses. A restore gives a region a
-//! new Raft *group*, usually with a greater id, while nodes of the old group may still answer. On a
-//! `Fake` node, `join` sets the group's id, `lead` sets the members and the leader (0 for none),
-//! and `wipe` clears all three. `seen` lists the requests that it got from clients.
+//! `Gateway::reload` sets the contacts. A restore gives a region a new Raft *group*, usually with a
+//! greater id, while nodes of the old group may still answer. On a `Fake` node, `join` sets the
+//! group's id, `lead` sets the members and the leader (0 for none), and `wipe` clears all three.
+//! `seen` lists the requests that it got from clients.
 
 use pi_test_support::node::Fake;
 use pi_test_support::until;
@@ -48,7 +48,7 @@ async fn a_reload_finds_the_region_although_an_empty_node_answers() {
 }
 
 #[tokio::test]
-async fn a_reload_replaces_the_seeds_of_a_region_that_is_not_formed() {
+async fn a_reload_replaces_the_contacts_of_a_region_that_is_not_formed() {
     let (wrong, right) = (empty(1).await, empty(2).await);
     let gateway = Gateway::start(&[("eu", vec![wrong.address])], &[]).await;
 
@@ -74,7 +74,7 @@ async fn a_reload_finds_the_region_although_a_removed_member_answers() {
 }
 
 #[tokio::test]
-async fn changed_seeds_lead_to_another_group_and_back() {
+async fn changed_contacts_lead_to_another_group_and_back() {
     let (first, second) = (leader(1, 5).await, leader(1, 9).await);
     let gateway = Gateway::for_nodes(&[&first]).await;
 
@@ -85,7 +85,7 @@ async fn changed_seeds_lead_to_another_group_and_back() {
 }
 
 #[tokio::test]
-async fn seeds_without_data_do_not_replace_a_working_region() {
+async fn contacts_without_data_do_not_replace_a_working_region() {
     let (current, empty) = (leader(1, 5).await, empty(2).await);
     let gateway = Gateway::with(&[&current], &[("nodes.silent_after_ms", "60000")]).await;
 
@@ -96,7 +96,7 @@ async fn seeds_without_data_do_not_replace_a_working_region() {
 }
 
 #[tokio::test]
-async fn a_reload_with_the_same_seeds_does_not_lead_to_old_data() {
+async fn a_reload_with_the_same_contacts_does_not_lead_to_old_data() {
     let (current, old) = (leader(1, 9).await, empty(2).await);
     let gateway = Gateway::with(&[&current, &old], &[QUICK_SILENCE]).await;
     old.join(5);

@@ -33,8 +33,8 @@ const LONG_RETRIES: (&str, &str) = ("nodes.unavailable_after_ms", "60000");
 #[tokio::test]
 async fn a_request_goes_to_the_leader_of_the_region_that_it_names() {
     let (eu, us) = (three("eu").await, three("us").await);
-    let seeds = |nodes: &[Fake; 3]| vec![nodes[2].address];
-    let gateway = Gateway::start(&[("eu", seeds(&eu)), ("us", seeds(&us))], &[]).await;
+    let contacts = |nodes: &[Fake; 3]| vec![nodes[2].address];
+    let gateway = Gateway::start(&[("eu", contacts(&eu)), ("us", contacts(&us))], &[]).await;
     gateway.until_available("eu").await;
     gateway.until_available("us").await;
     let mut raw = gateway.raw().await;
@@ -273,7 +273,7 @@ async fn membership_is_followed_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_seed_of_another_region_is_ignored() {
+async fn a_contact_of_another_region_is_ignored() {
     let (eu, us) = (Fake::start(1, "eu").await, Fake::start(1, "us").await);
     let gateway = Gateway::start(&[("eu", vec![us.address, eu.address])], &[]).await;
     gateway.until_available("eu").await;

@@ -26,9 +26,9 @@ pub fn config(toml: &str, regions: &[(&str, Vec<SocketAddr>)], settings: &[(&str
     let mut text = format!(
         "listen = '127.0.0.1:0'\nmonitor_listen = ''\nnodes.refresh_without_leader_ms = 20\n{toml}\n"
     );
-    for (name, seeds) in regions {
-        let seeds: Vec<_> = seeds.iter().map(ToString::to_string).collect();
-        text += &format!("[[regions]]\nname = '{name}'\nseeds = {seeds:?}\n");
+    for (name, contacts) in regions {
+        let contacts: Vec<_> = contacts.iter().map(ToString::to_string).collect();
+        text += &format!("[[regions]]\nname = '{name}'\nseeds = {contacts:?}\n");
     }
     let flags: Vec<_> = settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let file = Some((std::path::Path::new("test.toml"), text.as_str()));
@@ -55,9 +55,9 @@ impl Gateway {
         Gateway { address, shutdown, running, set_regions }
     }
 
-    /// Reloads a configuration in which the region `eu` has these seeds.
-    pub fn reload(&self, seeds: &[&Fake]) {
-        let regions = [("eu", seeds.iter().map(|node| node.address).collect())];
+    /// Reloads a configuration in which the region `eu` has these contacts.
+    pub fn reload(&self, contacts: &[&Fake]) {
+        let regions = [("eu", contacts.iter().map(|node| node.address).collect())];
         (self.set_regions)(&config("insecure_plaintext = true", &regions, &[]));
     }
 
@@ -67,8 +67,8 @@ impl Gateway {
     }
 
     pub async fn with(nodes: &[&Fake], settings: &[(&str, &str)]) -> Gateway {
-        let seeds = nodes.iter().map(|node| node.address).collect();
-        let gateway = Gateway::start(&[("eu", seeds)], settings).await;
+        let contacts = nodes.iter().map(|node| node.address).collect();
+        let gateway = Gateway::start(&[("eu", contacts)], settings).await;
         gateway.until_available("eu").await;
         gateway
     }

@@ -24,7 +24,7 @@ async fn start_node(authority: &Authority, id: u64, uri: &str) -> Fake {
 }
 
 /// The configuration of a gateway of region `eu`; `more` are lines of its section `[tls]`.
-fn config(authority: &Authority, pair: &Pair, seed: SocketAddr, more: &str) -> Config {
+fn config(authority: &Authority, pair: &Pair, contact: SocketAddr, more: &str) -> Config {
     let text = format!(
         "nodes.refresh_ms = 100\nnodes.unavailable_after_ms = 300\n\
          [tls]\nca = '{}'\ncertificate = '{}'\nkey = '{}'\n{more}",
@@ -32,13 +32,13 @@ fn config(authority: &Authority, pair: &Pair, seed: SocketAddr, more: &str) -> C
         pair.certificate.display(),
         pair.key.display()
     );
-    support::config(&text, &[("eu", vec![seed])], &[])
+    support::config(&text, &[("eu", vec![contact])], &[])
 }
 
 /// Starts a gateway with a certificate for 127.0.0.1, and returns its address.
-async fn start_gateway(authority: &Authority, seed: SocketAddr) -> SocketAddr {
+async fn start_gateway(authority: &Authority, contact: SocketAddr) -> SocketAddr {
     let pair = authority.pair(GATEWAY, &["127.0.0.1"]);
-    Gateway::serve(config(authority, &pair, seed, "")).await.address
+    Gateway::serve(config(authority, &pair, contact, "")).await.address
 }
 
 fn client(trusted: &Authority, gateway: SocketAddr) -> Client {

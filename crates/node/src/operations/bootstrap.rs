@@ -17,7 +17,7 @@ use crate::validate::Fields;
 use crate::{Failure, Result};
 
 /// How long bootstrap waits for the region to store the configured operator's credential and the
-/// first seed. A seed is the key material with which payloads are sealed (encrypted).
+/// first seed.
 const FORMED_WAIT: Duration = Duration::from_secs(2);
 const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Maximum number of initial members.

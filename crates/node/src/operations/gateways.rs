@@ -42,8 +42,8 @@ struct Poll {
     /// The nodes that do not answer this gateway.
     out_of_reach: BTreeSet<NodeId>,
     round_trip_ms: BTreeMap<NodeId, u64>,
-    /// The node addresses in its configuration (*seeds*) that lead to no member, if too few work.
-    outdated_seeds: Option<String>,
+    /// Its contacts that lead to no member, if too few work. The API calls them "seeds".
+    outdated_contacts: Option<String>,
     /// When its certificate expires, if that is soon.
     certificate_end_ms: Option<i64>,
     loaded: Option<Loaded>,
@@ -52,7 +52,7 @@ struct Poll {
 impl Poll {
     /// Keeps a bounded part of `request`.
     fn new(name: String, request: &GetMembersRequest) -> Self {
-        let seeds = request.outdated_seeds.join(", ");
+        let contacts = request.outdated_seeds.join(", ");
         Self {
             at: Instant::now(),
             out_of_reach: request.out_of_reach.iter().copied().take(REPORTS_MAX).collect(),
@@ -62,7 +62,7 @@ impl Poll {
                 .take(REPORTS_MAX)
                 .map(|(id, ms)| (*id, *ms))
                 .collect(),
-            outdated_seeds: (!seeds.is_empty()).then(|| format!("{seeds:.1000}")),
+            outdated_contacts: (!contacts.is_empty()).then(|| format!("{contacts:.1000}")),
             certificate_end_ms: Some(request.certificate_end_ms).filter(|ms| *ms != 0 && !name.is_empty()),
             loaded: request.loaded.clone().filter(|it| it.encoded_len() <= REPORT_BYTES_MAX),
             name,
@@ -109,12 +109,12 @@ impl GatewayPolls {
         })
     }
 
-    /// A message for each gateway that has too few working seed addresses.
-    pub(crate) fn outdated_seeds(&self) -> Vec<String> {
-        self.distinct(|Poll { name, outdated_seeds, .. }| {
-            let seeds = outdated_seeds.as_ref()?;
+    /// A message for each gateway that has too few working contacts.
+    pub(crate) fn outdated_contacts(&self) -> Vec<String> {
+        self.distinct(|Poll { name, outdated_contacts, .. }| {
+            let contacts = outdated_contacts.as_ref()?;
             let gateway = if name.is_empty() { "a gateway".to_owned() } else { format!("gateway {name}") };
-            Some(format!("{gateway} has outdated node addresses in its configuration: {seeds}"))
+            Some(format!("{gateway} has outdated node addresses in its configuration: {contacts}"))
         })
     }
 
@@ -210,8 +210,9 @@ mod tests {
                 GetMembersRequest { gateway_id, certificate_end_ms, outdated_seeds, ..Default::default() };
             polls.note(None, "edge".to_owned(), &request);
         }
-        let summary =
-            || (polls.reach(1).reaching, polls.outdated_seeds().len(), polls.certificate_ends_ms()["edge"]);
+        let summary = || {
+            (polls.reach(1).reaching, polls.outdated_contacts().len(), polls.certificate_ends_ms()["edge"])
+        };
         assert_eq!(summary(), (2, 2, 500));
 
         polls.current().get_mut(&GatewayKey::Id(1)).unwrap().at -= REPORT_TTL;

@@ -1,4 +1,4 @@
-//! `pi.admin.v1.Keys` rotates the *seeds*: the secrets from which the payloads' keys are derived.
+//! `pi.admin.v1.Keys` rotates the region's seeds.
 //!
 //! A rotation is one log entry with a new seed, which the KMS has wrapped (encrypted). `keeper`
 //! then opens (decrypts) it on each node, and `reseal` re-encrypts the payloads with it.

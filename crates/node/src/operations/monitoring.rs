@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pi_health::alarm::Name;
 use pi_health::health::has_stalled_disk;
 use pi_net::monitor::CheckResult::{Unready, Warning};
 use pi_net::monitor::count::Leaders;
 use pi_net::monitor::{Check, CheckResult, Monitored};
+use pi_proto::alarm::Name;
 use pi_runtime::shutdown::Shutdown;
 use pi_state::query::Totals;
 use prometheus_client::registry::Registry;

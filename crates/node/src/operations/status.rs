@@ -57,7 +57,7 @@ impl Operations {
             certificate_failure: condition.certificate_failure.unwrap_or_default(),
             backup_failure: self.backups.failure(),
             changes_refused: self.core.refused().cause().unwrap_or_default(),
-            outdated_seeds: self.gateways.outdated_seeds(),
+            outdated_seeds: self.gateways.outdated_contacts(),
             speed: Some(condition.speed),
             gateway_reach: Some(reach),
             abilities: None,

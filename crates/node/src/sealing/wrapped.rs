@@ -1,4 +1,4 @@
-//! The stored form of a wrapped seed: the secret behind the payloads' keys, encrypted by the KMS.
+//! The stored form of a seed that the KMS has wrapped (encrypted).
 
 use pi_proto::raft::v1 as pb;
 use pi_seal::WrappedSeed;

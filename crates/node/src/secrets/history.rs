@@ -199,9 +199,9 @@ impl SecretService {
                         return Err(Failure::Contended);
                     }
                 }
-                // `SealAgain` is about the key, which derives from the region's encryption *seed*:
-                // the copy's seed was deleted meanwhile, or the copy is unencrypted although the
-                // region now has a seed. Nothing was written. Wait for the new seed, and retry.
+                // `SealAgain` means that the copy's seed was deleted meanwhile, or the copy is
+                // unencrypted although the region now has a seed. Nothing was written. Wait for the
+                // new seed, and retry.
                 Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
                 _ => return Err(Failure::UnexpectedOutcome),
             }

@@ -1,9 +1,8 @@
 //! Create, Update and Delete of secrets: seals (encrypts) the payload, and proposes the command.
 //!
 //! A secret's *uid* is random and is chosen at its creation. Its *generation* counts its payloads.
-//! A sealed payload can be decrypted only with the uid and generation that it was sealed for. The
-//! key is derived from the region's current encryption *seed*. A *purge* is an update or a delete
-//! that also erases the secret's earlier payloads.
+//! A sealed payload can be decrypted only with the uid and generation that it was sealed for. A
+//! *purge* is an update or a delete that also erases the secret's earlier payloads.
 //!
 //! The state machine decides existence, quota, preconditions and retries. It answers a client's
 //! retry with the stored first answer, and sets `replayed`. This file decides only what needs the

@@ -17,7 +17,8 @@ impl fmt::Display for Problem {
         f.write_str(&self.cause())?;
         match self.kind {
             Some(LeaderUnreachable(_) | RegionUnreachable(_) | RegionTimedOut(_) | RequestIncomplete(_)) => {
-                // Clients of 0.1.0 match this suffix, to strip it if an earlier try may have run.
+                // Compatibility with 0.1.0: its clients match this suffix, to strip it if an
+                // earlier try may have run.
                 write!(f, "; {NO_CHANGE_BY_ATTEMPT}, try again")
             }
             _ => Ok(()),

@@ -1,4 +1,4 @@
-//! Checks whether a key file or a KMS decrypts a backup's *seeds*, from which payload keys derive.
+//! Checks whether a key file or a KMS decrypts a backup's seeds.
 
 use pi_cluster_file::phrases::KEY_NOT_CHECKED;
 use pi_node::parsers::wrapped;

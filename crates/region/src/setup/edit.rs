@@ -1,8 +1,8 @@
 //! Compares an edited cluster file with the regions that exist, as their [`Record`]s and the
 //! machines' previous files describe them.
 //!
-//! **Invariant:** the gateways' `seeds`, the node addresses at which they look for a region, reach
-//! that region before, during and after `pi cluster apply`.
+//! **Invariant:** the gateways' contacts reach their region before, during and after
+//! `pi cluster apply`.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use toml::{Table, Value};
 use super::bundle::{Bundle, setting};
 use super::keys::Keys;
 use super::rotate::running;
-use super::servers::Seeds;
+use super::servers::Contacts;
 use super::{disk, servers};
 
 /// A cluster file, and what is known about its regions.
@@ -98,19 +98,19 @@ impl<'a> Edit<'a> {
     }
 
     /// The addresses of the file's nodes, and of earlier nodes that may still be the only ones up.
-    pub(super) fn seeds(&self) -> Seeds {
-        let mut seeds: Seeds =
-            self.cluster.regions.values().map(|it| (it.name.clone(), it.seeds())).collect();
+    pub(super) fn contacts(&self) -> Contacts {
+        let mut contacts: Contacts =
+            self.cluster.regions.values().map(|it| (it.name.clone(), it.contacts())).collect();
 
         // Skip Kubernetes: Helm's Jobs cannot update a record, and refuse to replace most nodes.
         for Formed { region, record, .. } in self.formed.iter().filter(|it| it.region.kubernetes.is_none()) {
-            for Voter { client_address, .. } in record.extra_seeds(region) {
-                if !seeds.values().any(|known| known.contains(client_address)) {
-                    seeds.entry(region.name.clone()).or_default().push(client_address.clone());
+            for Voter { client_address, .. } in record.extra_contacts(region) {
+                if !contacts.values().any(|known| known.contains(client_address)) {
+                    contacts.entry(region.name.clone()).or_default().push(client_address.clone());
                 }
             }
         }
-        seeds
+        contacts
     }
 
     /// Refuses an edit that would stop a region. `formatted` has the nodes of `--format`, and

@@ -146,7 +146,7 @@ impl<'a> Directory<'a> {
         let edit = Edit::read(file, &cluster)?;
 
         check_hosts(file, &cluster)?;
-        let sealed_by_file = check_settings(file, &cluster, &edit.seeds())?;
+        let sealed_by_file = check_settings(file, &cluster, &edit.contacts())?;
         let formatted: Vec<_> =
             options.format.iter().map(|node| node.find(&cluster)).collect::<Result<_>>()?;
         if let Some(from) = options.import {
@@ -191,7 +191,8 @@ impl<'a> Directory<'a> {
         let edit = Edit::read(file, cluster)?;
         let ca_stages =
             toml::to_string(&Rotated::Cas.in_keys(&keys.ca().certificate, &keys.next_ca().certificate)?)?;
-        let mut generator = Generator { file, cluster, keys, seeds: edit.seeds(), certificates, ca_stages };
+        let mut generator =
+            Generator { file, cluster, keys, contacts: edit.contacts(), certificates, ca_stages };
         let bundles = generator.bundles()?;
         let mut certificates = generator.certificates;
         let scraper = certificates.ensure_scraper(&keys.scraper())?;
@@ -264,9 +265,9 @@ fn check_hosts(file: &Path, cluster: &Cluster) -> Result<()> {
 }
 
 /// Validates every server's settings. Returns the regions that use a key file and not a KMS.
-fn check_settings(file: &Path, cluster: &Cluster, seeds: &servers::Seeds) -> Result<Vec<RegionName>> {
+fn check_settings(file: &Path, cluster: &Cluster, contacts: &servers::Contacts) -> Result<Vec<RegionName>> {
     for gateway in &cluster.gateways {
-        servers::gateway(file, cluster, seeds, gateway, "gateway")?;
+        servers::gateway(file, cluster, contacts, gateway, "gateway")?;
     }
     let mut sealed_by_file = Vec::new();
     for region in cluster.regions.values() {
@@ -345,7 +346,7 @@ struct Generator<'a> {
     file: &'a Path,
     cluster: &'a Cluster,
     keys: &'a Keys,
-    seeds: servers::Seeds,
+    contacts: servers::Contacts,
     certificates: Certificates,
     /// The stage of each CA in its rotation, as the TOML file that every server gets.
     ca_stages: String,
@@ -416,7 +417,7 @@ impl Generator<'_> {
             self.certificates.ensure(&pair, Subject::Peer(&identity, &names), &format!("gateway {host}"))?;
         let stem = format!("gateway-{name}");
         self.with_certificate(
-            servers::gateway(self.file, self.cluster, &self.seeds, gateway, &stem)?,
+            servers::gateway(self.file, self.cluster, &self.contacts, gateway, &stem)?,
             &stem,
             pem,
         )

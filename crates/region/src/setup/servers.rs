@@ -18,8 +18,8 @@ use toml::{Table, Value, toml};
 use super::bundle::{CA_FILE, NAMES_KEY_FILE, Program, ROOT, SEAL_FILE, Server, setting};
 use super::shipped;
 
-/// The client addresses with which gateways find each region.
-pub(super) type Seeds = BTreeMap<RegionName, Vec<String>>;
+/// The client addresses with which gateways find each region: their setting `seeds`.
+pub(super) type Contacts = BTreeMap<RegionName, Vec<String>>;
 
 /// The settings that are derived from the cluster file and the keys. The operator cannot set them.
 const GENERATED: [&str; 14] = [
@@ -105,7 +105,7 @@ pub(super) fn load_node_config(origin: &str, table: &Table) -> Result<Config> {
 pub(super) fn gateway(
     file: &Path,
     cluster: &Cluster,
-    seeds: &Seeds,
+    contacts: &Contacts,
     gateway: &Gateway,
     stem: &str,
 ) -> Result<Server> {
@@ -119,12 +119,12 @@ pub(super) fn gateway(
     let regions = cluster.regions.values().map(|region| match gateway.domain_of(region) {
         Some(domain) => toml! {
             name = (region.name.as_str())
-            seeds = (gateway.seeds_of(region))
+            seeds = (gateway.contacts_of(region))
             domain = (domain.as_str())
         },
         None => toml! {
             name = (region.name.as_str())
-            seeds = (seeds[&region.name].clone())
+            seeds = (contacts[&region.name].clone())
         },
     });
     let tls = tls(Program::Gateway, stem);

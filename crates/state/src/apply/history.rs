@@ -108,8 +108,9 @@ impl Txn<'_> {
         let copy_of = Some((source, version.secret.revision));
         let origin = self.new_origin(author).map(|origin| Origin { copy_of, ..origin });
         let outcome = if let Some(Current { secret, .. }) = &current {
-            // `None` leaves the annotations unchanged. Older releases always do that, and all nodes
-            // must act alike until the log format (the region's feature level) is raised.
+            // `None` leaves the annotations unchanged.
+            // Compatibility with 0.3.0: its nodes always do that, and all nodes must act alike
+            // until the log format is raised.
             let annotations = &if self.header.log_format >= LOSSLESS_ROLLBACKS {
                 with_personal_logins(&secret.annotations, &version.secret.annotations)?
             } else {

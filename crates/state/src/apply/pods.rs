@@ -87,8 +87,9 @@ impl Txn<'_> {
     pub(super) fn set_pod_status(&mut self, path: PodPath<'_>, uid: Uid, report: &PodReport) -> Handled {
         let pod = self.overlay.get(PODS, path)?.filter(|pod| pod.uid == uid).ok_or(Reject::PodNotFound)?;
         if let (Some(instance), Some(node)) = (report.instance, &pod.status.node) {
-            // `instance` identifies the kubelet's process; older kubelets send none. Only the
-            // machine's active kubelet may report, because a replaced one's report may be outdated.
+            // `instance` identifies the kubelet's process; entries of log formats before 4 have
+            // none. Only the machine's active kubelet may report, because a replaced one's report
+            // may be outdated.
             let active = self.overlay.get(MACHINES, node)?.and_then(|machine| machine.kubelet);
             require(active.is_some_and(|active| active.instance == instance), Reject::MachineTaken)?;
         }

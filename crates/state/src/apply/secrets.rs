@@ -5,9 +5,9 @@
 //! name is free and the quota allows another secret is decided only here.
 //!
 //! The proposer *seals* (encrypts) a payload for the secret's uid and *generation*, which counts
-//! its payloads from 1. The key derives from a random value, the *seed*. Two answers write nothing,
-//! and make the proposer seal again: `Outcome::Reseal` if the uid or the generation is outdated,
-//! and `Outcome::SealAgain` if the seed is not usable.
+//! its payloads from 1. Two answers write nothing, and make the proposer seal again:
+//! `Outcome::Reseal` if the uid or the generation is outdated, and `Outcome::SealAgain` if the seed
+//! is not usable.
 
 use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
 use pi_types::{Annotations, Labels, Namespace, SecretName, SeedId, TenantId, Uid};
@@ -217,8 +217,8 @@ impl Txn<'_> {
             return Ok(seal_again);
         }
 
-        // Secrets from older releases have no summary. Watchers must see that it was added. Below
-        // this log format, the region may have older nodes, which would not add it.
+        // Compatibility with 0.1.0: its secrets have no summary. Watchers must see that one was
+        // added. Below this log format, the region may have older nodes, which would not add it.
         if secret.summary.is_none()
             && new.summary.is_some()
             && self.header.log_format >= RESEALS_ADD_SUMMARIES

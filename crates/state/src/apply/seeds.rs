@@ -1,5 +1,5 @@
 //! Adds and retires encryption seeds, and counts the payloads that are encrypted with each. A seed
-//! is the random value from which payload keys derive. It is stored *wrapped*: encrypted by a KMS.
+//! is stored *wrapped*: encrypted by a KMS.
 //!
 //! A payload is accepted only if its seed exists, and a seed is retired only if no payload uses
 //! it. So no race leaves a payload without its seed. Once the region has a seed, it accepts no

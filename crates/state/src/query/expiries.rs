@@ -42,9 +42,10 @@ pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpir
             let (secret, payload) = secret::decode(key, value)?;
             let since_ms = payload.origin.map_or(secret.update_time_ms, |origin| origin.time_ms);
 
-            // The *summary* has a payload's registries and earliest expiry, unencrypted. Up to
-            // release 0.6.0, it also covered the account's session tokens that Docker saves beside
-            // a login. No pull uses those, so a summary that lists one has no reliable expiry.
+            // The *summary* has a payload's registries and earliest expiry, unencrypted.
+            // Compatibility with 0.6.0: its summaries also cover the account's session tokens that
+            // Docker saves beside a login. No pull uses those, so a summary that lists one has no
+            // reliable expiry.
             let expire_time_ms =
                 secret.summary.and_then(|summary| summary.without_account_tokens().expire_time_ms());
             Ok(expire_time_ms.map(|expire_time_ms| SecretExpiry { since_ms, expire_time_ms }))

@@ -1,7 +1,7 @@
 //! Reads of secrets and their sealed (encrypted) payloads.
 //!
-//! A payload's key derives from one of the region's *seeds*. After a new seed is added, the leader
-//! finds the payloads of older seeds here, and *reseals* them: it encrypts them again.
+//! After a new seed is added, the leader finds the payloads of older seeds here, and *reseals*
+//! them: it encrypts them again.
 
 use pi_types::{Namespace, SecretName, SeedId, TenantId};
 

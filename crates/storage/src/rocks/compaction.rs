@@ -1,8 +1,8 @@
 //! Starts the compactions of the log, if the disk has space for them.
 //!
-//! Files of the log that overlap are rewritten right after an open. Those that releases 0.1.0 and
-//! 0.2.0 wrote all overlap, so their first open rewrites the whole log. If that filled the disk,
-//! the node would stop, and again at every restart.
+//! Files of the log that overlap are rewritten right after an open.
+//! Compatibility with 0.2.0: the files that it wrote all overlap, so their first open rewrites the
+//! whole log. If that filled the disk, the node would stop, and again at every restart.
 
 use rocksdb::{LiveFile, Range, WaitForCompactOptions};
 

@@ -186,8 +186,8 @@ fn first_defect(logs: &[Wal]) -> Result<Option<Defect>> {
                 }
             };
             let Some(batch) = batch else { return Ok(Some(Defect::Damage)) };
-            // Only for batches with a synced mark: older builds skipped sequence numbers when they
-            // installed a snapshot.
+            // Only for batches with a synced mark.
+            // Compatibility with 0.1.0: it skipped sequence numbers when it installed a snapshot.
             if is_first && next.is_some_and(|next| next < batch.first) && batch.synced().is_some() {
                 let (log, offset) = last;
                 return Ok(Some(Defect::Hole { log, offset, next, records: None }));

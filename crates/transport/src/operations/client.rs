@@ -25,9 +25,10 @@ pub struct PeerInfo {
     pub store: StoreId,
     /// Whether the node already belongs to a group.
     pub formed: bool,
-    /// `host:port` of the node's client listener; empty from an older version.
+    /// `host:port` of the node's client listener; empty if the node does not tell.
     pub client_address: String,
-    /// The latest command format that the node reads; 0 from an older version.
+    /// The latest command format that the node reads.
+    /// Compatibility with 0.1.0: its nodes send 0.
     pub log_format: u32,
 }
 
@@ -99,8 +100,8 @@ impl Network {
         status.code() == tonic::Code::Unimplemented || (is_cut_off && peer.channels.uses_tls())
     }
 
-    /// A peer's clock during this call, in milliseconds since the Unix epoch. `None` from an older
-    /// version.
+    /// A peer's clock during this call, in milliseconds since the Unix epoch. `None` if the peer
+    /// does not tell.
     pub async fn time_ms(&self, target: NodeId, member: &Member) -> Result<Option<i64>, String> {
         let answer = call_identify(self.peer(target, member, Purpose::Append)).await;
         let answer = answer.map_err(|error| error.text)?;
@@ -134,7 +135,8 @@ impl Network {
         Ok(peer.call(limit, async |mut client| client.get_status(request).await).await?)
     }
 
-    /// Asks `messenger` for the status of node `node_id`. Older versions refuse.
+    /// Asks `messenger` for the status of node `node_id`.
+    /// Compatibility with 0.3.0: its nodes refuse.
     pub async fn forwarded_status(
         &self,
         (messenger, member): (NodeId, &Member),
@@ -182,7 +184,8 @@ impl Network {
         Ok(peer.call(limit, async |mut client| client.get_readers(request).await).await?)
     }
 
-    /// Asks a peer for one page of its audit trail. `None` from an older version.
+    /// Asks a peer for one page of its audit trail.
+    /// Compatibility with 0.9.0: its nodes lack the method, which gives `None`.
     pub async fn search_audit(
         &self,
         target: NodeId,

@@ -33,8 +33,9 @@ pub(super) struct Closeness {
     /// The length of the address's path, if the image is under it. `None` if the client asks for a
     /// whole registry and the address names only a part of it, or if only a prefix matches.
     pub(super) path_bytes: Option<usize>,
-    /// The length of a path that ends inside a name, as `/team` in `/team-b/app`; otherwise 0.
-    /// Kubelets and Pi 0.2.0 accept such a match, so it still counts, but below all others.
+    /// The length of a path that ends inside a name, as `/team` in `/team-b/app`; otherwise 0. Such
+    /// a match counts, as for Kubernetes' kubelets, but below all others.
+    /// Compatibility with 0.2.0: it accepts such a match too.
     pub(super) prefix_bytes: usize,
     pub(super) is_exact_host: bool,
 }

@@ -32,7 +32,8 @@ struct Listing {
 
 impl Catalog {
     /// Adds or replaces a secret. `age` is its creation time and name. `summary` lists its
-    /// registries, and may be missing if an earlier release stored the secret.
+    /// registries.
+    /// Compatibility with 0.1.0: its secrets have no summary.
     pub fn insert(&mut self, age: Age, summary: Option<&Summary>) {
         self.remove(&age.name);
 
@@ -41,7 +42,7 @@ impl Catalog {
             self.incomplete.insert(age.clone());
         }
 
-        // A summary of 0.6.0 or earlier can list account tokens.
+        // Compatibility with 0.6.0: its summaries can list account tokens.
         let registries = registries.iter().filter(|key| !is_account_token(key));
         let addresses: Vec<Address> = registries.filter_map(|key| Address::parse(key)).collect();
         for address in &addresses {

@@ -68,8 +68,9 @@ impl Summary {
         Self { registries, expire_time_ms: times.flatten().min() }
     }
 
-    /// Corrects a stored summary for its readers. Up to 0.6.0, a Docker account's tokens counted as
-    /// logins. The expiry of such a summary may be a token's, so it becomes unknown.
+    /// Corrects a stored summary for its readers.
+    /// Compatibility with 0.6.0: it counted a Docker account's tokens as logins. The expiry of such
+    /// a summary may be a token's, so it becomes unknown.
     ///
     /// Never store or replicate the result: replicas of all versions must keep the same bytes.
     #[must_use]

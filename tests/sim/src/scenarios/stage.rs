@@ -77,8 +77,8 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
     hosts::make_keys(dir.path())?;
 
     let mut machines = machines(scenario)?;
-    let seeds = machines.iter().take(NODES.into()).map(Machine::client_address).collect();
-    let mut gateway = hosts::gateway_config(GATEWAY, vec![(REGION.parse()?, seeds)]);
+    let contacts = machines.iter().take(NODES.into()).map(Machine::client_address).collect();
+    let mut gateway = hosts::gateway_config(GATEWAY, vec![(REGION.parse()?, contacts)]);
     let mut ca = None;
     match scenario {
         Scenario::ReplacedCertificates | Scenario::FarGateway => {

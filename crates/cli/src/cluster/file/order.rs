@@ -15,13 +15,8 @@
 use std::collections::BTreeMap;
 
 use pi_client::admin::{Alarm, InspectRegionResponse, NodeReport, StatusResponse};
+use pi_proto::alarm::Name;
 use pi_proto::restart;
-
-/// This alarm compares a node with the others, and may never clear. So it does not delay a restart.
-/// If the restart is unsafe, the region refuses the drain that precedes it.
-const UNFIT_TO_LEAD: &str = "UNFIT_TO_LEAD";
-/// A node has this alarm once for each OIDC token issuer whose public keys it lacks.
-const ISSUER_KEYS_MISSING: &str = "ISSUER_KEYS_MISSING";
 
 /// The process of each node of the cluster file.
 pub(crate) type Processes = BTreeMap<u64, Process>;
@@ -189,7 +184,7 @@ fn problem(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Op
         ));
     }
 
-    // `seal.loading` means that the node has not loaded the region's encryption key material yet.
+    // `seal.loading` means that the node has not loaded the region's seeds yet.
     let has_started = status(id, region)
         .is_some_and(|it| !it.just_started && !it.seal.as_ref().is_some_and(|it| it.loading));
     (!has_started).then(|| format!("node {id} is starting"))
@@ -199,12 +194,15 @@ fn problem(id: u64, processes: &Processes, region: &InspectRegionResponse) -> Op
 fn blocks(alarm: &Alarm, region: &InspectRegionResponse) -> bool {
     let count = |id| region.alarms.iter().filter(|it| it.node_id == id && it.name == alarm.name).count();
     let mut answering = region.nodes.iter().filter(|node| node.status.is_some()).map(id_of);
-    match alarm.name.as_str() {
-        UNFIT_TO_LEAD => false,
-        // A node that restarts while an issuer is down may be unable to get its keys. If another
-        // node has fewer of these alarms, it still has such keys, and its restart could lose them
-        // too. If no node has fewer, waiting protects nothing.
-        ISSUER_KEYS_MISSING => answering.any(|other| count(other) < count(alarm.node_id)),
+    match Name::of(alarm) {
+        // This alarm compares a node with the others, and may never clear. If the restart is
+        // unsafe, the region refuses the drain that precedes it.
+        Some(Name::UnfitToLead) => false,
+        // A node has this alarm once for each OIDC issuer whose keys it lacks, as after a restart
+        // while the issuer is down. If another node has fewer of these alarms, it still has such
+        // keys, and its restart could lose them too. If no node has fewer, waiting protects
+        // nothing.
+        Some(Name::IssuerKeysMissing) => answering.any(|other| count(other) < count(alarm.node_id)),
         _ => !alarm.warning,
     }
 }
@@ -260,7 +258,7 @@ mod tests {
     #[test]
     fn unhealthy_nodes_are_restarted_first_and_the_leader_last() {
         assert_eq!(next(&processes("ooo"), &region(&[])), Next::DrainAndRestart(2));
-        assert_eq!(next(&processes("ouo"), &region(&[(2, UNFIT_TO_LEAD)])), Next::DrainAndRestart(3));
+        assert_eq!(next(&processes("ouo"), &region(&[(2, "UNFIT_TO_LEAD")])), Next::DrainAndRestart(3));
         assert_eq!(next(&processes("ouu"), &region(&[])), Next::DrainAndRestart(1));
         assert_eq!(next(&processes("uuu"), &region(&[])), Next::Done);
 
@@ -309,7 +307,7 @@ mod tests {
     #[test]
     fn missing_issuer_keys_stop_a_rollout_only_if_another_node_has_them() {
         let missing =
-            |ids: &[u64]| region(&ids.iter().map(|id| (*id, ISSUER_KEYS_MISSING)).collect::<Vec<_>>());
+            |ids: &[u64]| region(&ids.iter().map(|id| (*id, "ISSUER_KEYS_MISSING")).collect::<Vec<_>>());
         assert_eq!(next(&processes("ouo"), &missing(&[1, 2, 3])), Next::DrainAndRestart(3));
         assert_eq!(next(&processes("uuu"), &missing(&[1, 2, 3])), Next::Done);
 

@@ -37,15 +37,14 @@ pub(super) fn mark_matching(file: &ClusterFile<'_>, region: &Region, cx: &Contex
     write(file, region, &Record { voters: region.voters(), planned: Vec::new() }, cx);
 }
 
-/// Whether `pi-region generate` gives the gateways extra *seeds*. A seed is a node's address in a
-/// gateway's configuration, at which the gateway looks for the region.
+/// Whether `pi-region generate` gives the gateways extra contacts.
 ///
-/// The seeds are normally the nodes of the cluster file. But if that file lists no majority of the
-/// recorded voters, or of the planned ones, the region could run on unlisted nodes alone. So their
-/// addresses are added. That is never done in Kubernetes, where the Helm chart's Jobs change the
-/// members and cannot update the record.
-pub(super) fn has_extra_seeds(file: &ClusterFile<'_>, region: &Region) -> bool {
-    region.kubernetes.is_none() && !read(file, region).extra_seeds(region).is_empty()
+/// The contacts are normally the nodes of the cluster file. But if that file lists no majority of
+/// the recorded voters, or of the planned ones, the region could run on unlisted nodes alone. So
+/// their addresses are added. That is never done in Kubernetes, where the Helm chart's Jobs change
+/// the members and cannot update the record.
+pub(super) fn has_extra_contacts(file: &ClusterFile<'_>, region: &Region) -> bool {
+    region.kubernetes.is_none() && !read(file, region).extra_contacts(region).is_empty()
 }
 
 /// The advice for a region whose answering nodes are empty, if a node that the cluster file no
@@ -74,7 +73,7 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
     } else if !nodes.is_empty() || (record.voters.is_empty() && !region.removed.is_empty()) {
         // The record cannot name the nodes with the data, for one of two reasons:
         // - The region is in Kubernetes, so the record may be outdated, and the gateways get no
-        //   extra seeds.
+        //   extra contacts.
         // - The voters are unknown. Only the cluster file's list `removed` then shows that the
         //   region has had other nodes.
         format!(
@@ -95,8 +94,8 @@ pub(super) fn data_elsewhere(file: &ClusterFile<'_>, region: &Region) -> Option<
 
 /// The region's record. It is empty, which means that the voters are unknown, if the file is
 /// missing or unreadable. That cannot form a region twice, because `pi cluster form` tests whether
-/// the file exists. Nor can it drop a gateway's seeds: `pi-region generate` reads the file itself,
-/// and fails if it is unreadable.
+/// the file exists. Nor can it drop a gateway's contacts: `pi-region generate` reads the file
+/// itself, and fails if it is unreadable.
 pub(crate) fn read(file: &ClusterFile<'_>, region: &Region) -> Record {
     Record::read(&region.formed_record(file.path)).ok().flatten().unwrap_or_default()
 }

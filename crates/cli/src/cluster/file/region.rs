@@ -87,9 +87,9 @@ impl<'a> FileRegion<'a> {
 
     /// Makes the planned changes, and records the voters in the file `formed/REGION`.
     pub(super) async fn change(&self, seen: &Observed, changes: &[Change], cx: &Context) -> Result {
-        // Whether the gateways' files still list addresses (*seeds*) of nodes that the cluster file
-        // has dropped. This is derived from the record, so ask before the record is rewritten.
-        let has_extra_seeds = record::has_extra_seeds(self.file, self.region);
+        // Whether the gateways' files still list the addresses of nodes that the cluster file has
+        // dropped. This is derived from the record, so ask before the record is rewritten.
+        let has_extra_contacts = record::has_extra_contacts(self.file, self.region);
         if changes.is_empty() {
             self.print_match(seen, cx)?;
         } else {
@@ -101,7 +101,7 @@ impl<'a> FileRegion<'a> {
 
         record::mark_matching(self.file, self.region, cx);
         // `deploy` and `restore` update the gateways themselves, so only `apply` needs this note.
-        if has_extra_seeds && !self.file.manages_machines {
+        if has_extra_contacts && !self.file.manages_machines {
             cx.note(&format!(
                 "note: the gateways may still have the removed nodes' addresses. To remove them: \
                  `pi cluster deploy -f {}`",

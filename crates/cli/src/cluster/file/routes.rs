@@ -114,7 +114,7 @@ fn fault(need: Need, gateway: &Gateway, listed: &ListRegionsResponse, region: &R
         Some(listed) if need == Need::Reaches && !listed.available => Some(format!(
             "gateway {host} does not reach the leader of region {name}. It must be able to connect to {}. Check \
              those DNS records, their load balancers and source ranges. If the names have changed, {roll_out}",
-            gateway.seeds_of(region).join(", ")
+            gateway.contacts_of(region).join(", ")
         )),
         Some(_) => None,
     }

@@ -354,7 +354,9 @@ impl<'a> Gateways<'a> {
         let mut regions = self.file.cluster.regions.values();
         let region = regions
             .find(|it| name.map_or(self.any_has_served(it.name.as_str()), |name| it.name.as_str() == name));
-        region.map(|it| format!(". It must reach the nodes at {}", it.seeds().join(", "))).unwrap_or_default()
+        region
+            .map(|it| format!(". It must reach the nodes at {}", it.contacts().join(", ")))
+            .unwrap_or_default()
     }
 
     /// Warns of each gateway that is not seen to serve all formed regions.

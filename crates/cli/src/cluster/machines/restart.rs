@@ -137,13 +137,13 @@ async fn check_statuses(file: &ClusterFile<'_>, to_restart: &[Gateway], cx: &Con
 /// because its old connections are still open.
 async fn check_reconnects(file: &ClusterFile<'_>, host: &Host, gateways: &Gateways<'_>) -> Result {
     for region in file.cluster.regions.values().filter(|it| gateways.serving(it.name.as_str()) == [host]) {
-        let seeds = region.seeds();
-        dial::check_any(seeds.iter().map(|address| (file.machine(host), address))).await.map_err(|cause| {
+        let contacts = region.contacts();
+        dial::check_any(contacts.iter().map(|address| (file.machine(host), address))).await.map_err(|cause| {
             Failure::local(format!(
                 "{host}: the last gateway of region {} was not restarted, because its machine cannot connect to the \
                  nodes at {}: {cause}. Check the firewall, and repeat the command",
                 region.name,
-                seeds.join(", ")
+                contacts.join(", ")
             ))
         })?;
     }

@@ -10,7 +10,8 @@
 //! with `pi-region generate`. To *install* a machine means to put those files on it. A restore has
 //! these steps, and the submodules are in parentheses:
 //!
-//! 1. Find the old nodes (`running`, `old_nodes`), rehearse (`rehearsal`), and ask to confirm.
+//! 1. Find the old nodes (`running`, `find_old_nodes`), rehearse (`rehearsal`), and ask to
+//!    confirm.
 //! 2. Generate. If the old region still serves, test the new nodes by starting them empty
 //!    (`replace`). Save a backup of the old region if it answers (`undo`).
 //! 3. Stop the old nodes, and restore the backup on the new node with the lowest id (`replace`).
@@ -27,7 +28,7 @@
 //! - The old nodes' data is set aside, never deleted.
 
 mod advice;
-mod old_nodes;
+mod find_old_nodes;
 mod rehearsal;
 mod replace;
 mod running;
@@ -47,7 +48,7 @@ use pi_cluster_file::{Host, Region};
 use pi_types::terminal::shell_path;
 
 use self::advice::Advice;
-use self::old_nodes::OldNodes;
+use self::find_old_nodes::OldNodes;
 use self::running::{Running, has_leader, member_ids};
 use self::source::{Replaced, Source};
 use super::gateways;

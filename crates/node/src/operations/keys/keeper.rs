@@ -1,6 +1,6 @@
-//! Payloads' keys are derived from *seeds*, which are stored wrapped (encrypted) by the KMS. This
-//! unwraps them into the in-memory *keyring* of `sealing`. On the leader, it also creates the first
-//! seed, and rewraps all seeds when the KMS's key changes.
+//! Seeds are stored wrapped (encrypted) by the KMS. This unwraps them into the in-memory *keyring*
+//! of `sealing`. On the leader, it also creates the first seed, and rewraps all seeds when the
+//! KMS's key changes.
 //!
 //! Each iteration derives its work from the replicated state, so a restart or a change of leader
 //! loses nothing. If two nodes both propose a first seed, the state machine accepts only one.

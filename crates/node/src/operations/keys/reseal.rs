@@ -1,5 +1,5 @@
-//! After a key rotation, the leader *reseals* (re-encrypts) all payloads with the active seed, the
-//! secret from which their keys are derived. It then retires (deletes) the unused seeds.
+//! After a key rotation, the leader *reseals* (re-encrypts) all payloads with the active seed. It
+//! then retires (deletes) the unused seeds.
 //!
 //! The remaining work follows from each seed's payload count in the replicated state, so it starts
 //! automatically and survives restarts and leader changes. Each step is a compare-and-set on (uid,

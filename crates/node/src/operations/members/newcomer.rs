@@ -1,9 +1,9 @@
 //! The checks that a node must pass before it joins the region.
 
 use pi_health::Inspection;
-use pi_health::alarm::Name;
 use pi_health::alarms::alarms;
 use pi_health::plan::Refusal;
+use pi_proto::alarm::Name;
 use pi_raft::{GroupId, Member, NodeId};
 use pi_state::query;
 use pi_transport::StatusDetail;
@@ -33,8 +33,7 @@ impl Operations {
         let region = self.core.region();
 
         let mut raised = alarms(seen, region.as_str()).into_iter();
-        if let Some(lost) = raised.find(|alarm| alarm.node_id == id && alarm.name == Name::DataLost.as_str())
-        {
+        if let Some(lost) = raised.find(|it| it.node_id == id && Name::of(it) == Some(Name::DataLost)) {
             return Err(Refusal::NotReady(format!("{}. Remedy: {}", lost.text, lost.remedy)));
         }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use pi_health::alarm::Name;
 use pi_health::health;
 use pi_health::states::{AuditState, Reports as _};
 use pi_net::monitor::CheckResult;
 use pi_net::monitor::count::Labels;
 use pi_proto::admin::v1::StatusResponse;
+use pi_proto::alarm::Name;
 use pi_raft::store::Stats;
 use pi_raft::{NodeId, Role};
 use pi_state::query::Totals;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_health::alarm::Name;
 use pi_health::alarms::alarms;
 use pi_proto::admin::v1::Alarm;
+use pi_proto::alarm::Name;
 use pi_proto::reason;
 use pi_transport::PeerError;
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ pub(crate) struct Survey {
 impl Survey {
     /// How many alarms of this name the region has.
     pub(crate) fn count(&self, name: Name) -> usize {
-        self.alarms.iter().filter(|alarm| alarm.name == name.as_str()).count()
+        self.alarms.iter().filter(|alarm| Name::of(alarm) == Some(name)).count()
     }
 }
 

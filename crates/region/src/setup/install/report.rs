@@ -46,9 +46,9 @@ impl Plan<'_> {
                 None => {
                     warn(format!("no longer has region {name}. The gateway serves it only {UNTIL_RESTART}"))
                 }
-                Some((_, after)) if seeds(before).is_disjoint(&seeds(after)) => warn(format!(
+                Some((_, after)) if contacts(before).is_disjoint(&contacts(after)) => warn(format!(
                     "replaces all addresses of region {name}, so the gateway will look for it only at {}",
-                    Vec::from_iter(seeds(after)).join(", ")
+                    Vec::from_iter(contacts(after)).join(", ")
                 )),
                 Some(_) => {}
             }
@@ -140,7 +140,7 @@ fn entries<'a>(config: &'a Table, list: &str) -> impl Iterator<Item = (&'a str, 
 }
 
 /// The addresses at which a gateway looks for a region.
-fn seeds(region: &Table) -> BTreeSet<&str> {
+fn contacts(region: &Table) -> BTreeSet<&str> {
     region.get("seeds").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect()
 }
 

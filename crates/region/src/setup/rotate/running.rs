@@ -40,7 +40,7 @@ pub(super) struct Running {
     /// The ids of the seal keys that each node has loaded, the active one first. A seal key is a
     /// key from the file `seal.keys`, and encrypts the seeds.
     pub seal_keys: BTreeMap<u64, Vec<String>>,
-    /// Describes the region's seeds: the secrets from which the payloads' keys are derived.
+    /// Describes the region's seeds.
     pub seeds: Vec<SealingSeed>,
     gateways: BTreeMap<String, Vec<Loaded>>,
 }

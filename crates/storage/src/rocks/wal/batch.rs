@@ -48,7 +48,8 @@ impl<'a> Batch<'a> {
         self.first.saturating_add(self.changes)
     }
 
-    /// The batch's highest synced mark; `None` if an older build wrote it.
+    /// The batch's highest synced mark.
+    /// Compatibility with 0.1.0: its batches have none.
     pub(super) fn synced(&self) -> Option<u64> {
         let mut operations = Decoder(self.operations);
         let mut synced = None;

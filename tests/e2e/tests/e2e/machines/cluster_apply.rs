@@ -170,7 +170,7 @@ async fn apply_replaces_two_nodes_although_it_is_killed_after_each_step() {
     let writes = Writes::start(&cluster).await;
     edit(&mut cluster, "nodes = { 3 = '@3', 4 = '@4', 6 = '@6' }\nremoved = [1, 2]").await;
 
-    // The gateway reports a seed that is down, but not node 4, which waits to join.
+    // The gateway reports a contact that is down, but not node 4, which waits to join.
     cluster.stop(6);
     let only_6 = format!("outdated=[\"{}:7101\"]", cluster.host(6));
     cluster.await_logged(GATEWAY, &only_6).await;

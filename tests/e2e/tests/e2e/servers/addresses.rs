@@ -1,5 +1,5 @@
 //! Addresses that change under load: one node moves, all move, a new node takes the address of an
-//! old one, and a gateway's seeds become outdated.
+//! old one, and a gateway's contacts become outdated.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -21,7 +21,7 @@ fn gateway(cluster: &TestCluster) -> &Process {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
+async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_contacts() {
     let mut cluster = TestCluster::start("move", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let load = Load::start(&cluster, US, 4).await.unwrap();
@@ -59,11 +59,11 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
     pi.ends(&["cluster", "status", "-r", US], Exit::Warned).await;
     pi.ok(&["cluster", "status", "-r", US, "--ignore-warnings"]).await;
 
-    // A gateway that restarts with outdated seeds is not ready, which stops a rollout.
+    // A gateway that restarts with outdated contacts is not ready, which stops a rollout.
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
     cluster.start(Role::Gateway, "", 1).unwrap();
     answers(gateway(&cluster), "/readyz", 503, "no seed address has responded since startup").await;
-    move_seeds(gateway(&cluster)).await;
+    move_contacts(gateway(&cluster)).await;
     answers(gateway(&cluster), "/readyz", 200, "ready").await;
     healthy(&pi, &[1, 2, 3]).await;
 }
@@ -98,10 +98,10 @@ async fn a_node_does_not_move_to_a_copy_of_itself_while_it_runs() {
     eventually("the copy runs, and is refused", refused).await.unwrap();
 }
 
-async fn move_seeds(gateway: &Process) {
+async fn move_contacts(gateway: &Process) {
     edit(gateway, |config| {
-        let (own, seeds) = config.split_once("seeds").unwrap();
-        format!("{own}seeds{}", elsewhere(seeds))
+        let (own, contacts) = config.split_once("seeds").unwrap();
+        format!("{own}seeds{}", elsewhere(contacts))
     });
     reload(gateway, "configuration reloaded").await;
 }
@@ -123,7 +123,7 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
     let refused = pi_region(cluster.process(Role::Region, US, 2), &["recover", "--survivor", &survivor]);
     assert!(refused.err.contains("`raft.moved`"), "{refused:?}");
     (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
-    move_seeds(gateway(&cluster)).await;
+    move_contacts(gateway(&cluster)).await;
     load.progress(100).await.unwrap();
     let recorded = || async {
         (status(&pi).await.0.to_string().matches("Address\":\"127.0.0.2").count() == 6).then_some(())

@@ -1,6 +1,6 @@
 //! The reference model's region-wide records; a test compares its answers with the state machine's.
-//! They are API credentials, *seeds* (from which encryption keys derive), *audit heads* (the last
-//! hash of each node's audit log), node ids and the *log format* (the region's feature level).
+//! They are API credentials, seeds, *audit heads* (the last hash of each node's audit log), node
+//! ids and the *log format* (the region's feature level).
 
 use pi_state::query::AuditHead;
 use pi_state::{CLOCKS_MAY_GO_BACK, NewCredential, Outcome, Reject, WrappedSeed};

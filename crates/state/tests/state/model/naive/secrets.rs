@@ -1,8 +1,8 @@
 //! The reference model's secrets and quotas; a test compares its answers with the state machine's.
 //!
-//! A payload is sealed for its secret's uid and *generation* (its count of payloads), with a key
-//! that derives from a *seed*. The answers `Reseal` (wrong uid or generation) and `SealAgain`
-//! (unusable seed) change nothing, and ask the proposing node to encrypt the payload again.
+//! A payload is sealed for its secret's uid and *generation* (its count of payloads). The answers
+//! `Reseal` (wrong uid or generation) and `SealAgain` (unusable seed) change nothing, and ask the
+//! proposing node to encrypt the payload again.
 
 use pi_state::query::{Change, ChangeKind};
 use pi_state::{Outcome, Reject, SealedPayload, SecretMeta};

@@ -276,5 +276,5 @@ async fn random_edits_restarts_and_interruptions_keep_one_reachable_region() {
         await_readable(&operator.alice, &format!("s{round}")).await;
     }
     let gateway = fs::read_to_string(operator.cluster.bundle(GATEWAY)).unwrap();
-    assert_eq!(gateway.matches(":7101").count(), operator.nodes.len(), "a removed node is still a seed");
+    assert_eq!(gateway.matches(":7101").count(), operator.nodes.len(), "a removed node is still a contact");
 }

@@ -1,4 +1,5 @@
-//! Sets a tenant's quotas of secrets and pods, on behalf of an operator.
+//! Sets a tenant's quotas of secrets and pods, on behalf of an operator. `secrets.rs` and `pods.rs`
+//! enforce them.
 
 use pi_types::TenantId;
 use pi_types::limits::{PODS_QUOTA_MAX, SECRETS_QUOTA_MAX};

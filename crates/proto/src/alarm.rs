@@ -1,9 +1,8 @@
-//! The kinds of alarms. `alarms.rs` decides which ones a region has.
+//! The kinds of alarms. `pi-health` decides which ones a region has.
 //!
 //! A test checks that `docs/reference/alarms.md` has a row for each kind.
 
-use pi_proto::admin::v1::Alarm;
-use pi_raft::NodeId;
+use crate::admin::v1::Alarm;
 
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
@@ -86,8 +85,8 @@ names! {
     ReloadRefused = "RELOAD_REFUSED",
     /// A server has changed settings that take effect only after a restart.
     RestartNeeded = "RESTART_NEEDED",
-    /// The node addresses in a gateway's configuration are outdated, so a restart may cut it off.
-    SeedsOutdated = "SEEDS_OUTDATED",
+    /// A gateway's contacts (the setting `seeds`) are outdated, so a restart may cut it off.
+    ContactsOutdated = "SEEDS_OUTDATED",
     /// A node's log disk or audit disk syncs slowly. The alarm is a failure while the disk stalls.
     SlowDisk = "SLOW_DISK",
     /// A node's links to other nodes are slow, or some gateways do not reach it.
@@ -97,8 +96,13 @@ names! {
 }
 
 impl Name {
+    /// The kind of an alarm. `None` if only a newer server knows it.
+    pub fn of(alarm: &Alarm) -> Option<Self> {
+        Self::ALL.iter().copied().find(|name| name.as_str() == alarm.name)
+    }
+
     /// Whether the alarm is not urgent: the region serves requests and all voters work.
-    pub(crate) const fn is_warning(self) -> bool {
+    pub const fn is_warning(self) -> bool {
         use Name::*;
         matches!(
             self,
@@ -110,7 +114,7 @@ impl Name {
                 | ClocksDiffer
                 | BackupFails
                 | RestartNeeded
-                | SeedsOutdated
+                | ContactsOutdated
                 | SlowDisk
                 | SlowLink
                 | SlowNode
@@ -122,6 +126,7 @@ impl Name {
     }
 }
 
-pub(crate) fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into<String>) -> Alarm {
+/// An alarm about a node, or about the whole region if `node_id` is 0.
+pub fn alarm(name: Name, node_id: u64, text: String, remedy: impl Into<String>) -> Alarm {
     Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into(), warning: name.is_warning() }
 }

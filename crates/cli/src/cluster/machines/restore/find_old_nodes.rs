@@ -9,10 +9,9 @@
 //! itself stops nothing.
 //!
 //! **Invariant:** a working region on other machines is stopped only if the cluster file lists a
-//! gateway that serves it. An operator may practise a real restore on spare machines, with a copy
-//! of the cluster file and its keys. This file calls that a *drill*, although it does not use the
-//! option `--drill`. The backup still has production's addresses, and that drill must not stop
-//! production.
+//! gateway that serves it. An operator may try a real restore on spare machines, with a copy of the
+//! cluster file and its keys. The backup still has production's addresses, and such a *trial
+//! restore* must not stop production.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -117,12 +116,12 @@ impl<'a> OldNodes<'a> {
         };
         let all = Vec::from_iter(join_all(self.nodes.iter().map(&look)).await.into_iter().flatten());
 
-        // Check for a drill first. The error for `Unstoppable` below advises stopping the node by
-        // hand, which in a drill would stop production.
+        // Check for a trial restore first. The error for `Unstoppable` below advises stopping the
+        // node by hand, which in a trial would stop production.
         let running = all
             .iter()
             .filter(|(.., it)| matches!(it, Found::Own { is_running: true } | Found::Unstoppable(_)));
-        self.check_not_a_drill(running.map(|(_, address, host, _)| (address, host)).collect(), cx).await?;
+        self.check_not_a_trial(running.map(|(_, address, host, _)| (address, host)).collect(), cx).await?;
 
         let mut elsewhere = Elsewhere::default();
         for (id, address, host, found) in all {
@@ -197,13 +196,13 @@ impl<'a> OldNodes<'a> {
     /// Enforces the module's invariant: refuses to stop a node that may be ready to serve, unless
     /// the region behind the file's gateways has it as a member. `running` has the Raft address and
     /// the machine of each running node outside the file.
-    async fn check_not_a_drill(&self, mut running: Vec<(&String, &Host)>, cx: &Context) -> Result {
+    async fn check_not_a_trial(&self, mut running: Vec<(&String, &Host)>, cx: &Context) -> Result {
         let Self { file, region, running: Running { gateways, .. }, .. } = *self;
         if running.is_empty() {
             return Ok(());
         }
 
-        // A spare gateway may serve a region of the same name from an earlier drill, and the
+        // A spare gateway may serve a region of the same name from an earlier trial, and the
         // operator's `pi` may be configured for production. So a name proves nothing: compare the
         // addresses of the members that the file's own gateways serve.
         let status = gateways.status(region, cx).await;
@@ -222,7 +221,7 @@ impl<'a> OldNodes<'a> {
         let hosts = Vec::from_iter(hosts.iter().map(|host| host.as_str())).join(", ");
         let (path, name) = (file.path.display(), &region.name);
         // The restore is refused either way. If the gateways serve the region but its members could
-        // not be read, this may be no drill, so the advice is how to make them readable.
+        // not be read, this may be no trial, so the advice is how to make them readable.
         if let Err(cause) = status
             && gateways.any_has_served(name.as_str())
         {
@@ -238,6 +237,7 @@ impl<'a> OldNodes<'a> {
             )));
         }
 
+        // The released message says "drill" for a trial restore.
         Err(Failure::local(format!(
             "region {name} still runs on {hosts}, but no gateway of {path} serves it. This looks like a drill in a copy of \
              the cluster's directory, and it would stop that region. Nothing was changed.\nTo practise, use the \
