@@ -97,10 +97,10 @@ follow keys-and-certificates.md 'Replacing the CA'
 give_ca
 ok "the machines bring a copy of keys from before both rotations up to date"
 
-on 'systemctl disable --now pi-region' 1 2 3
+on "$(commands backups.md 'A majority is lost' 1)" 1 2 3
 on 'find /var/lib/pi-region -mindepth 1 -delete' 2
-on "$(commands backups.md 'A majority is lost' 1 2)" 1
-follow backups.md 'A majority is lost' 3 4
+on "$(commands backups.md 'A majority is lost' 2 3)" 1
+follow backups.md 'A majority is lost' 4 5
 shows 'node 3 was stopped'
 no_write_is_lost
 ok "one node recovers the region, and new nodes take the other machines"
@@ -113,14 +113,14 @@ reads
 ok "a backup from before other nodes, another CA and another seal key is restored"
 
 check_backup() {
-    with_input 'runuser -u pi-region -- pi-region restore --config /etc/pi-region.toml --alone --dry-run -' 1 <~/us-central1.pibackup
+    with_input "$(commands machines.md 'Restore with new' 2)" 1 <~/us-central1.pibackup
 }
 fails check_backup
 shows 'the key cannot open'
 pi-region generate cluster.toml --backup ~/us-central1.pibackup
 succeeds deploy
 succeeds check_backup
-pi-region rotate seal-key retire cluster.toml -r us-central1
+follow machines.md 'Restore with new' 8
 succeeds deploy
 
 on 'cd /etc/pi-region; pi-region seal key-file own; tail -n 1 seal.keys >>own; chown pi-region: own; mv own seal.keys' 3
@@ -131,9 +131,9 @@ follow sealing.md 'Rotate the key'
 
 on 'rm /etc/pi-region/seal.keys' 1 2 3
 rm keys/regions/us-central1/seal.keys
-follow sealing.md 'The key file is lost' 1
+follow sealing.md 'The key file is lost' 3
 key_id=$(tail -n 1 keys/regions/us-central1/seal.keys | base64 -d | sha256sum | cut -c 1-16)
 timeout 120 sh -c "until pi cluster keys | grep $key_id; do sleep 1; done"
-follow sealing.md 'The key file is lost' 2
+follow sealing.md 'The key file is lost' 4
 shows 'the key opens the backup'
 ok "a retired, an unknown and a lost seal key each have a way out"

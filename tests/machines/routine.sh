@@ -48,7 +48,7 @@ on 'kill -KILL $(systemctl show --property MainPID --value pi-region)
 follow scaling.md 'Replace a node'
 start_machines packages 6 7 8
 follow scaling.md 'Add a region'
-follow keys-and-certificates.md 'Replacing a certificate'
+follow keys-and-certificates.md 'Replacing a certificate' 1
 on "timeout 60 sh -c 'until journalctl | grep -q \"reloaded the TLS\"; do sleep 1; done'" 1 2 3 6 7 8 9 10
 await_health
 

@@ -26,37 +26,37 @@ as_alice pi secret delete "s$(tail -n 1 "$work/acknowledged")"
 
 # The node that restores and one of the others get a new disk, which belongs to root.
 on 'systemctl stop pi-region; cd /var/lib/pi-region; find . -mindepth 1 -delete; mkdir lost+found; chown root: .; chmod 755 .' 1 2
-for refused in "$(commands machines.md 'Restore with unchanged' 1 3)" "$(commands machines.md 'Restore with unchanged' 4)"; do
+for refused in "$(commands machines.md 'Restore with unchanged' 1 4)" "$(commands machines.md 'Restore with unchanged' 5)"; do
     fails on "$refused" 1
     shows 'chown -R pi-region'
 done
 on "$(commands machines.md 'Restore with unchanged' 2)" 1 2 3
-on "$(commands machines.md 'Restore with unchanged' 1 3)" 1
-on "$(commands machines.md 'Restore with unchanged' 4)" 2 3
-on "$(commands machines.md 'Restore with unchanged' 5)" 1 2 3
+on "$(commands machines.md 'Restore with unchanged' 1 4)" 1
+on "$(commands machines.md 'Restore with unchanged' 5)" 2 3
+on "$(commands machines.md 'Restore with unchanged' 6)" 1 2 3
 await_health
 no_write_is_lost
 
 # A second run leaves the region running, with a write that the backup lacks.
 writes 1
 on "set +e; $(commands machines.md 'Restore with unchanged' 2); systemctl is-active pi-region" 1 2 3
-fails on "$(commands machines.md 'Restore with unchanged' 1 3)" 1
+fails on "$(commands machines.md 'Restore with unchanged' 1 4)" 1
 shows "it holds a node's data"
-fails on "$(commands backups.md 'A majority is lost' 1 2)" 1
+fails on "$(commands backups.md 'A majority is lost' 2 3)" 1
 shows 'is locked'
 pulls 1 || fail "a second run has lost a write"
-on "$(commands machines.md 'Restore with unchanged' 6); [ ! -e /var/lib/pi-region/.before-restore ]" 1 2 3
+on "$(commands machines.md 'Restore with unchanged' 7); [ ! -e /var/lib/pi-region/.before-restore ]" 1 2 3
 ok "a restore with unchanged ids brings a deleted secret back onto new disks"
 
 follow backups.md 'Restore a region' 1
 follow machines.md 'Restore with new' 1
-on 'systemctl disable --now pi-region' 1 2 3
-with_host_file "$(commands machines.md 'Restore with new' 2)" 1 2 3
+on "$(commands machines.md 'Restore with new' 3)" 1 2 3
+with_host_file "$(commands machines.md 'Restore with new' 4)" 1 2 3
 with_host_file "$(commands machines.md Deploy 2)" 9 10
-with_input "$(commands machines.md 'Restore with new' 3)" 1 <~/us-central1.pibackup
-on 'systemctl enable --now pi-region' 1 2 3
+with_input "$(commands machines.md 'Restore with new' 5)" 1 <~/us-central1.pibackup
+on "$(commands machines.md 'Restore with new' 6)" 1 2 3
 await_health
-follow machines.md 'Restore with new' 4
+follow machines.md 'Restore with new' 7
 shows 'nodes 4, 5, 6$'
 no_write_is_lost
 ! pulls 1 || fail "the restore has kept a later write"
