@@ -4,7 +4,7 @@ use pi_e2e::{Exit, Pi, US, shared, tenant};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tenants_admin_creates_a_credential_for_one_namespace() {
+async fn a_tenants_admin_creates_resumes_and_disables_an_expiring_credential_for_one_namespace() {
     let (cluster, dir, of) = (shared().await.unwrap(), tempfile::tempdir().unwrap(), tenant("scope"));
     let file = |name: &str| dir.path().join(name).display().to_string();
     let create = |name, options| {

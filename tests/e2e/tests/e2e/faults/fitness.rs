@@ -1,13 +1,12 @@
 //! A healthy voter that cannot serve clients must give up leadership and raise an alarm.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use pi_dev::Role;
 use pi_e2e::command::{program, succeed};
 use pi_e2e::process::edit;
-use pi_e2e::status::{alarm, healthy};
-use pi_e2e::{Exit, Load, Pi, TestCluster, US, eventually, one_region};
+use pi_e2e::status::alarm;
+use pi_e2e::{Exit, Pi, TestCluster, US, eventually, one_region};
 
 /// A generous timeout; the expected time is a few seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -50,8 +49,8 @@ async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
     succeed(program("pi-region").args(["seal", "key-file"]).arg(&wrong));
     // The short election timeout makes the node win every election.
     restart_with(&mut cluster, node, |config| {
-        let right = cluster_key(config);
-        let config = config.replace(&right, &wrong.display().to_string());
+        let settings: toml::Table = config.parse().unwrap();
+        let config = config.replace(settings["seal"]["path"].as_str().unwrap(), &wrong.display().to_string());
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
@@ -64,44 +63,6 @@ async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     served_by_another(&cluster, node.parse().unwrap(), "third").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
-    let shape = |spec: &mut pi_dev::Spec| {
-        one_region(spec);
-        spec.region_settings
-            .extend(["poll_ms", "poll_failing_ms"].map(|key| (format!("seal.{key}"), "200".into())));
-    };
-    let mut cluster = TestCluster::start("lost-key", shape).await.unwrap();
-    let pi = Pi::configured(cluster.dir());
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    load.progress(100).await.unwrap();
-    pi.ok(&["cluster", "rotate-key", "-r", US]).await;
-    load.finish("rotate the seed").await;
-
-    let keys = || async { pi.ok(&["cluster", "keys", "-r", US]).await.out };
-    let old = keys().await.split_whitespace().last().unwrap().to_owned();
-    let load = Load::start(&cluster, US, 4).await.unwrap();
-    let file = cluster_key(&fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap());
-    fs::remove_file(&file).unwrap();
-    alarm(&pi, "SEAL_FAILS", 1).await;
-    succeed(program("pi-region").args(["seal", "key-file", &file]));
-    eventually("the seeds have the new key", || async { (!keys().await.contains(&old)).then_some(()) })
-        .await
-        .unwrap();
-    for node in 1..=3 {
-        cluster.stop(Role::Region, US, node).await.unwrap();
-        cluster.start(Role::Region, US, node).unwrap();
-        healthy(&pi, &[1, 2, 3]).await;
-    }
-    load.finish("replace a lost key file, and restart every node").await;
-}
-
-/// The path of the key file in a node's configuration.
-fn cluster_key(config: &str) -> String {
-    let config: toml::Table = config.parse().unwrap();
-    config["seal"]["path"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]

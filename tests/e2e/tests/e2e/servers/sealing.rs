@@ -1,6 +1,9 @@
 //! Rotates the sealing key under load and node failures, and after the loss of a KMS key.
 
+use std::fs;
+
 use pi_dev::Role;
+use pi_e2e::command::{program, succeed};
 use pi_e2e::generated::{Generated, THREE_NODES};
 use pi_e2e::status::{alarm, healthy};
 use pi_e2e::{Exit, Load, Pi, TestCluster, US, assert_has, eventually, one_region};
@@ -47,6 +50,40 @@ async fn a_rotation_completes_in_the_background_across_a_failover() {
 
     let ran = pi.ends(&["--context", "tenant", "cluster", "rotate-key", "-r", US], Exit::Error).await;
     assert!(ran.err.contains("cannot read the node's status"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
+    let shape = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.region_settings
+            .extend(["poll_ms", "poll_failing_ms"].map(|key| (format!("seal.{key}"), "200".into())));
+    };
+    let mut cluster = TestCluster::start("lost-key", shape).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    load.progress(100).await.unwrap();
+    pi.ok(&["cluster", "rotate-key", "-r", US]).await;
+    load.finish("rotate the seed").await;
+
+    let table = || async { pi.ok(&["cluster", "keys", "-r", US]).await.out };
+    let old = table().await.split_whitespace().last().unwrap().to_owned();
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    let config = fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap();
+    let config: toml::Table = config.parse().unwrap();
+    let file = config["seal"]["path"].as_str().unwrap();
+    fs::remove_file(file).unwrap();
+    alarm(&pi, "SEAL_FAILS", 1).await;
+    succeed(program("pi-region").args(["seal", "key-file", file]));
+    eventually("the seeds have the new key", || async { (!table().await.contains(&old)).then_some(()) })
+        .await
+        .unwrap();
+    for node in 1..=3 {
+        cluster.stop(Role::Region, US, node).await.unwrap();
+        cluster.start(Role::Region, US, node).unwrap();
+        healthy(&pi, &[1, 2, 3]).await;
+    }
+    load.finish("replace a lost key file, and restart every node").await;
 }
 
 /// Takes a backup, and returns whether the KMS of node 1 opens it.
