@@ -2,7 +2,8 @@
 //!
 //! The region's watch stream reports every creation, change and deletion of a secret that a pod on
 //! this machine names, but carries no payload. The planner fetches a new version immediately.
-//! Timers only retry failed fetches, and poll while the stream is broken.
+//! Timers only retry failed fetches, and poll while the stream is broken. `Secrets` in `config.rs`
+//! sets their delays.
 //!
 //! A secret can change while a fetch is in flight, and the stream and the fetch arrive in any
 //! order. So each secret counts the changes that the stream has reported, and a fetch notes that

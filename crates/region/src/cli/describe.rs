@@ -1,4 +1,6 @@
 //! The arguments of `pi-region describe`, which `pi` runs. [`crate::setup::restore`] does the work.
+//!
+//! The output of `describe rehearsal` is secret: it contains the region's seal keys themselves.
 
 use std::path::PathBuf;
 
@@ -36,6 +38,7 @@ impl Describe {
     pub(super) fn run(&self) -> anyhow::Result<String> {
         let json = match self {
             Self::Backup { file, backup } => serde_json::to_string(&restore::describe_backup(file, backup)?),
+            // Already JSON, with the seal keys in the clear. `pi` sends each line to its machine.
             Self::Rehearsal { file, backup } => return restore::describe_rehearsal(file, backup),
             Self::Node { config } => serde_json::to_string(&restore::describe_node(config)?),
         };

@@ -84,6 +84,8 @@ fn a_changed_setting_is_reported_until_the_server_restarts() {
     assert_eq!(pending("second", &["c".into()]), ["c"]);
 }
 
+/// A machine's file normally records the stage of each seal key, from which `install` sees that a
+/// file would undo a rotation. Files of 0.5.0 have only a *serial*, which rises with each change.
 #[test]
 fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
     let dir = tempfile::tempdir().unwrap();
@@ -98,13 +100,15 @@ fn files_of_0_5_0_rotate_a_seal_key_and_do_not_bring_it_back() {
         let options = rotate::Options { kind: Kind::SealKey, step, region: None, ca_key: None, wait: None };
         rotate::run(&file, &options).unwrap();
         let mut bundle = read_bundle(dir.path());
+        // Without the records of the stages, the file is as 0.5.0 generated it.
         bundle.servers[0].files.retain(|name, _| !is_record(name));
         install(&bundle).unwrap();
         bundle
     });
+    // The machine has recorded the stages itself, in `seal.stages`.
     assert!(install(&activated).unwrap_err().contains("would bring back the retired seal key"));
 
-    // `install` of 0.5.0 leaves a serial, and no stages.
+    // Make the machine as `install` of 0.5.0 left it, so that only the serial can refuse the file.
     fs::remove_file(root.join("etc/pi-region/seal.stages")).unwrap();
     fs::write(root.join("etc/pi-region/serial"), retired.servers[0].serial().to_string()).unwrap();
     assert!(install(&activated).unwrap_err().contains("has earlier seal keys"));
