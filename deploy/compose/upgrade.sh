@@ -1,9 +1,10 @@
 #!/bin/sh
 # Restarts an existing stack with the current images, on the volumes that hold its data.
 #
-# Volumes belong to a Compose project. Release 0.1.0 named the project after this directory; later
-# releases name it in .env. This script finds the project with the data and writes its name to .env,
-# so that later docker-compose commands use it too. It deletes no volume.
+# Volumes belong to a Compose project.
+# Compatibility with 0.1.0: it named the project after this directory; later releases name it in
+# .env. This script finds the project with the data and writes its name to .env, so that later
+# docker-compose commands use it too. It deletes no volume.
 #
 # Usage: upgrade.sh [PROJECT]     (default: $COMPOSE_PROJECT_NAME, or else the project with the data)
 set -eu

@@ -2,8 +2,9 @@
 #
 # Deleting the namespace pi deletes the nodes' volumes and the seal key. It is therefore not part of
 # the kustomization (once/namespace.yaml), and Kubernetes refuses to delete it while the following
-# object exists. That also stops a GitOps tool from pruning the namespace, which the manifests of
-# releases up to 0.3.0 contained.
+# object exists.
+# Compatibility with 0.3.0: its manifests contained the namespace, so this also stops a GitOps tool
+# from pruning it.
 #
 # The webhook has no server, so it always refuses. A ValidatingAdmissionPolicy would need Kubernetes
 # 1.30, and takes effect too late for a tool that prunes immediately after it applies.
@@ -70,7 +71,7 @@ data:
         if [ -e "/orders/$POD_NAME" ]; then
             read -r action ordered <"/orders/$POD_NAME" || true
         elif [ -e "/config/$POD_NAME" ] && [ -e /config/format ]; then
-            # The keys with which release 0.2.0 ordered a format.
+            # Compatibility with 0.2.0: the keys with which it ordered a format.
             ordered=$(cat "/config/$POD_NAME")
             case " $(cat /config/format) " in *" $ordered "*) action=format ;; esac
         fi

@@ -1,7 +1,7 @@
 //! Identifies the release that a server runs from what it reports.
 //!
-//! The programs of release 0.2.0 report the version "0.1.0", so that text alone is ambiguous. The
-//! functions here combine it with what else differs between the two releases.
+//! Compatibility with 0.2.0: its programs report the version "0.1.0", so that text alone is
+//! ambiguous. The functions here combine it with what else differs between 0.1.0 and 0.2.0.
 
 use pi_client::admin::StatusResponse;
 

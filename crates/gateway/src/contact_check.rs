@@ -64,7 +64,7 @@ fn set_outdated(region: &Region, outdated: &[String]) {
 /// may be a DNS name or a load balancer.
 async fn contacts_without_member(region: &Region) -> Vec<String> {
     let members = region.route().nodes.clone();
-    // Nodes of an earlier version answer with id 0.
+    // Compatibility with 0.1.0: its nodes answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
     // A contact that equals a member's address needs no poll. `others` are the remaining contacts,
     // so if they are fewer than the configured ones, at least one contact is a member's address.

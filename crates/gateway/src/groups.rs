@@ -19,7 +19,8 @@ use pi_proto::raft::v1::GetMembersResponse;
 
 #[derive(Default)]
 pub(crate) struct Groups {
-    /// The followed group's id. Empty before the region is formed, and for data of release 0.1.0.
+    /// The followed group's id. Empty before the region is formed.
+    /// Compatibility with 0.1.0: it is also empty for data of that release.
     followed: Bytes,
     /// The addresses at which a node of the followed group has answered.
     addresses: BTreeSet<String>,

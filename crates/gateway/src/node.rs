@@ -108,8 +108,8 @@ impl Node {
         self.send_over(link, path, headers, body, on_connected)
     }
 
-    /// Like [`Node::send`], but always over the same connection. Nodes of 0.4.0 and earlier count
-    /// their gateways by the connections that poll them.
+    /// Like [`Node::send`], but always over the same connection.
+    /// Compatibility with 0.4.0: its nodes count their gateways by the connections that poll them.
     pub(crate) async fn poll(&self, path: &PathAndQuery, body: &Bytes) -> NodeAnswer {
         self.send_over(&self.links[0], path, &HeaderMap::new(), body, || {}).await
     }

@@ -189,7 +189,8 @@ async fn is_served_by_another(
 ) -> Result<bool, Fault> {
     match region.search(registry, &[]).await {
         Ok(found) if found.secret == own.as_str() => Ok(false),
-        // Only 0.2.0 gives no reason. Such a region returns no login once two secrets match.
+        // Compatibility with 0.2.0: only its regions give no reason. Such a region returns no login
+        // once two secrets match.
         Ok(found) if found.reason.is_empty() => Err(Fault::other(format!(
             "secret {} already has a login for this registry. Region {} runs an old version, in which \
              pulls fail if two secrets match the same registry. Upgrade the region to 0.3.0, then log in \
@@ -208,7 +209,8 @@ pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) ->
     let history = history(region, secret.as_str()).await?;
     let versions = || history.iter().flat_map(|it| &it.versions).filter_map(|it| it.secret.as_ref());
 
-    // After a rollback, a delete or an older helper's logout, only the history has the login.
+    // After a rollback or a delete, only the history has the login.
+    // Compatibility with 0.3.0: the same holds after its helper's logout.
     let is_in_history = versions().flat_map(|it| &it.registries).any(|it| same_registry(it, server));
     let removed = change(region, secret, |current, content| {
         let is_own = versions().all(is_created_by_login) && current.is_none_or(is_created_by_login);
@@ -278,7 +280,7 @@ async fn change(
             save(region, secret, old.clone(), payload, &content.personal, earlier)
         };
         let saved = match save(earlier).await {
-            // A region before 0.3.0 cannot purge, and keeps no earlier payloads.
+            // Compatibility with 0.2.0: its regions cannot purge, and keep no earlier payloads.
             Err(error) if error.reason() == Some(reason::UNKNOWN_METHOD) => save(Earlier::Keep).await,
             saved => saved,
         };

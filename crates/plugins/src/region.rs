@@ -40,7 +40,8 @@ pub(crate) struct ImageLogin {
     pub(crate) secret: String,
     /// The key of the payload's entry.
     pub(crate) entry: String,
-    /// Why this secret was chosen. Regions before 0.3.0 leave it empty.
+    /// Why this secret was chosen.
+    /// Compatibility with 0.2.0: its regions leave it empty.
     pub(crate) reason: String,
 }
 
@@ -106,7 +107,7 @@ impl Region {
     pub(crate) async fn shared_login(&self, image: &ImageName) -> Result<ImageLogin, Fault> {
         let found = self.search(image, &self.secrets).await?;
 
-        // Nodes of 0.6.0 and earlier take an account's token for a login.
+        // Compatibility with 0.6.0: its nodes take an account's token for a login.
         if is_account_token(&found.entry) {
             return Err(Fault::NoCredential(format!(
                 "secret {} has a token of a Docker account, which is not a login for {image}",

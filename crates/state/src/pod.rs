@@ -159,7 +159,7 @@ pub struct MachineMeta {
     /// When the machine first registered, in milliseconds since the Unix epoch.
     #[n(4)]
     pub registered_ms: i64,
-    /// The active kubelet; `None` if its version is too old to identify itself.
+    /// The active kubelet; `None` if it registered under a log format before 4.
     #[n(5)]
     pub kubelet: Option<KubeletMeta>,
     /// When an operator deleted the machine, in milliseconds since the Unix epoch. A deleted

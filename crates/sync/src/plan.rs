@@ -37,14 +37,16 @@ pub(crate) use self::step::{Step, Write};
 /// The sync's field manager.
 pub(crate) const MANAGER: &str = "pi-sync";
 
-// Labels. Release 0.2.0 set only the region and the namespace.
+// Labels.
+// Compatibility with 0.2.0: it set only the region and the namespace.
 const CLUSTER: &str = "secrets.pi/cluster";
 const REGION: &str = "secrets.pi/region";
 const TENANT: &str = "secrets.pi/tenant";
 /// The label that names a copy's namespace in Pi.
 pub const NAMESPACE: &str = "secrets.pi/namespace";
 
-// Annotations. Releases up to 0.3.0 set neither `GROUP` nor `PLACE`.
+// Annotations.
+// Compatibility with 0.3.0: it set neither `GROUP` nor `PLACE`.
 const UID: &str = "secrets.pi/uid";
 const GENERATION: &str = "secrets.pi/generation";
 const REVISION: &str = "secrets.pi/revision";
@@ -158,7 +160,8 @@ impl Facts {
 enum Ownership {
     /// It has this sync's labels. Another installation with the same names may have written it.
     Own,
-    /// Release 0.2.0 copied it from this region and namespace. Its labels name no tenant.
+    /// Compatibility with 0.2.0: that release copied it from this region and namespace. The labels
+    /// name no tenant.
     Legacy,
     /// A sync copied it from another cluster, region, tenant or namespace.
     OtherSync,

@@ -6,7 +6,8 @@ metadata:
   name: pi
   labels:
     pod-security.kubernetes.io/enforce: restricted
-  # Argo CD and Flux leave the namespace, even if an earlier release's manifests created it.
+  # Argo CD and Flux leave the namespace.
+  # Compatibility with 0.3.0: they do so even if its manifests created the namespace.
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     argocd.argoproj.io/compare-options: IgnoreExtraneous

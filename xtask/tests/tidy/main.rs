@@ -1,5 +1,6 @@
 //! Rules for the whole repository: dependencies, imports, source files and documents.
 
+mod compatibility;
 mod dependencies;
 mod documents;
 mod guides;

@@ -95,7 +95,8 @@ pub(super) async fn transfer_leader(region: Region<'_>, to: Option<u64>) -> Resu
 
 /// Prepares a node for a restart.
 pub(super) async fn drain(region: Region<'_>, node_id: u64) -> Result<Done> {
-    // An older leader drains a node that cannot restart, and an upgrade reaches the leader last.
+    // Compatibility with 0.6.0: its leader drains a node that cannot restart, and an upgrade
+    // reaches the leader last.
     match region.inspect().await {
         Ok(status) => pi_proto::restart::check(&status, node_id)
             .map_err(|why| Failure::local(format!("region {region}: {why}")))?,

@@ -104,8 +104,9 @@ async fn step(
     cx: &Context,
 ) -> Result<Step> {
     // A Helm *revision* is one installation, upgrade or rollback. Stop the Jobs of earlier ones,
-    // and fail if a later one is being rolled out. The result is this Job's revision. It is `None`
-    // under the chart of 0.4.0, whose Jobs lack the permissions to clean up after other revisions.
+    // and fail if a later one is being rolled out. The result is this Job's revision.
+    // Compatibility with 0.4.0: it is `None` under the chart of that release, whose Jobs lack the
+    // permissions to clean up after other revisions.
     let revision = Revision::take_over(namespace, cx).await?;
 
     // Restart stopped pods first. That needs no answer from the region, which may be down.

@@ -76,7 +76,8 @@ impl Servers {
         let cluster = fanout::wait_for(cx, "the gateway", session.describe_cluster()).await?;
         session.targets = Targets { regions: region_names(&cluster)?, named: true };
 
-        // A node sends the cluster's name but no gateway version. A gateway of 0.1.0 sends neither.
+        // A node sends the cluster's name but no gateway version.
+        // Compatibility with 0.1.0: its gateways send neither.
         let is_node = cluster.gateway_version.is_empty() && !cluster.cluster.is_empty();
         self.answered = true;
         self.gateway = (!is_node).then_some(cluster.gateway_version);
@@ -189,7 +190,8 @@ impl Servers {
     }
 }
 
-/// The real release for a reported version. 0.1.0 reports none, and 0.2.0 a wrong one.
+/// The real release for a reported version.
+/// Compatibility with 0.2.0: it reports a wrong one, and 0.1.0 none.
 fn release_of(reported: Option<&str>) -> Option<&str> {
     reported.map(release::from_version)
 }

@@ -311,8 +311,9 @@ pub(super) fn wire_grant(grant: &Grant) -> WireGrant {
     }
 }
 
-/// Sends the request. An older region cannot read a restricted grant and reports it as missing, so
-/// that error is replaced by one about its version.
+/// Sends the request.
+/// Compatibility with 0.2.0: its regions cannot read a restricted grant and report it as missing,
+/// so that error is replaced by one about their version.
 pub(super) async fn create_credential(
     client: &Client,
     request: admin::CreateCredentialRequest,

@@ -144,7 +144,8 @@ async fn delete(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result 
     }
 }
 
-/// The dry run of a deletion. On the client, or in an older region, it only checks existence.
+/// The dry run of a deletion. On the client, it only checks existence.
+/// Compatibility with 0.4.0: its regions have no dry runs, so there too only existence is checked.
 async fn preview(region: Region<'_>, id: &Id, options: &DeleteOptions) -> Result {
     let request = match id.kind {
         Kind::Secret if options.purge => DryRunRequest::Purge(of_secret(region, id)),

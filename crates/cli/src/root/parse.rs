@@ -174,7 +174,7 @@ fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
     Some(args)
 }
 
-/// Rewrites the legacy use of `--server` to `--docker-server`.
+/// Compatibility with 0.2.0: rewrites `--server` to `--docker-server` where it names a registry.
 ///
 /// `--server` normally names the gateway. After `create` or `update` it names the registry, if
 /// `--from-docker-config` is given and `--docker-server` is not.

@@ -437,7 +437,7 @@ impl Update<'_> {
     /// Returns `None` without permission. Checks the roles first, because denials are audited.
     async fn access_if_allowed(&self, region: Region<'_>) -> Result<Option<OldSecret>> {
         let roles = region.describe(true).await?.roles;
-        // Regions of earlier versions report no roles.
+        // Compatibility with 0.1.0: its regions report no roles.
         if !roles.is_empty() && !roles.iter().any(|role| role == "admin" || role == "access") {
             return Ok(None);
         }

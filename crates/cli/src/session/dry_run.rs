@@ -16,7 +16,8 @@ pub(crate) enum DryRunRequest {
 }
 
 impl Region<'_> {
-    /// Fails as the real change would. Returns false, with a warning, if the region is too old.
+    /// Fails as the real change would.
+    /// Compatibility with 0.4.0: for its regions, returns false with a warning.
     pub(crate) async fn send_dry_run(self, request: DryRunRequest) -> Result<bool> {
         let client = &self.session.client;
         let options = self.within(self.session.settings.read_timeout());

@@ -22,7 +22,8 @@ pub(crate) struct Filter {
     pub with_manifests: bool,
 }
 
-/// Completes a region's warnings with the payload's [`typos`]. Nodes before 0.7.0 report only some.
+/// Completes a region's warnings with the payload's [`typos`].
+/// Compatibility with 0.6.2: its nodes report only some.
 pub(crate) fn with_typos(warnings: Vec<String>, mut typos: Vec<String>) -> Vec<String> {
     typos.retain(|typo| !warnings.contains(typo));
     [typos, warnings].concat()

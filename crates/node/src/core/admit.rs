@@ -103,8 +103,9 @@ impl Core {
 
     /// What errors and audit records can say about a request before any check.
     fn request_info(&self, arrival: &Arrival<'_, impl Regional>, now_ms: i64) -> RequestInfo {
-        // The address of the gateway's client. An older gateway does not send it. The connection's
-        // address is no substitute, because it is the gateway's.
+        // The address of the gateway's client. The connection's address is no substitute, because
+        // it is the gateway's.
+        // Compatibility with 0.9.0: its gateways send none.
         let client = arrival.header(metadata::AUDITED_ADDRESS).and_then(|it| it.parse::<IpAddr>().ok());
         RequestInfo {
             region: self.region().to_string(),

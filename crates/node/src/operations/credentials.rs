@@ -39,8 +39,9 @@ enum OperatorGuard<'a> {
     /// The change is forced, or revokes nothing.
     None,
     StateMachine,
-    /// The log format is too old for the state machine's check, so the leader checks. It misses a
-    /// revocation that is proposed but not applied yet, if that one's caller has given up.
+    /// Compatibility with 0.2.0: its log format is too old for the state machine's check, so the
+    /// leader checks. It misses a revocation that is proposed but not applied yet, if that one's
+    /// caller has given up.
     Leader {
         _revoking: MutexGuard<'a, ()>,
     },

@@ -30,7 +30,7 @@ pub(crate) struct GatewayPolls(Mutex<BTreeMap<GatewayKey, Poll>>);
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum GatewayKey {
     Id(u64),
-    /// For gateways of 0.4.0 and earlier, which send no id.
+    /// Compatibility with 0.4.0: its gateways send no id.
     Connection(Option<SocketAddr>),
 }
 

@@ -54,8 +54,9 @@ impl Object for SecretMeta {
     }
 
     fn into_wire(self, region: &RegionName) -> Secret {
-        // The summary holds the payload's registries and earliest expiry. One that release 0.6.0 or
-        // earlier stored may also list a Docker account's session tokens, which are no logins.
+        // The summary holds the payload's registries and earliest expiry.
+        // Compatibility with 0.6.0: its summaries may also list a Docker account's session tokens,
+        // which are no logins.
         let summary = self.summary.unwrap_or_default().without_account_tokens();
         Secret {
             name: self.name.into(),

@@ -341,7 +341,7 @@ impl SecretService {
     }
 
     /// Returns a payload's summary (its registries and expiry time) if the log may hold summaries.
-    /// It may not while the region can have an older node that cannot read them.
+    /// Compatibility with 0.1.0: its nodes cannot read them.
     fn storable(&self, summary: Summary) -> Option<Summary> {
         (self.core.replica().log_format() >= SUMMARIES_AND_PULLERS).then_some(summary)
     }
@@ -405,9 +405,9 @@ fn equals(plaintext: &[u8], payload: &Payload) -> bool {
     Payload::new(plaintext.to_vec()).is_ok_and(|stored| stored.same_as(payload))
 }
 
-/// Whether `stored`, the summary of an equal payload, misses an expiry date that a login has. A
-/// node before 0.10.0 ignored such dates when it wrote a summary, and only a new generation
-/// replaces a summary.
+/// Whether `stored`, the summary of an equal payload, misses an expiry date that a login has.
+/// Compatibility with 0.9.0: its nodes ignored such dates when they wrote a summary, and only a new
+/// generation replaces a summary.
 ///
 /// A summary holds only the earliest expiry of all logins, and no expiry counts as the latest
 /// possible time. So a date is missing if a fresh summary expires earlier than the stored one.

@@ -2,8 +2,8 @@
 
 use pi_runtime::telemetry::Log;
 
-/// Log targets of earlier releases, which filters may still name, and the current target for each.
-/// The first match counts.
+/// Compatibility with 0.4.0: its log targets, which filters may still name, and the current target
+/// for each. The first match counts.
 const ALIASES: [(&str, &str); 4] = [
     ("pi_region::machines::pods", "pi_node::pods::service"),
     ("pi_region::machines", "pi_node::pods"),

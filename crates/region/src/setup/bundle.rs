@@ -24,8 +24,8 @@ pub(crate) const CA_FILE: &str = "ca.crt";
 pub(crate) const SEAL_FILE: &str = "seal.keys";
 /// The file with the key that hashes secret names in a node's audit trail.
 pub(crate) const NAMES_KEY_FILE: &str = "audit-names.key";
-/// A file with a number that rises whenever the machine's file changes. It is for `install` of
-/// 0.5.0, which refuses a machine's file without it.
+/// A file with a number that rises whenever the machine's file changes.
+/// Compatibility with 0.5.0: its `install` refuses a machine's file without it.
 pub(crate) const SERIAL_FILE: &str = "serial";
 
 /// The servers of one machine.

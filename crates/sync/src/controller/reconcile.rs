@@ -324,7 +324,8 @@ impl Job<'_> {
         }
     }
 
-    /// Makes the sync the field manager of a copy from release 0.2.0, and returns the copy.
+    /// Compatibility with 0.2.0: makes the sync the field manager of a copy from that release, and
+    /// returns the copy.
     async fn take_over_fields(&self, observed: Rc<Observed>) -> Result<Rc<Observed>, Fault> {
         let cluster = self.controller.cluster;
         let Key { namespace, name, .. } = self.key;

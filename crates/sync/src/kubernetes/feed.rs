@@ -1,6 +1,7 @@
 //! Lists and watches one kind of object with `kube`'s watcher.
 //!
-//! If the RBAC role forbids watches, as the role of release 0.2.0 does, the feed polls instead.
+//! If the RBAC role forbids watches, the feed polls instead.
+//! Compatibility with 0.2.0: its role forbids them.
 
 use std::fmt::Debug;
 use std::pin::pin;

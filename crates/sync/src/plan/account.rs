@@ -110,8 +110,8 @@ impl Plan<'_> {
             None => self.disposition_without_secret(name, expiries.get(name).copied(), facts, now),
         };
 
-        // Releases up to 0.3.0 recorded the added names in one annotation for all tenants. The
-        // names of this sync's copies move from there to its own annotation.
+        // Compatibility with 0.3.0: it recorded the added names in one annotation for all tenants.
+        // The names of this sync's copies move from there to its own annotation.
         let own_key = self.owner.added_key(self.source);
         let shared_key = format!("{}.secrets.pi/{}", self.owner.region, self.source);
         let (moved, shared): (BTreeSet<&str>, BTreeSet<&str>) = account

@@ -12,7 +12,8 @@ use super::{
     CLUSTER, GROUP, LAST_APPLIED, MANAGER, Map, NAMESPACE, Original, PLACE, REGION, SELECTORS, TENANT, UID,
 };
 
-/// The field manager that Kubernetes recorded for release 0.2.0, which sent no name.
+/// Compatibility with 0.2.0: the field manager that Kubernetes recorded for that release, which
+/// sent no name.
 const MANAGER_OF_0_2: &str = "unknown";
 /// The *marks*: the labels and annotations by which a sync recognizes its copies. They name the
 /// original in Pi, its Raft group, and where in Kubernetes the sync wrote the copy ([`PLACE`]).
@@ -151,8 +152,8 @@ impl Observed {
     }
 }
 
-/// A merge patch that gives the fields which release 0.2.0 wrote to the sync's field manager.
-/// Otherwise a label would stay on the copy after it is removed in Pi.
+/// Compatibility with 0.2.0: a merge patch that gives that release's fields to the sync's field
+/// manager. Otherwise a label would stay on the copy after it is removed in Pi.
 pub(crate) fn handover_patch(secret: &Secret) -> Option<Value> {
     let mut entries = secret.metadata.managed_fields.clone()?;
     entries.retain(|entry| !is_of(entry, MANAGER));

@@ -46,7 +46,7 @@ pub(crate) enum Write {
     Update,
     /// Overwrite in place a Secret that was not a copy from this region.
     Adopt,
-    /// Adopt a copy of release 0.2.0, with its fields.
+    /// Compatibility with 0.2.0: adopt a copy of that release, with its fields.
     AdoptLegacy,
     /// Delete an immutable Secret and create it again, if a dry run shows that this will succeed.
     Replace,
@@ -68,13 +68,14 @@ impl Plan<'_> {
     /// Infers which Raft group wrote a copy that does not record it, from the other `secrets` of
     /// its namespace, and notes the result in `facts`.
     ///
-    /// Releases up to 0.3.0 recorded no group, and kept all their copies equal to one region. If a
-    /// group has the secret of one such copy, the others are from that group too. For example, the
-    /// copies `app` and `ci` record no group, and the region lists only the uid of `app`. Then it
-    /// also had `ci`, whose copy may be deleted.
+    /// Compatibility with 0.3.0: it recorded no group, and kept all its copies equal to one region.
+    /// If a group has the secret of one such copy, the others are from that group too. For example,
+    /// the copies `app` and `ci` record no group, and the region lists only the uid of `app`. Then
+    /// it also had `ci`, whose copy may be deleted.
     ///
-    /// Copies of release 0.2.0 do not record their tenant either. The region lists only the secrets
-    /// of the sync's tenant, so the same match shows that they belong to that tenant.
+    /// Compatibility with 0.2.0: its copies do not record their tenant either. The region lists
+    /// only the secrets of the sync's tenant, so the same match shows that they belong to that
+    /// tenant.
     ///
     /// The result is remembered, because rewriting `app` adds a group to it, after which it proves
     /// nothing about `ci`.

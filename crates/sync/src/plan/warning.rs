@@ -11,7 +11,7 @@ use super::{Observed, Original, Owner, Ownership, Plan, REGION, Step, TENANT};
 impl Owner {
     /// The warning for a Secret that the sync does not update, if it is a copy of this tenant.
     pub(crate) fn left_behind(&self, namespace: &str, observed: &Observed, cause: &str) -> Option<String> {
-        // Release 0.2.0 recorded no tenant.
+        // Compatibility with 0.2.0: it recorded no tenant.
         let is_of_tenant = observed.mark(TENANT).is_none_or(|tenant| tenant == self.tenant);
         (observed.mark(REGION).is_some() && is_of_tenant).then(|| {
             format!(

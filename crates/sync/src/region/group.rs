@@ -1,4 +1,5 @@
-//! Finds the Raft group id of a region of releases 0.1.0 to 0.3.0, whose list responses lack it.
+//! Compatibility with 0.3.0: finds a region's Raft group id, which the list responses of releases
+//! 0.1.0 to 0.3.0 lack.
 //!
 //! The resume tokens of these releases end with the id. Later tokens are opaque, and are not read.
 

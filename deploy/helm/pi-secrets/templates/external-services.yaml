@@ -3,7 +3,7 @@ With a domain, each node has a second Service for the gateways of other regions.
 client port, so the Raft port stays inside the namespace.
 */}}
 {{- with $domain := .Values.generated.domain }}
-{{- /* With `--reuse-values`, a release of an earlier chart has no defaults for these values. */}}
+{{- /* Compatibility with 0.7.1: `--reuse-values` from its chart brings no defaults here. */}}
 {{- $service := $.Values.node.externalService | default dict }}
 {{- $type := $service.type | default "LoadBalancer" }}
 {{- if and (eq $type "LoadBalancer") (not $service.loadBalancerSourceRanges) }}

@@ -37,8 +37,9 @@ pub(super) struct Revision<'a> {
 
 impl<'a> Revision<'a> {
     /// Stops the Jobs of earlier revisions, and fails if a later revision is being rolled out.
-    /// `None` without `CHART_JOB`, the running Job's name. The chart of 0.4.0 does not set it, and
-    /// its Jobs lack the permissions for this.
+    /// `None` without `CHART_JOB`, the running Job's name.
+    /// Compatibility with 0.4.0: its chart does not set it, and its Jobs lack the permissions for
+    /// this.
     pub(super) async fn take_over(namespace: &'a Namespace, cx: &Context) -> Result<Option<Self>> {
         let Some(name) = cx.var("CHART_JOB") else { return Ok(None) };
         let jobs = namespace.select(JOBS, OF_CHART).await?;
@@ -104,8 +105,9 @@ pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &C
 pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
     let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
     let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };
-    // A key's *stage* is how far it has come in a rotation, such as new, active or retired. The
-    // chart values of release 0.5.0 do not record stages, so `wanted` is `None` for them.
+    // A key's *stage* is how far it has come in a rotation, such as new, active or retired.
+    // Compatibility with 0.5.0: its chart values do not record stages, so `wanted` is `None` for
+    // them.
     let wanted = cx.var("CHART_SEAL_STAGES").and_then(parse);
 
     for set in namespace.list(STATEFUL_SETS).await?.values() {

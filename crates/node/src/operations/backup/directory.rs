@@ -4,8 +4,9 @@
 //! group. So a file is the node's own only if its header names the node's current group. A former
 //! group's files are never deleted: after a restore, that group may be another installation's.
 //!
-//! A name is `REGION-nodeID-TIME-GROUP.pibackup` ([`backup_name`]). Releases before 0.7.0 write no
-//! `-GROUP`, and so neither count nor delete files that have one.
+//! A name is `REGION-nodeID-TIME-GROUP.pibackup` ([`backup_name`]).
+//! Compatibility with 0.6.2: it writes no `-GROUP`, and so neither counts nor deletes files that
+//! have one.
 
 use std::fs::{self, File};
 use std::io::BufReader;

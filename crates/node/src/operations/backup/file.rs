@@ -74,7 +74,7 @@ pub enum Confirmation {
     Confirmed,
     /// The node was removed, cut off or behind, or its region had no majority.
     Unconfirmed,
-    /// Releases before 0.7.0 did not check it.
+    /// Compatibility with 0.6.2: its nodes did not ask for a confirmation.
     Unknown,
 }
 

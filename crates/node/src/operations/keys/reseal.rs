@@ -8,7 +8,8 @@
 //! Payloads in a secret's history are resealed too, and a damaged one is dropped. One whose seed
 //! the KMS cannot decrypt is kept: another node may have the key, or an operator may bring it back.
 //!
-//! Resealing also gives secrets of earlier releases their *summary*: registries and expiry time.
+//! Compatibility with 0.1.0: resealing also gives its secrets their *summary*: registries and
+//! expiry time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -281,7 +281,8 @@ impl Plan<'_> {
         self.files.retain(|name, _| !kept.contains(&name.as_str()));
     }
 
-    /// Whether both files lack stages, as those of 0.5.0 do, and the new one has a lower serial.
+    /// Whether both files lack stages, and the new one has a lower serial.
+    /// Compatibility with 0.5.0: its files have no stages.
     fn is_earlier_file_without_stages(&self) -> bool {
         let has_stages =
             [&self.installed, &self.files].iter().any(|it| it.contains_key(Rotated::SealKeys.record()));

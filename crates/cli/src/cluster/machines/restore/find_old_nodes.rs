@@ -53,8 +53,8 @@ pub(super) struct OldNodes<'a> {
 pub(super) struct Elsewhere {
     /// The machines with an old node.
     pub hosts: BTreeSet<Host>,
-    /// Whether a server of another cluster or region has taken an address from the backup. An old
-    /// release of `pi-region restore` would mistake that server for an old node.
+    /// Whether a server of another cluster or region has taken an address from the backup.
+    /// Compatibility with 0.7.0: its `pi-region restore` would mistake that server for an old node.
     pub has_foreign: bool,
 }
 

@@ -156,7 +156,7 @@ async fn issuers(region: Region<'_>, now_ms: i64) -> Result<Vec<Row>> {
 }
 
 fn issuer(on_nodes: &[(u64, &IssuerStatus)], members: usize, now_ms: i64) -> Option<Row> {
-    // A node of 0.3.0 reports only the text of the settings.
+    // Compatibility with 0.3.0: its nodes report only the text of the settings.
     let (_, IssuerStatus { name, settings, kind, url, owner_claims, .. }) =
         on_nodes.iter().max_by_key(|(_, it)| it.url.len())?;
 
