@@ -16,17 +16,22 @@ use crate::command::run;
 use crate::containerd::Runtime;
 use crate::{Containerd, Supervised};
 
-/// Packs the static busybox into the image archive `image.tar`, with the name `$1`.
-const BUILD_IMAGE: &str = r#"set -e
-    mkdir -p image/bin && cd image
+/// The commands that create the files of [`KubeNode::IMAGE`].
+const BUSYBOX: &str = r#"mkdir bin
     cp "$(command -v busybox)" bin/
-    for name in sh sleep cat; do ln -s busybox "bin/$name"; done
-    tar -cf layer.tar bin
+    for name in sh sleep cat; do ln -s busybox "bin/$name"; done"#;
+
+/// Packs the files that the commands `$2` create into the image archive `image.tar`, with the name
+/// `$1`.
+const BUILD_IMAGE: &str = r#"set -e
+    mkdir root
+    (cd root; eval "$2")
+    tar -cf layer.tar -C root .
     printf '{"os": "linux", "architecture": "%s", "config": {"Cmd": ["/bin/sleep", "1d"]},
         "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' \
         "$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')" "$(sha256sum <layer.tar | cut -c-64)" >config.json
     printf '[{"Config": "config.json", "RepoTags": ["%s"], "Layers": ["layer.tar"]}]' "$1" >manifest.json
-    tar -cf ../image.tar manifest.json config.json layer.tar"#;
+    tar -cf image.tar manifest.json config.json layer.tar"#;
 
 /// The kubelet's options for image credential providers.
 pub struct CredentialProvider {
@@ -67,9 +72,8 @@ impl KubeNode {
         let dir = control_plane.dir();
         // The mounts of pods outlive containerd, so its files must go with the sandbox.
         let containerd = Containerd::start_in(Path::new("/var/lib"), runtime).await?;
-        run(Command::new("sh").args(["-c", BUILD_IMAGE, "sh", Self::IMAGE]).current_dir(dir))
+        build_image(&containerd, Self::IMAGE, BUSYBOX)
             .context("cannot build an image. It needs the package busybox-static")?;
-        containerd.import(&dir.join("image.tar"))?;
 
         let config = json!({
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -120,6 +124,15 @@ impl KubeNode {
         })
     }
 
+    /// Gives the node the image `name`, with the files that shell `commands` create in an empty
+    /// directory.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub fn add_image(&self, name: &str, commands: &str) -> Result<()> {
+        build_image(&self.containerd, name, commands)
+    }
+
     /// The node's container runtime.
     #[must_use]
     pub fn containerd(&self) -> &Containerd {
@@ -131,4 +144,10 @@ impl KubeNode {
     pub fn log(&self) -> String {
         self.kubelet.output()
     }
+}
+
+fn build_image(containerd: &Containerd, name: &str, commands: &str) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    run(Command::new("sh").args(["-c", BUILD_IMAGE, "sh", name, commands]).current_dir(&dir))?;
+    containerd.import(&dir.path().join("image.tar"))
 }

@@ -25,14 +25,15 @@ pub(super) const API_SERVICE_ADDRESS: &str = "10.96.0.1";
 const POD_RANGE: &str = "10.89.0.0/16";
 
 /// Without the node's lifecycle controller, a busy machine does not make the node unready.
-const WORKLOAD_CONTROLLERS: &str = "deployment,replicaset,statefulset,job,ttl-after-finished,disruption,\
-     garbagecollector,endpointslice,persistentvolume-binder,pvc-protection,pv-protection,serviceaccount-token";
+const WORKLOAD_CONTROLLERS: &str = "deployment,replicaset,statefulset,job,cronjob,ttl-after-finished,\
+     disruption,garbagecollector,endpointslice,persistentvolume-binder,pvc-protection,pv-protection,\
+     serviceaccount-token";
 
 /// Where Debian and other distributions install the CNI plugins.
 const CNI_PLUGINS: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 
 /// The number of volume claims that the cluster can satisfy. A volume is never reused.
-const VOLUMES: usize = 28;
+const VOLUMES: usize = 36;
 
 /// A running cluster. Its pods end with the sandbox.
 pub struct KubeCluster {
@@ -44,6 +45,9 @@ pub struct KubeCluster {
 }
 
 impl KubeCluster {
+    /// The address at which pods reach a process of the sandbox.
+    pub const ADDRESS: &str = NODE_ADDRESS;
+
     /// Starts the cluster. Each of `aliases` is a regular expression for host names, and the
     /// `SERVICE.NAMESPACE` that they resolve to, in place of a load balancer. `{1}` is its first
     /// group.
