@@ -5,15 +5,16 @@
 //! last finding in `target/fuzz/TARGET`.
 
 use std::fs;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use lexopt::prelude::*;
 
-use crate::setup::tools;
+use crate::setup::{self, Purpose, tools};
 use crate::step;
 
-const USAGE: &str = "cargo xtask fuzz [TARGET] [--cost] [--seconds N] [--seed N]";
 /// The time for each target, without `--seconds`.
 const SECONDS: u32 = 60;
 /// Listeners accept 256 KiB, but larger inputs reach no new code.
@@ -26,25 +27,21 @@ struct Options {
     name: Option<String>,
     cost: bool,
     seconds: u32,
-    seed: Option<u32>,
+    seed: Option<NonZeroU32>,
 }
 
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self { name: None, cost: false, seconds: SECONDS, seed: None };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            // For libFuzzer, 0 means no time limit, or a random seed.
-            let mut number = || {
-                let number = args.next().and_then(|text| text.parse::<u32>().ok());
-                number.filter(|number| *number > 0).with_context(|| format!("{arg} needs a positive number"))
-            };
-            match arg.as_str() {
-                "--cost" => options.cost = true,
-                "--seconds" => options.seconds = number()?,
-                "--seed" => options.seed = Some(number()?),
-                name if !name.starts_with('-') && options.name.is_none() => options.name = Some(arg.clone()),
-                _ => bail!("unexpected argument {arg}. Usage: {USAGE}"),
+        let mut parser = lexopt::Parser::from_args(args);
+        while let Some(arg) = parser.next()? {
+            match arg {
+                Long("cost") => options.cost = true,
+                // For libFuzzer, 0 means no time limit, or a random seed.
+                Long("seconds") => options.seconds = parser.value()?.parse::<NonZeroU32>()?.get(),
+                Long("seed") => options.seed = Some(parser.value()?.parse()?),
+                Value(name) if options.name.is_none() => options.name = Some(name.string()?),
+                _ => bail!(arg.unexpected()),
             }
         }
         Ok(options)
@@ -57,6 +54,7 @@ impl Options {
 /// The build failed, or there is a finding.
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
+    setup::run(Purpose::Build)?;
     if options.cost {
         return search_costs(&options);
     }

@@ -13,10 +13,11 @@ mod tuned;
 mod work;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use lexopt::prelude::*;
 
 use self::work::Work;
 use crate::setup::{self, Purpose};
@@ -25,14 +26,6 @@ use crate::step::{self, text};
 use crate::target::{Contents, Target};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const USAGE: &str = "\
-Usage: cargo xtask package [--clients | --tuned] [--target ARCH]… [--bin-dir DIR]… [--out DIR]
-
-  --clients       only the archive with static `pi` and plugins, which needs no RocksDB
-  --tuned         faster servers, by profile-guided optimisation; takes over twice as long
-  --target ARCH   amd64, arm64 or macos; default: this machine. One image holds all targets
-  --bin-dir DIR   pack the programs in DIR instead of making a release build; one for each target
-  --out DIR       where the packages go; default: target/packages";
 
 /// The built programs of one target.
 pub struct Programs {
@@ -92,10 +85,6 @@ fn current_static_clients(dir: &Path) -> Result<PathBuf> {
 /// # Errors
 /// An option is invalid, a program or tool is missing, or a step failed.
 pub fn run(args: &[String]) -> Result<()> {
-    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
-        println!("{USAGE}");
-        return Ok(());
-    }
     let options = Options::parse(args)?;
     options.require_tools()?;
     let out = options.out.clone().map_or_else(|| step::bin_dir("packages"), Ok)?;
@@ -163,29 +152,19 @@ struct Options {
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self::default();
-        let mut args = args.iter().map(String::as_str);
-        while let Some(arg) = args.next() {
-            if arg == "--clients" {
-                options.contents = Contents::Clients;
-                continue;
-            }
-            if arg == "--tuned" {
-                options.is_tuned = true;
-                continue;
-            }
-
-            let (name, value) = arg.split_once('=').unwrap_or_else(|| (arg, args.next().unwrap_or_default()));
-            let dir =
-                || std::path::absolute(value).ok().context(format!("{name} needs a directory\n\n{USAGE}"));
-            match name {
-                "--bin-dir" => options.bin_dirs.push(dir()?),
-                "--out" => options.out = Some(dir()?),
-                "--target" => {
-                    let target = Target::parse(value)?;
+        let mut parser = lexopt::Parser::from_args(args);
+        while let Some(arg) = parser.next()? {
+            match arg {
+                Long("clients") => options.contents = Contents::Clients,
+                Long("tuned") => options.is_tuned = true,
+                Long("bin-dir") => options.bin_dirs.push(path::absolute(parser.value()?)?),
+                Long("out") => options.out = Some(path::absolute(parser.value()?)?),
+                Long("target") => {
+                    let target = Target::parse(&parser.value()?.string()?)?;
                     ensure!(!options.targets.contains(&target), "--target names {} twice", target.name);
                     options.targets.push(target);
                 }
-                _ => bail!("unknown option {name:?}\n\n{USAGE}"),
+                _ => bail!(arg.unexpected()),
             }
         }
 
@@ -194,12 +173,12 @@ impl Options {
         }
         ensure!(
             options.bin_dirs.is_empty() || options.bin_dirs.len() == options.targets.len(),
-            "give one --bin-dir for each --target, in the same order\n\n{USAGE}"
+            "give one --bin-dir for each --target, in the same order"
         );
         let builds_servers = options.contents == Contents::Everything && options.bin_dirs.is_empty();
         ensure!(
             !options.is_tuned || builds_servers,
-            "--tuned builds the servers, so it cannot be combined with --clients or --bin-dir\n\n{USAGE}"
+            "--tuned builds the servers, so it cannot be combined with --clients or --bin-dir"
         );
         Ok(options)
     }

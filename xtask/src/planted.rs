@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
+use lexopt::prelude::*;
 
+use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
 
 /// The directory of the patches, relative to the workspace root.
@@ -27,6 +29,7 @@ const THEME_DEFAULT: &str = "busy";
 /// fails without the patch.
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
+    setup::run(Purpose::Build)?;
     let root = step::root();
     let patches = Patch::select(&root, &options.names)?;
     let dir = match options.dir {
@@ -69,14 +72,12 @@ struct Options {
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self::default();
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            match arg.as_str() {
-                "--dir" => options.dir = Some(args.next().context("--dir needs a directory")?.into()),
-                other if other.starts_with('-') => {
-                    bail!("unknown option {other}. Usage: cargo xtask planted [--dir DIR] [NAME…]")
-                }
-                _ => options.names.push(arg.clone()),
+        let mut parser = lexopt::Parser::from_args(args);
+        while let Some(arg) = parser.next()? {
+            match arg {
+                Long("dir") => options.dir = Some(parser.value()?.into()),
+                Value(name) => options.names.push(name.string()?),
+                _ => bail!(arg.unexpected()),
             }
         }
         Ok(options)

@@ -12,7 +12,8 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use lexopt::prelude::*;
 
 use self::program::{Program, Selection};
 use self::runner::Job;
@@ -21,7 +22,6 @@ use crate::step::{self, Profile};
 use crate::summary::{SkipPolicy, Summary};
 use crate::{compat, stages};
 
-const USAGE: &str = "cargo xtask test [--all] [--nocapture] [--seed N] [FILTER…]";
 /// How many of the slowest tests a run lists.
 const SLOWEST: usize = 10;
 
@@ -41,18 +41,14 @@ struct Options {
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self::default();
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            match arg.as_str() {
-                "--all" => options.all = true,
-                "--nocapture" | "--no-capture" | "--show-output" => options.show_output = true,
-                "--seed" => {
-                    let seed = args.next().and_then(|seed| seed.parse().ok());
-                    options.seed =
-                        Some(seed.with_context(|| format!("--seed needs a number. Usage: {USAGE}"))?);
-                }
-                other if other.starts_with('-') => bail!("unknown option {other}. Usage: {USAGE}"),
-                _ => options.filters.push(arg.clone()),
+        let mut parser = lexopt::Parser::from_args(args);
+        while let Some(arg) = parser.next()? {
+            match arg {
+                Long("all") => options.all = true,
+                Long("nocapture" | "no-capture" | "show-output") => options.show_output = true,
+                Long("seed") => options.seed = Some(parser.value()?.parse()?),
+                Value(filter) => options.filters.push(filter.string()?),
+                _ => bail!(arg.unexpected()),
             }
         }
         Ok(options)
@@ -193,8 +189,10 @@ mod tests {
 
     #[test]
     fn a_misspelt_option_is_refused_instead_of_running_fewer_tests() {
-        assert!(parse("--al").unwrap_err().to_string().starts_with("unknown option --al."));
-        assert!(parse("--seed quota").unwrap_err().to_string().starts_with("--seed needs a number."));
+        assert_eq!(parse("--al").unwrap_err().to_string(), "invalid option '--al'");
+        assert!(
+            parse("--seed quota").unwrap_err().to_string().starts_with("cannot parse argument \"quota\"")
+        );
     }
 
     #[test]

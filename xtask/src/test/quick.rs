@@ -20,7 +20,7 @@ const NOT_BUILT: [&str; 4] =
     ["--exclude=pi-bench", "--exclude=pi-chaos", "--exclude=pi-fuzz", "--exclude=pi-sim"];
 
 /// The integration tests outside `crates/` that have quick tests.
-const OUTSIDE_CRATES: [&str; 2] = [QUICK_E2E, "tidy"];
+const OUTSIDE_CRATES: [&str; 3] = [QUICK_E2E, "options", "tidy"];
 
 /// Builds and runs the quick tests. The integration tests mostly wait, so the unit tests are
 /// compiled meanwhile.

@@ -8,15 +8,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
+use lexopt::prelude::*;
 
 use super::program::Program;
 use super::{Options, busy, runner, select};
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
 use crate::summary::Summary;
-
-const USAGE: &str = "cargo xtask search --minutes N, or cargo xtask search --busy [--all] [FILTER…]";
 
 /// The tests that have a seed, other than properties. Each runs alone.
 const SEEDED: [(&str, &str); 7] = [
@@ -77,10 +76,15 @@ pub fn run(args: &[String]) -> Result<()> {
 }
 
 fn parse(args: &[String]) -> Result<Duration> {
-    let [option, minutes] = args else { bail!("name the time: {USAGE}") };
-    ensure!(option == "--minutes", "unknown option {option}. Usage: {USAGE}");
-    let minutes: u32 =
-        minutes.parse().with_context(|| format!("--minutes {minutes} is not a whole number"))?;
+    let mut minutes: Option<u32> = None;
+    let mut parser = lexopt::Parser::from_args(args);
+    while let Some(arg) = parser.next()? {
+        match arg {
+            Long("minutes") => minutes = Some(parser.value()?.parse()?),
+            _ => bail!(arg.unexpected()),
+        }
+    }
+    let minutes = minutes.context("name the time, as in `cargo xtask search --minutes 10`")?;
     Ok(Duration::from_mins(minutes.into()))
 }
 

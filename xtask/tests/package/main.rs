@@ -246,8 +246,8 @@ fn invalid_options_and_missing_programs_are_named_and_leave_no_files() {
     }
     let dir = Scratch::new("no-packages");
     for (options, error) in [
-        ("--bin-dir . --output x", "unknown option \"--output\""),
-        ("--bin-dir . --out", "--out needs a directory"),
+        ("--bin-dir . --output x", "invalid option '--output'"),
+        ("--bin-dir . --out", "missing argument for option '--out'"),
         ("--target riscv64", "The targets are amd64, arm64 and macos"),
         ("--target macos", "macOS has only the clients. Add --clients"),
         ("--target arm64 --target aarch64", "--target names arm64 twice"),
