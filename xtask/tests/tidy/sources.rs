@@ -1,4 +1,7 @@
 //! Rules for the form and the content of source files.
+//!
+//! These are the rules that Clippy cannot check. Its lints apply to all packages alike, and so also
+//! to tools, the helpers of tests and generated code. Its `allow_attributes` misses `#![allow]`.
 
 use std::path::{Path, PathBuf};
 
@@ -61,21 +64,15 @@ fn only_build_scripts_name_the_path_of_a_module() {
 }
 
 #[test]
-fn nothing_unfinished_and_no_unwrap_outside_tests() {
-    let banned = [".unwrap()", ".unwrap_err()", "todo!(", "unimplemented!(", "dbg!("];
-    let product: Vec<_> = sources()
-        .into_iter()
-        .filter(|(path, _)| !is_test(path))
-        .map(|(path, text)| (path, without_tests(&text)))
-        .collect();
-    let found = matches(&product, |line| banned.iter().any(|ban| line.contains(ban)));
+fn nothing_is_unwrapped_outside_tests() {
+    let product = outside_tests(|_| true);
+    let found = matches(&product, |line| line.contains(".unwrap()") || line.contains(".unwrap_err()"));
     report("an error is handled, or `expect` says why it cannot happen", found);
 }
 
 #[test]
 fn no_thread_sleeps_outside_tests() {
-    let product = sources().into_iter().filter(|(path, _)| !is_test(path) && path.starts_with("crates/"));
-    let product: Vec<_> = product.map(|(path, text)| (path, without_tests(&text))).collect();
+    let product = outside_tests(|path| path.starts_with("crates/"));
     report(
         "a sleeping thread may be the one that runs everything else: tokio::time::sleep",
         matches(&product, |line| line.contains("thread::sleep")),
@@ -84,9 +81,7 @@ fn no_thread_sleeps_outside_tests() {
 
 #[test]
 fn no_program_prints_with_a_macro_that_panics() {
-    let is_product = |path: &str| path.starts_with("crates/") && path.contains("/src/") && !is_test(path);
-    let product = sources().into_iter().filter(|(path, _)| is_product(path));
-    let product: Vec<_> = product.map(|(path, text)| (path, without_tests(&text))).collect();
+    let product = outside_tests(|path| path.starts_with("crates/") && path.contains("/src/"));
     report(
         "`println!` and its like panic if the output is closed: use `pi_runtime::console`",
         matches(&product, |line| line.contains("println!(") || line.contains("print!(")),
@@ -157,6 +152,12 @@ fn programs_with_test_false_contain_no_tests() {
         }
     }
     report("tests of a program with `test = false` are in its library", wrong);
+}
+
+/// The selected source files, without test code.
+fn outside_tests(is_selected: fn(&str) -> bool) -> Vec<(String, String)> {
+    let selected = sources().into_iter().filter(|(path, _)| is_selected(path) && !is_test(path));
+    selected.map(|(path, text)| (path, without_tests(&text))).collect()
 }
 
 /// Whether a whole file is test code.
