@@ -1,7 +1,6 @@
-//! `cargo xtask <task>`: development tasks for setup, checks, tests and packaging, one per module.
+//! `cargo xtask <task>`: development tasks for setup, checks, tests and packaging.
 
 mod bench;
-mod chaos;
 mod chart;
 mod compat;
 mod cross;
@@ -13,7 +12,6 @@ mod package;
 mod planted;
 mod rustdoc;
 mod setup;
-mod sim;
 mod stages;
 mod static_clients;
 mod step;
@@ -117,9 +115,9 @@ fn run(task: &str, rest: &[String]) -> Result<()> {
         "cross" => cross::run(rest),
         "bench" => setup::run(Build).and_then(|()| bench::run(rest)),
         "fuzz" => fuzz::run(rest),
-        "chaos" => setup::run(Test).and_then(|()| chaos::run(rest)),
+        "chaos" => setup::run(Test).and_then(|()| step::run_optimised("chaos", "pi-chaos", rest)),
         "chart" => setup::run(Cluster).and_then(|()| chart::run(rest)),
-        "sim" => setup::run(Build).and_then(|()| sim::run(rest)),
+        "sim" => setup::run(Build).and_then(|()| step::run_optimised("simulation", "pi-sim", rest)),
         "planted" => planted::run(rest),
         "mutants" => setup::run(Build).and_then(|()| mutants::run(rest)),
         "setup" => setup::run(Test).and_then(|()| setup::tools::kubernetes()),

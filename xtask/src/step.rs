@@ -116,6 +116,11 @@ pub fn optimised_program(name: &str) -> Result<PathBuf> {
     Ok(bin_dir(Profile::Optimised.dir())?.join(name))
 }
 
+/// Runs the [`optimised_program`] `name` with `args`, as the step `what`.
+pub fn run_optimised(what: &str, name: &str, args: &[String]) -> Result<()> {
+    run(what, Command::new(optimised_program(name)?).args(args))
+}
+
 /// The command of [`build`].
 pub fn build_command(targets: &[&str]) -> Command {
     cargo(&[&["build", "--workspace", "--locked"], targets].concat())

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use lexopt::prelude::*;
 
 use super::program::Program;
@@ -84,7 +84,7 @@ fn parse(args: &[String]) -> Result<Duration> {
             _ => bail!(arg.unexpected()),
         }
     }
-    let minutes = minutes.context("name the time, as in `cargo xtask search --minutes 10`")?;
+    let minutes = minutes.ok_or(lexopt::Error::from("give --minutes or --busy"))?;
     Ok(Duration::from_mins(minutes.into()))
 }
 
