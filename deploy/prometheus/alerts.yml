@@ -341,7 +341,8 @@ groups:
     rules:
       - alert: PiCertificateEnds
         # Each server reports when its warning begins, which depends on the certificate's lifetime.
-        # Servers of 0.3.0 and earlier report no such time, so their ticket comes with 21 days left.
+        # Compatibility with 0.3.0: its servers report no such time, so their ticket comes with 21
+        # days left.
         expr: >-
           ((pi_region_certificate_end_timestamp_seconds > 0) - time() < 21 * 86400
           unless pi_region_certificate_warning_timestamp_seconds > time())
