@@ -68,7 +68,7 @@ impl Machines {
         if !words.contains(" -f ") {
             command.args(["-f", "cluster.toml"]);
         }
-        command.env("PATH", self.dir.join("operator-bin")).env_remove("PI_CONFIG");
+        command.env("PATH", self.ssh_dir()).env_remove("PI_CONFIG");
         command
             .env("XDG_STATE_HOME", &self.dir)
             .env("XDG_RUNTIME_DIR", &self.dir)
@@ -76,6 +76,12 @@ impl Machines {
 
         let hosts = self.dir.join("hosts");
         output_of(if hosts.exists() { with_hosts(&command, &hosts) } else { command }).await.unwrap()
+    }
+
+    /// The directory of the `ssh` that reaches these machines, for a shell's `PATH`.
+    #[must_use]
+    pub fn ssh_dir(&self) -> PathBuf {
+        self.dir.join("operator-bin")
     }
 
     /// Gives a machine a DNS name, which only that machine and [`Self::run`] resolve.
@@ -97,7 +103,7 @@ impl Machines {
 
     /// Runs `systemctl` on a machine, which must succeed.
     pub fn systemctl(&self, machine: u8, words: &str) {
-        let mut ssh = Command::new(self.dir.join("operator-bin/ssh"));
+        let mut ssh = Command::new(self.ssh_dir().join("ssh"));
         succeed(ssh.arg(self.cluster.host(machine)).arg(format!("systemctl {words}")));
     }
 
