@@ -5,11 +5,15 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{setup, step};
+use crate::step::{self, Profile};
+use crate::{compat, setup};
 
 const HELM_3: &str = "--helm3";
+/// The stage that begins with the previous release, and so needs a cluster of its own.
+const PREVIOUS: &str = "previous";
 
-/// Builds everything and runs `pi-chart`. A full run repeats the failed upgrades with Helm 3.
+/// Builds everything and runs `pi-chart`. A full run also upgrades the previous release, and repeats
+/// the failed upgrades with Helm 3.
 ///
 /// # Errors
 /// The build or a stage failed.
@@ -18,6 +22,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let pi_chart = step::optimised_program("pi-chart")?;
     run_stages(&pi_chart, args)?;
     if args.is_empty() {
+        run_stages(&pi_chart, &[PREVIOUS.to_owned()])?;
         run_stages(&pi_chart, &[HELM_3, "trial", "abandoned", "atomic", "refused"].map(str::to_owned))?;
     }
     Ok(())
@@ -25,6 +30,12 @@ pub fn run(args: &[String]) -> Result<()> {
 
 fn run_stages(pi_chart: &Path, args: &[String]) -> Result<()> {
     let mut program = Command::new(pi_chart);
+    program.env("PI_RCLONE", setup::tools::rclone()?);
+    if args.iter().any(|arg| arg == PREVIOUS) {
+        let release = compat::previous_release(Profile::Optimised)?;
+        program.env(pi_test_report::RELEASED_BIN_DIR, release.programs());
+        program.env("PI_RELEASED_SOURCE", release.source());
+    }
     if args.iter().any(|arg| arg == HELM_3) {
         program.env("PI_HELM_BIN", setup::tools::helm_3()?);
     }

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use self::release::Release;
+pub use self::release::Release;
 use crate::setup::tools;
 use crate::stages;
 use crate::step::{self, Profile};
@@ -21,6 +21,7 @@ use crate::summary::Summary;
 
 /// The programs that every release has.
 const REQUIRED: [&str; 5] = ["pi", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
+const SHALLOW_CLONE: &str = "this clone lacks the previous release. Run `git fetch --unshallow`";
 
 /// Returns the directory with the programs of the commit or directory in `args`. The default is the
 /// previous release, whose interfaces are also checked.
@@ -32,8 +33,7 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
     step::build(&["--bins", Profile::Quick.option()])?;
 
     let programs = match args {
-        [] => check_previous_release(Profile::Quick, summary)?
-            .context("this clone lacks the previous release. Run `git fetch --unshallow`")?,
+        [] => check_previous_release(Profile::Quick, summary)?.context(SHALLOW_CLONE)?,
         [dir] if Path::new(dir).is_dir() => fs::canonicalize(dir)?,
         [commit] => Release::find(commit, Profile::Quick)?
             .with_context(|| format!("{commit} is neither a directory nor a commit of this clone"))?
@@ -57,9 +57,8 @@ pub fn prepare(args: &[String], summary: &mut Summary) -> Result<PathBuf> {
 /// # Errors
 /// The release cannot be built, or an interface has changed incompatibly.
 pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result<Option<PathBuf>> {
-    let changelog = fs::read_to_string(step::root().join("CHANGELOG.md"))?;
-    let commit = newest_release(&changelog).context("no line of CHANGELOG.md starts with \"Commit \"")?;
-    let Some(release) = Release::find(commit, profile)? else {
+    let commit = previous_commit()?;
+    let Some(release) = Release::find(&commit, profile)? else {
         let why = format!("this clone lacks the commit {commit}. Run `git fetch --unshallow`");
         summary.skip_check("programs, .proto files and Rust API of the previous release", &why);
         return Ok(None);
@@ -82,6 +81,21 @@ pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result
     let tool = tools::semver_checks()?;
     stages::timed("compare the Rust API", || api::compare(&tool, &release.api(), &current))?;
     Ok(Some(release.programs()))
+}
+
+/// The previous release, which is built unless the cache has it. This checkout's programs must be
+/// built with `profile`.
+///
+/// # Errors
+/// The release cannot be found or built.
+pub fn previous_release(profile: Profile) -> Result<Release> {
+    Release::find(&previous_commit()?, profile)?.context(SHALLOW_CLONE)
+}
+
+fn previous_commit() -> Result<String> {
+    let changelog = fs::read_to_string(step::root().join("CHANGELOG.md"))?;
+    let commit = newest_release(&changelog).context("no line of CHANGELOG.md starts with \"Commit \"")?;
+    Ok(commit.to_owned())
 }
 
 /// The commit of the first section that names one. A section names it when it is released.
