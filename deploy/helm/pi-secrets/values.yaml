@@ -11,7 +11,7 @@ imagePullSecrets: []
 generated: {}
 
 # Ids of nodes whose new pods start no server, for `pi-region restore` and `pi-region recover`.
-# While a node is held, no Job changes the region.
+# While a node is held, no Job changes the region, and no scheduled backup starts.
 hold: []
 
 # Creates a cluster-wide ValidatingAdmissionPolicy, which refuses a secrets.yaml that would bring a
@@ -70,7 +70,7 @@ node:
   podLabels: {}
   # Such as HTTPS_PROXY, for issuers.
   env: []
-  # For scheduled backups, or the socket of a KMS plugin.
+  # For backups to a shared volume, or the socket of a KMS plugin.
   volumes: []
   volumeMounts: []
   # Init containers with `restartPolicy: Always`, such as a KMS plugin.
@@ -118,6 +118,38 @@ rollout:
   tolerations: []
   podAnnotations: {}
   podLabels: {}
+
+# The CronJob pi-backup, which stores backups outside the cluster. Recommended. The guide:
+# docs/operating/kubernetes-backups.md.
+backup:
+  enabled: false
+  # If you change it, also change the alert PiBackupJobOld.
+  schedule: "0 */6 * * *"
+  # A run that takes longer, with its retries, is stopped and fails.
+  timeoutSeconds: 3600
+  # The container that stores the one file in /backup. It can write to /tmp, which is its HOME.
+  upload:
+    # Both are required. The command replaces the image's entry point.
+    image: ""
+    command: []
+    env: []
+    envFrom: []
+    volumeMounts: []
+  # For `upload.volumeMounts`.
+  volumes: []
+  # For a cloud identity. The account's name is pi-backup.
+  serviceAccount:
+    annotations: {}
+  podAnnotations: {}
+  podLabels: {}
+  # For each of the pod's containers.
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+    limits: {memory: 512Mi}
+  affinity: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
 
 # For the Prometheus Operator.
 podMonitor:

@@ -14,7 +14,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{/* A pod's labels. Takes the root context, the values of the pod's kind, and its selector. */}}
 {{- define "pi.podLabels" -}}
-{{- merge (dict) (index . 2) (index . 1).podLabels (include "pi.commonLabels" (index . 0) | fromYaml) | toYaml }}
+{{- merge (dict) (index . 2) ((index . 1).podLabels | default dict) (include "pi.commonLabels" (index . 0) | fromYaml) | toYaml }}
 {{- end }}
 
 {{/* The value `node.storage` as Kubernetes stores it: 1024Gi becomes 1Ti. */}}

@@ -18,6 +18,14 @@
 {{- end }}
 {{- end }}
 
+{{- if (.Values.backup).enabled }}
+{{- range $key := list "image" "command" }}
+{{- if not (get ($.Values.backup.upload | default dict) $key) }}
+{{- fail (printf "the value `backup.upload.%s` is missing. With `backup.enabled`, name the image and the command that store each backup. /usr/share/doc/pi-secrets/operating/kubernetes-backups.md has an example" $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. */}}
 {{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md" }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}

@@ -1,0 +1,92 @@
+{{- /*
+Each run takes a backup, checks it, and passes it to the operator's container. The three steps are
+containers of one pod, which run one after the other.
+
+With `--reuse-values`, a release of an earlier chart lacks `backup` or any key below it. So this file
+repeats the defaults of values.yaml.
+*/}}
+{{- if (.Values.backup).enabled }}
+{{- $backup := .Values.backup }}
+{{- $upload := $backup.upload | default dict }}
+{{- $resources := $backup.resources | default (fromYaml "{requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 512Mi}}") }}
+{{- $env := $upload.env | default list }}
+{{- $hasHome := false }}
+{{- range $env }}{{ $hasHome = or $hasHome (eq .name "HOME") }}{{ end }}
+{{- if not $hasHome }}{{ $env = prepend $env (dict "name" "HOME" "value" "/tmp") }}{{ end }}
+{{- $labels := set (include "pi.labels" . | fromYaml) "app" "pi-backup" -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "pi.access" (dict "root" . "name" "pi-backup" "ofAccess" ($backup.serviceAccount).annotations) | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: pi-backup
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- toYaml $labels | nindent 4 }}
+spec:
+  schedule: {{ $backup.schedule | default "0 */6 * * *" | quote }}
+  {{- if .Values.hold }}
+  suspend: true
+  {{- end }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    metadata:
+      labels:
+        {{- toYaml $labels | nindent 8 }}
+    spec:
+      # The pauses between the attempts add up to ten minutes, which outlasts a node's restart.
+      backoffLimit: 6
+      # No run starts while an earlier one is active.
+      activeDeadlineSeconds: {{ $backup.timeoutSeconds | default 3600 | int64 }}
+      template:
+        metadata:
+          labels:
+            {{- include "pi.podLabels" (list . $backup (dict "app" "pi-backup")) | nindent 12 }}
+          {{- with $backup.podAnnotations }}
+          annotations:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+        spec:
+          serviceAccountName: pi-backup
+          automountServiceAccountToken: false
+          # Each attempt takes a new backup with a new name, so it never overwrites an upload.
+          restartPolicy: Never
+          {{- include "pi.pod" (list . $backup) | nindent 10 }}
+          initContainers:
+            - name: take
+              command: [pi, cluster, backup, --config, /etc/pi/config, --output, /backup]
+              {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
+              volumeMounts:
+                - {name: pi-credential, mountPath: /etc/pi, readOnly: true}
+                - {name: pi-backup, mountPath: /backup}
+            - name: verify
+              command: [pi-region, backup, verify, /backup]
+              {{- include "pi.container" (list . (dict "resources" $resources)) | nindent 14 }}
+              volumeMounts:
+                - {name: pi-backup, mountPath: /backup, readOnly: true}
+          containers:
+            - name: upload
+              command: {{ toJson $upload.command }}
+              {{- include "pi.container" (list . (dict "image" $upload.image "env" $env "resources" $resources)) | nindent 14 }}
+              {{- with $upload.envFrom }}
+              envFrom:
+                {{- toYaml . | nindent 16 }}
+              {{- end }}
+              volumeMounts:
+                - {name: pi-backup, mountPath: /backup, readOnly: true}
+                - {name: pi-tmp, mountPath: /tmp}
+                {{- with $upload.volumeMounts }}
+                {{- toYaml . | nindent 16 }}
+                {{- end }}
+          volumes:
+            - name: pi-credential
+              secret: {secretName: pi-rollout, defaultMode: 0440}
+            - {name: pi-backup, emptyDir: {}}
+            - {name: pi-tmp, emptyDir: {}}
+            {{- with $backup.volumes }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+{{- end }}
