@@ -6,7 +6,8 @@ use std::fmt::Write;
 
 use crate::args::Operation;
 use crate::failover::Fault;
-use crate::report::{Report, Spread};
+use crate::figures::Spread;
+use crate::report::Report;
 
 /// The number of clients that is drawn if the run has it. Otherwise the largest is drawn.
 const PREFERRED_CLIENTS: usize = 64;

@@ -6,13 +6,14 @@
 //! - `rounds`, `load`, `target`, `connect`: generate load in a child process, `pi-bench load`.
 //! - `failover`, `commands`: measurements without load.
 //! - `scenarios`: pulls, lookups, overload, floods, long runs and large sizes.
-//! - `proc`, `machine`, `report`, `chart`: resource usage, hardware and the results.
+//! - `proc`, `machine`, `figures`, `report`, `chart`: resource usage, hardware and the results.
 
 mod args;
 mod chart;
 mod commands;
 mod connect;
 mod failover;
+mod figures;
 mod load;
 mod machine;
 mod peers;

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::generate::Tally;
+use crate::figures::{Spread, digits};
 
 /// The figures of one system in one round.
 #[derive(Default, Serialize)]
@@ -111,23 +112,18 @@ impl fmt::Display for Table {
 }
 
 /// Empty without values.
-fn median_and_range(mut values: Vec<f64>) -> String {
-    values.sort_by(f64::total_cmp);
-    let (Some(least), Some(most)) = (values.first(), values.last()) else { return String::new() };
-    let median = rounded(f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]));
-    if least == most { median } else { format!("{median} ({} to {})", rounded(*least), rounded(*most)) }
+fn median_and_range(values: Vec<f64>) -> String {
+    if values.is_empty() {
+        return String::new();
+    }
+    let Spread { min, median, max } = Spread::of(values);
+    let median = rounded(median);
+    if min == max { median } else { format!("{median} ({} to {})", rounded(min), rounded(max)) }
 }
 
 /// At least three digits. Whole numbers have no decimals.
 pub(super) fn rounded(value: f64) -> String {
-    let decimals = match value.abs() {
-        _ if value.fract() == 0.0 => 0,
-        ..0.9995 => 3,
-        ..9.995 => 2,
-        ..99.95 => 1,
-        _ => 0,
-    };
-    format!("{value:.decimals$}")
+    if value.fract() == 0.0 { format!("{value:.0}") } else { digits(value) }
 }
 
 #[cfg(test)]
