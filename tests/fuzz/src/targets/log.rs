@@ -66,12 +66,28 @@ fn commands() -> Vec<Vec<u8>> {
         ..Default::default()
     };
     let delete = pb::DeleteSecret { namespace: namespace.clone(), name: name.clone(), ..Default::default() };
+    let rollback = pb::RollbackSecret {
+        namespace: namespace.clone(),
+        name: name.clone(),
+        to_revision: 3,
+        expect_revision: 5,
+        source: 1,
+        payload: Some(payload.clone()),
+    };
+    let drop_version = pb::DropVersion {
+        namespace: namespace.clone(),
+        name: name.clone(),
+        uid: payload.uid.clone(),
+        generation: 1,
+    };
     let resealed = pb::SealedPayload { seed_id: seed_id(2), ..payload.clone() };
     let reseal = pb::Reseal { namespace, name, expect_seed: seed_id(1), payload: Some(resealed) };
     let mut commands = vec![
         command_of(Kind::CreateSecret(create), "acme"),
         command_of(Kind::UpdateSecret(update), "acme"),
         command_of(Kind::DeleteSecret(delete), "acme"),
+        command_of(Kind::RollbackSecret(rollback), "acme"),
+        command_of(Kind::DropVersion(drop_version), "acme"),
         command_of(Kind::Reseal(reseal), "acme"),
         command_of(Kind::SetQuota(quota(Some(9), None)), ""),
         command_of(Kind::SetQuota(quota(None, Some(9))), ""),
@@ -127,7 +143,7 @@ fn seed_id(of: u8) -> Bytes {
     Bytes::copy_from_slice(&[of; 16])
 }
 
-/// Commands without a tenant: credentials, seeds, machines, audit heads, node ids and formats.
+/// Commands without a tenant: credentials, seeds, machines, audit heads and the region's settings.
 fn region_commands() -> Vec<pb::command::Kind> {
     use pb::command::Kind;
     use pb::put_credential::Grant;
@@ -137,15 +153,14 @@ fn region_commands() -> Vec<pb::command::Kind> {
         Grant::Kubelet(pb::KubeletGrant { node_name: "node-1".to_owned(), region: "us-central1".to_owned() }),
         Grant::Operator(pb::OperatorGrant {}),
     ];
-    let put = |grant| {
-        Kind::PutCredential(pb::PutCredential {
-            access_key_id: access_key_id.clone(),
-            public_key: Bytes::from_static(&[9; 32]),
-            principal: "alice".to_owned(),
-            grant: Some(grant),
-        })
-    };
-    let mut kinds: Vec<_> = grants.into_iter().map(put).collect();
+    let credentials = grants.map(|grant| pb::PutCredential {
+        access_key_id: access_key_id.clone(),
+        public_key: Bytes::from_static(&[9; 32]),
+        principal: "alice".to_owned(),
+        grant: Some(grant),
+    });
+    let apply = pb::ApplyCredential { credential: Some(credentials[0].clone()), replace: true };
+    let mut kinds = Vec::from(credentials.map(Kind::PutCredential));
     let id = || access_key_id.clone();
     // The state machine treats a wrapped seed as opaque. This is the format that nodes write.
     let wrapped = pb::WrappedSeed {
@@ -156,6 +171,7 @@ fn region_commands() -> Vec<pb::command::Kind> {
         created_ms: 1_795_521_600_000,
     };
     kinds.extend([
+        Kind::ApplyCredential(apply),
         Kind::SetCredentialDisabled(pb::SetCredentialDisabled {
             access_key_id: id(),
             disabled: true,
@@ -189,6 +205,7 @@ fn region_commands() -> Vec<pb::command::Kind> {
         Kind::AuditHead(pb::AuditHead { node_id: 1, sequence: 7, hash: Bytes::from_static(&[3; 32]) }),
         Kind::ReserveNode(pb::ReserveNode { above: 3 }),
         Kind::RaiseFormat(pb::RaiseFormat { format: 5 }),
+        Kind::SetHistory(pb::SetHistory { enabled: true }),
     ]);
     kinds
 }
@@ -321,17 +338,32 @@ fn snapshot_frames(input: &[u8]) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
-    use std::mem::discriminant;
+    use prost_types::{FieldDescriptorProto, FileDescriptorSet};
 
     use super::*;
 
+    /// The fields of `Command.kind` in `log.proto`.
+    fn kinds() -> Vec<FieldDescriptorProto> {
+        let files = FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET).unwrap().file;
+        let log = files.into_iter().find(|file| file.name() == "pi/raft/v1/log.proto").unwrap();
+        let command = log.message_type.into_iter().find(|message| message.name() == "Command").unwrap();
+        let kind = (0..).zip(&command.oneof_decl).find(|(_, oneof)| oneof.name() == "kind").unwrap().0;
+        command.field.into_iter().filter(|field| field.oneof_index == Some(kind)).collect()
+    }
+
+    /// The field number of a command's kind. The command must be valid.
+    fn number_of_kind(command: &[u8]) -> i32 {
+        codec::decode_command(command).unwrap();
+        let mut field = Vec::new();
+        pb::Command::decode(command).unwrap().kind.unwrap().encode(&mut field);
+        prost::encoding::decode_key(&mut &field[..]).unwrap().0.cast_signed()
+    }
+
     #[test]
     fn fuzzing_begins_with_a_valid_command_of_every_kind() {
-        let kind = |bytes: &[u8]| discriminant(&codec::decode_command(bytes).unwrap().kind);
-        let kinds: HashSet<_> = commands().iter().map(|bytes| kind(bytes)).collect();
-        // The number of command kinds in `log.proto`.
-        assert_eq!(kinds.len(), 20, "{kinds:?}");
-        assert_eq!(commands().len(), 20 + 4, "two more grants, a first seed and another quota");
+        let present = Vec::from_iter(commands().iter().map(|command| number_of_kind(command)));
+        let missing = kinds().into_iter().filter(|kind| !present.contains(&kind.number()));
+        let missing = Vec::from_iter(missing.map(|kind| kind.name().to_owned()));
+        assert!(missing.is_empty(), "add a command of each of these kinds to `commands`: {missing:?}");
     }
 }
