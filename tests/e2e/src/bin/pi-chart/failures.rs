@@ -11,7 +11,7 @@ use crate::stages::{CHANGE, UID};
 
 const GENERATE: &str = "pi-region generate cluster.toml";
 const UPGRADE: &str = "helm upgrade pi $CHART -n pi -f us-central1/values.yaml -f values.yaml --timeout 30m";
-const OBJECTS: &str = "kubectl get statefulsets,services,jobs -n pi -o name";
+const OBJECTS: &str = "kubectl get statefulsets,services,jobs -n pi -l app!=pi-backup -o name";
 
 /// A new node cannot start, because its Secret is missing. The next upgrade does not list it.
 pub async fn abandon_a_new_node(site: &mut Site<'_>) -> Result<()> {
@@ -95,9 +95,11 @@ pub async fn uninstall_after_refusal(site: &Site<'_>) -> Result<()> {
 
 /// Runs the guide's upgrade, as it advises after a failure.
 async fn repair(site: &Site<'_>) -> Result<()> {
-    site.save()?;
-    let option = if is_helm_3(site).await? { "--force" } else { "" };
-    site.run(&format!("{} {option}", guide::commands(CHANGE, 0)?.trim_end())).await?;
+    if is_helm_3(site).await? {
+        site.follow("After a failed upgrade", 0).await?;
+    } else {
+        site.follow(CHANGE, 0).await?;
+    }
     check_objects(site).await
 }
 

@@ -23,7 +23,7 @@ pub fn definitions() -> Result<String> {
     let (_, definitions) = first.split_once('\n').unwrap_or_default();
 
     // Both regions run in one Kubernetes cluster.
-    let switches = commands(REGIONS, 0)?.replace("us-cluster", "$CONTEXT").replace("eu-cluster", "$CONTEXT");
+    let switches = commands(REGIONS, 1)?.replace("us-cluster", "$CONTEXT").replace("eu-cluster", "$CONTEXT");
     Ok(format!("{definitions}{switches}"))
 }
 

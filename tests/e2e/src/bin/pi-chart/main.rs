@@ -3,22 +3,28 @@
 //!
 //! `site.rs` is the operator's directory, `guide.rs` finds the commands, and `stages.rs` has the
 //! steps and checks. A full run takes too long for CI, which only runs `region_chart.rs`.
-//! `PI_HELM_BIN` names the directory of another Helm.
+//!
+//! xtask passes the tools in variables: `PI_RCLONE` is rclone, and `PI_HELM_BIN` the directory of
+//! another Helm. `PI_RELEASED_BIN_DIR` and `PI_RELEASED_SOURCE` have the previous release.
 
+mod backups;
+mod bucket;
 mod failures;
 mod guide;
+mod previous;
 mod pulls;
 mod regions;
 mod site;
 mod stages;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use pi_e2e::{KubeCluster, Sandbox};
 
-use self::site::Site;
+use self::site::{Release, Site};
 use self::stages::{INSTALLATIONS, STAGES};
 
 /// Keeps the cluster after the last stage or a failure.
@@ -55,10 +61,13 @@ fn run() -> Result<bool> {
         if chosen.is_empty() { STAGES.to_vec() } else { chosen.iter().map(String::as_str).collect() };
     let (first, rest): (Vec<&str>, Vec<&str>) =
         chosen.into_iter().partition(|name| INSTALLATIONS.contains(name));
-    let names = [first.first().copied().unwrap_or(STAGES[0])].into_iter().chain(rest);
+    let first = first.first().copied().unwrap_or(STAGES[0]);
+    let release = if first == "previous" { previous::release()? } else { Release::of_checkout()? };
+
+    let names = [first].into_iter().chain(rest);
     tokio::runtime::Runtime::new()?.block_on(async {
         let cluster = KubeCluster::start(&sandbox, &DNS_RECORDS).await?;
-        let mut site = Site::new(&cluster).await?;
+        let mut site = Site::new(&cluster, release).await?;
         let passed = run_stages(&mut site, names).await;
 
         if !keep.is_empty() {
@@ -66,6 +75,12 @@ fn run() -> Result<bool> {
         }
         Ok(passed)
     })
+}
+
+/// The path in one of the variables that xtask sets.
+fn path_in(variable: &str) -> Result<PathBuf> {
+    let path = std::env::var_os(variable).map(PathBuf::from);
+    path.with_context(|| format!("{variable} is not set. Run `cargo xtask chart`"))
 }
 
 /// Stops at the first stage that fails.

@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use serde_json::json;
 
+use crate::backups::{self, SCHEDULE};
 use crate::guide::{self, REGIONS};
 use crate::site::Site;
 use crate::stages::{CHANGE, UID};
@@ -13,7 +14,9 @@ const GATEWAYS: [&str; 2] = ["pi.example.com:7100", "eu.pi.example.com:7100"];
 /// Adds a region, replaces one of its nodes, and removes it. The first region's nodes keep running.
 pub async fn add_and_remove_a_region(site: &mut Site<'_>) -> Result<()> {
     let before = site.pods(UID).await?;
+    backups::turn_on(site).await?;
     add(site).await?;
+    back_up_both_regions(site).await?;
     rotate_through_each_gateway(site, "added").await?;
 
     replace_a_node(site).await?;
@@ -30,14 +33,28 @@ async fn add(site: &mut Site<'_>) -> Result<()> {
     site.second_region = Some("nodes = [1, 2, 3]");
     follow_in_second_region(site, "Install", 1).await?;
 
-    site.follow(REGIONS, 1).await?;
     site.follow(REGIONS, 2).await?;
+    site.follow(REGIONS, 3).await?;
     site.await_one_gateway().await?;
 
     // The checklist copies quotas and credentials, and then the secrets.
     site.run(&guide::block("Add", "sh", 0)?).await?;
     site.run(&guide::block("Add", "sh", 1)?).await?;
     Ok(())
+}
+
+/// The new region gets the upload key, and the first one keeps its backups.
+async fn back_up_both_regions(site: &Site<'_>) -> Result<()> {
+    follow_in_second_region(site, SCHEDULE, 1).await?;
+    follow_in_second_region(site, SCHEDULE, 2).await?;
+    follow_in_second_region(site, SCHEDULE, 3).await?;
+
+    let files = site.bucket.files()?;
+    ensure!(
+        files.iter().any(|name| name.starts_with("eu-west1-")),
+        "the new region has no backup: {files:?}"
+    );
+    backups::run_now(site).await.map(drop)
 }
 
 async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {
@@ -50,7 +67,7 @@ async fn replace_a_node(site: &mut Site<'_>) -> Result<()> {
 
     // The first region's gateway must reach the new node while it leads.
     site.await_output("pi cluster transfer-leader --to 4 -r eu-west1", "").await?;
-    site.follow(REGIONS, 2).await?;
+    site.follow(REGIONS, 3).await?;
     site.verify().await
 }
 

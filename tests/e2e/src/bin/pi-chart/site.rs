@@ -11,6 +11,7 @@ use pi_client::{Client, KeyFile};
 use pi_e2e::{History, KubeCluster, Load, US};
 use serde_json::{Value, json};
 
+use crate::bucket::Bucket;
 use crate::guide;
 use crate::pulls::Pulls;
 
@@ -23,9 +24,28 @@ const SLOW_RAFT: &str =
     "settings.raft = { heartbeat_ms = 500, election_min_ms = 2000, election_max_ms = 4000 }\n";
 const PACKED_IMAGE: &str = "docker.io/library/pi-secrets:dev";
 
+/// The version of Pi that the operator has installed.
+#[derive(Clone)]
+pub struct Release {
+    /// The directory of its programs.
+    pub programs: PathBuf,
+    /// Its directory `deploy`, with the chart and the script that packs the image.
+    pub deploy: PathBuf,
+}
+
+impl Release {
+    /// The programs beside this one, and the checkout in which it was started.
+    pub fn of_checkout() -> Result<Self> {
+        let deploy = fs::canonicalize("deploy").context("run this program in the root of a checkout")?;
+        Ok(Self { programs: pi_dev::bin_dir()?, deploy })
+    }
+}
+
 /// A region's files, and the cluster that it runs in.
 pub struct Site<'a> {
     pub cluster: &'a KubeCluster,
+    pub bucket: Bucket,
+    release: Release,
     dir: tempfile::TempDir,
     pub nodes: Vec<u64>,
     pub removed: Vec<u64>,
@@ -42,8 +62,8 @@ pub struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
-    /// Packs the programs beside this one into the image, and gives it to the cluster's node.
-    pub async fn new(cluster: &'a KubeCluster) -> Result<Self> {
+    /// A directory without a region, for an operator who has `release`.
+    pub async fn new(cluster: &'a KubeCluster, release: Release) -> Result<Self> {
         let small = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
         let values = json!({
             "imagePullPolicy": "Never",
@@ -53,14 +73,34 @@ impl<'a> Site<'a> {
         let dir = tempfile::Builder::new().prefix("pi-chart-").tempdir()?;
         let (removed, second_region, sections, histories) = Default::default();
         let (nodes, trusted) = (vec![1, 2, 3], "keys/ca/ca.crt");
-        let mut this =
-            Self { cluster, dir, nodes, removed, second_region, sections, values, trusted, histories };
+        let bucket = Bucket::new(cluster).await?;
 
-        let (script, programs) = (deploy()?.join("image/pack.sh"), pi_dev::bin_dir()?);
-        this.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
-        cluster.node.containerd().import(&this.dir.path().join("image.tar"))?;
-        this.use_new_image()?;
+        let mut this = Self {
+            cluster,
+            bucket,
+            release,
+            dir,
+            nodes,
+            removed,
+            second_region,
+            sections,
+            values,
+            trusted,
+            histories,
+        };
+        this.use_release(this.release.clone()).await?;
         Ok(this)
+    }
+
+    /// Gives the operator the programs and the chart of `release`, and the cluster's node its
+    /// image. Returns the image's name, which the values now have.
+    pub async fn use_release(&mut self, release: Release) -> Result<String> {
+        let (script, programs) = (release.deploy.join("image/pack.sh"), &release.programs);
+        self.run(&format!("sh {script:?} {programs:?} pi-secrets dev image.tar")).await?;
+        self.cluster.node.containerd().import(&self.dir.path().join("image.tar"))?;
+
+        self.release = release;
+        self.use_new_image()
     }
 
     /// Names the same image by a new tag in the values, and returns that name.
@@ -109,8 +149,13 @@ impl<'a> Site<'a> {
         }
         file += sections;
 
-        fs::write(self.dir.path().join("cluster.toml"), file)?;
-        Ok(fs::write(self.dir.path().join("values.yaml"), self.values.to_string())?)
+        self.write("cluster.toml", &file)?;
+        self.write("values.yaml", &self.values.to_string())
+    }
+
+    /// Writes a file in the operator's directory, which is also the home directory.
+    pub fn write(&self, name: &str, text: &str) -> Result<()> {
+        Ok(fs::write(self.dir.path().join(name), text)?)
     }
 
     /// Saves the files, and runs a block of the guides.
@@ -167,13 +212,14 @@ impl<'a> Site<'a> {
     fn environment(&self) -> Result<[(&str, String); 5]> {
         let text = |path: &Path| path.display().to_string();
         let mut path = Vec::from_iter(std::env::var("PI_HELM_BIN").ok());
-        path.extend([text(&pi_dev::bin_dir()?), text(&KubeCluster::clients()), std::env::var("PATH")?]);
+        path.extend([&*self.release.programs, &KubeCluster::clients(), self.bucket.bin_dir()].map(text));
+        path.push(std::env::var("PATH")?);
         Ok([
             ("PATH", path.join(":")),
             ("HOME", text(self.dir.path())),
             ("KUBECONFIG", text(&self.cluster.control_plane.kubeconfig())),
             ("PI_CONFIG", text(&self.dir.path().join("config"))),
-            ("CHART", text(&deploy()?.join("helm/pi-secrets"))),
+            ("CHART", text(&self.release.deploy.join("helm/pi-secrets"))),
         ])
     }
 
@@ -278,9 +324,4 @@ impl<'a> Site<'a> {
         }
         Ok(())
     }
-}
-
-/// The directory `deploy` of the checkout in which this program was started.
-fn deploy() -> Result<PathBuf> {
-    fs::canonicalize("deploy").context("run this program in the root of a checkout")
 }

@@ -7,13 +7,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::site::Site;
-use crate::{failures, guide, regions};
+use crate::{backups, failures, guide, previous, regions};
 
 /// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 18] = [
+pub const STAGES: [&str; 21] = [
     "install",
     "trial",
+    "previous",
     "upgrade",
+    "outage",
+    "bucket",
     "public",
     "broken",
     "scale",
@@ -32,11 +35,11 @@ pub const STAGES: [&str; 18] = [
 ];
 
 /// The stages that install the region. A run has only the first one that is chosen.
-pub const INSTALLATIONS: [&str; 2] = ["install", "trial"];
+pub const INSTALLATIONS: [&str; 3] = ["install", "trial", "previous"];
 
 /// The heading of the ordinary upgrade.
 pub const CHANGE: &str = "Change the region";
-const RESTORE: &str = "Restore a region";
+pub const RESTORE: &str = "Restore a region";
 const RECOVER: &str = "A majority is lost for good";
 const PUBLIC: &str = "Use a public certificate";
 const ROLLED_OUT: &str = "is rolled out";
@@ -49,14 +52,15 @@ const OBSERVE_FOR: Duration = Duration::from_secs(20);
 /// Runs a stage, and checks that no write of any stage so far is lost.
 pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
     if INSTALLATIONS.contains(&name) {
-        return install(name, site).await;
+        install(name, site).await?;
+        return if name == "previous" { previous::upgrade(site).await } else { Ok(()) };
     }
     if name == "public" {
         trust_a_public_ca(site).await?;
     }
 
     let load = site.start_load().await?;
-    if let "reinstall" | "restore" | "recover" | "template" = name {
+    if let "bucket" | "reinstall" | "restore" | "recover" | "template" = name {
         site.stop_load(load).await?;
         with_downtime(name, site).await?;
     } else {
@@ -72,6 +76,7 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
 async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
     match name {
         "upgrade" => upgrade_and_roll_back(site).await,
+        "outage" => backups::outlast_an_outage(site).await,
         "public" => upgrade_with_a_public_certificate(site).await,
         "broken" => roll_back_a_broken_release(site).await,
         "scale" => grow_and_shrink(site).await,
@@ -89,6 +94,7 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
 
 async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
     match name {
+        "bucket" => backups::lose_the_namespace_and_restore(site).await,
         "reinstall" => uninstall_and_reinstall(site).await,
         "restore" => lose_everything_and_restore(site).await,
         "recover" => recover_from_one_volume(site).await,
@@ -182,7 +188,7 @@ async fn roll_back(site: &Site<'_>, revision: &str) -> Result<()> {
 }
 
 /// Checks that the Job has drained and restarted each node once, and the leader last.
-async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
+pub async fn check_rolled(site: &Site<'_>, image: &Value) -> Result<()> {
     let log = site.await_rollout(ROLLED_OUT).await?;
     let drains: Vec<_> =
         log.lines().filter(|line| line.starts_with("node/") && line.contains("drained")).collect();
@@ -351,7 +357,8 @@ async fn start_again(site: &Site<'_>, id: u64, commands: &str) -> Result<()> {
     site.await_rollout(ROLLED_OUT).await.map(drop)
 }
 
-fn for_node(commands: &str, id: u64) -> String {
+/// Puts the node `id` in place of the guide's variable.
+pub fn for_node(commands: &str, id: u64) -> String {
     commands.replace("$NODE", &id.to_string())
 }
 
@@ -380,6 +387,12 @@ async fn apply_the_rendered_chart(site: &mut Site<'_>) -> Result<()> {
 
     let images = site.pods(IMAGE).await?;
     ensure!(images.len() == 3 && images.values().all(|it| *it == *image), "expected {image}: {images:?}");
+
+    site.values["backup"] = json!({"enabled": false});
+    site.follow("GitOps", 0).await?;
+    let left = site.output("kubectl get cronjobs,serviceaccounts -n pi -o name").await?;
+    ensure!(!left.contains("pi-backup"), "backups are off, but kubectl has not pruned all of {left}");
+    site.await_rollout(ROLLED_OUT).await?;
     site.stop_load(load).await
 }
 
@@ -398,7 +411,7 @@ async fn follow_without_waiting(site: &Site<'_>, heading: &str, index: usize) ->
 }
 
 /// The pods that are not those of `before`.
-async fn restarted(site: &Site<'_>, before: &BTreeMap<String, Value>) -> Result<Vec<String>> {
+pub async fn restarted(site: &Site<'_>, before: &BTreeMap<String, Value>) -> Result<Vec<String>> {
     let now = site.pods(UID).await?;
     Ok(before.keys().filter(|name| now.get(*name) != before.get(*name)).cloned().collect())
 }

@@ -1,0 +1,208 @@
+//! The stages with the CronJob `pi-backup`. Once a stage has turned it on, it stays on.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::bucket::{self, Bucket, READ_KEY, UPLOAD_KEY};
+use crate::guide;
+use crate::site::Site;
+use crate::stages::{self, CHANGE, RESTORE, UID};
+
+pub const SCHEDULE: &str = "Schedule backups";
+const FETCH: &str = "Fetch a backup from the bucket";
+/// What the chart's notes say of a region without backups.
+pub const WARNING: &str = "takes no backups";
+
+const EVERY_MINUTE: &str = "* * * * *";
+/// Long enough for [`EVERY_MINUTE`] to be due.
+const OVER_A_MINUTE: Duration = Duration::from_secs(70);
+const JOBS: &str = "kubectl get jobs -n pi -l app=pi-backup";
+
+/// Follows the guide from the keys' files to the values, which it does not apply.
+pub async fn prepare(site: &mut Site<'_>) -> Result<()> {
+    let example = guide::block(SCHEDULE, "ini", 0)?;
+    site.write("keys/backup-upload.env", &bucket::key_file(&example, UPLOAD_KEY))?;
+    site.write("backup-read.env", &bucket::key_file(&example, READ_KEY))?;
+    site.follow(SCHEDULE, 1).await?;
+
+    let mut values: Value = serde_saphyr::from_str(&guide::block(SCHEDULE, "yaml", 0)?)?;
+    values["backup"]["upload"]["image"] = Bucket::IMAGE.into();
+    site.values["backup"] = values["backup"].take();
+    Ok(())
+}
+
+/// Follows the guide up to the first backup, unless an earlier stage has.
+pub async fn turn_on(site: &mut Site<'_>) -> Result<()> {
+    if site.values.get("backup").is_some() {
+        return Ok(());
+    }
+
+    let before = site.pods(UID).await?;
+    prepare(site).await?;
+    ensure!(!site.follow(SCHEDULE, 2).await?.contains(WARNING), "the notes warn of a region with backups");
+    ensure!(site.pods(UID).await? == before, "turning backups on has restarted a node");
+    run_now(site).await.map(drop)
+}
+
+/// Starts a run by the guide, and returns the name of the first region's newest file.
+pub async fn run_now(site: &Site<'_>) -> Result<String> {
+    let before = site.bucket.files()?;
+    site.follow(SCHEDULE, 3).await?;
+
+    let mut after = site.bucket.files()?;
+    ensure!(before.iter().all(|name| after.contains(name)), "a run has deleted a backup");
+    after.retain(|name| name.starts_with("us-central1-") && !before.contains(name));
+    after.pop().context("the run has stored no backup")
+}
+
+/// While the bucket is down, a run fails and the nodes restart. The next run retries until the
+/// bucket is back, and succeeds without one of the nodes.
+pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
+    turn_on(site).await?;
+    site.bucket.stop();
+    let (pods, files) = (site.pods(UID).await?, site.bucket.files()?);
+
+    site.values["backup"]["schedule"] = EVERY_MINUTE.into();
+    site.values["backup"]["timeoutSeconds"] = 40.into();
+    site.values["node"]["podAnnotations"] = json!({"restarted": "while the bucket is down"});
+    site.follow(CHANGE, 0).await?;
+    ensure!(stages::restarted(site, &pods).await?.len() == 3, "not every node has restarted");
+    site.await_output(JOBS, "Failed").await?;
+
+    site.values["backup"]["timeoutSeconds"] = 3600.into();
+    site.follow(CHANGE, 0).await?;
+    let job = await_failed_upload(site).await?;
+    ensure!(site.follow(SCHEDULE, 4).await?.contains("connection refused"), "the logs do not show the cause");
+    ensure!(site.bucket.files()? == files, "a failed run has changed the bucket");
+
+    let node = site.nodes[0];
+    let scale = |count| format!("kubectl scale -n pi statefulset/pi-node-{node} --replicas={count}");
+    site.run(&format!("{}; kubectl wait -n pi pod/pi-node-{node}-0 --for=delete --timeout 5m", scale(0)))
+        .await?;
+    site.bucket.start().await?;
+    site.run(&format!("kubectl wait -n pi job/{job} --for=condition=Complete --timeout 10m")).await?;
+    ensure!(site.bucket.files()?.len() > files.len(), "the run has stored no backup");
+
+    site.run(&scale(1)).await?;
+    use_default_schedule(site).await
+}
+
+/// Waits until an attempt of a run with the long timeout has failed to upload. Returns its Job.
+async fn await_failed_upload(site: &Site<'_>) -> Result<String> {
+    let newest = format!("{JOBS} --sort-by=.metadata.creationTimestamp -o jsonpath='{{.items[-1].");
+    site.await_output(&format!("{newest}spec.activeDeadlineSeconds}}'"), "3600").await?;
+    let job = site.output(&format!("{newest}metadata.name}}'")).await?;
+
+    let cause = "jsonpath='{..containerStatuses[*].state.terminated.message}'";
+    site.await_output(&format!("kubectl get pods -n pi -l job-name={job} -o {cause}"), "connection refused")
+        .await?;
+    Ok(job)
+}
+
+/// Deletes the namespace, forms an empty region by mistake, and then restores from the bucket.
+pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
+    turn_on(site).await?;
+    create_secret(site, "before-backup").await?;
+    site.values["backup"]["schedule"] = EVERY_MINUTE.into();
+    site.follow(CHANGE, 0).await?;
+    let good = await_scheduled_backup(site).await?;
+
+    // Without the bucket, no later run can save this secret.
+    site.bucket.stop();
+    create_secret(site, "after-backup").await?;
+    delete_namespace(site).await?;
+    site.bucket.start().await?;
+
+    let empty = form_again_by_mistake(site).await?;
+    delete_namespace(site).await?;
+    ensure!(empty > good && group_of(&empty) != group_of(&good), "{empty} does not hide {good}");
+
+    fetch(site, &good).await?;
+    restore(site).await?;
+    let listed = site.run("pi --config acme.yaml secret list").await?;
+    ensure!(listed.contains("before-backup") && !listed.contains("after-backup"), "wrong secrets");
+
+    let resumed = await_scheduled_backup(site).await?;
+    ensure!(
+        [&good, &empty].iter().all(|it| group_of(it) != group_of(&resumed)),
+        "{resumed} has an old group"
+    );
+    use_default_schedule(site).await
+}
+
+async fn create_secret(site: &Site<'_>, name: &str) -> Result<()> {
+    let login = "--docker-server=registry.example.com --docker-username=bob --docker-password-stdin";
+    site.run(&format!("echo password | pi --config acme.yaml secret create {name} {login}")).await.map(drop)
+}
+
+/// Waits until the CronJob has completed a run that began after this call. Returns the newest file.
+async fn await_scheduled_backup(site: &Site<'_>) -> Result<String> {
+    let now = site.output("date --utc +%FT%TZ").await?;
+    let succeeded = r#"jsonpath='{range .items[?(@.status.succeeded)]}{.status.startTime}{"\n"}{end}'"#;
+    let later = format!("{JOBS} -o {succeeded} | awk '$1 > \"{}\" {{print \"later\"}}'", now.trim());
+    site.await_output(&later, "later").await?;
+    site.bucket.files()?.pop().context("the bucket is empty")
+}
+
+async fn delete_namespace(site: &Site<'_>) -> Result<()> {
+    site.follow("Uninstall", 3).await.map(drop)
+}
+
+async fn create_namespace_again(site: &Site<'_>) -> Result<()> {
+    site.follow(RESTORE, 4).await?;
+    site.run("kubectl label namespace pi pod-security.kubernetes.io/enforce=restricted").await.map(drop)
+}
+
+/// Returns the name of the empty region's backup.
+async fn form_again_by_mistake(site: &Site<'_>) -> Result<String> {
+    create_namespace_again(site).await?;
+    site.follow("Install", 1).await?;
+    site.run("rm formed/us-central1; pi cluster form -f cluster.toml --wait 10m").await?;
+    run_now(site).await
+}
+
+/// Follows the guide to the backup with the latest data, of the group and the day of `example`.
+pub async fn fetch(site: &Site<'_>, example: &str) -> Result<()> {
+    ensure!(site.follow(FETCH, 0).await?.contains(example), "the list lacks {example}");
+
+    let day = &example["us-central1-".len()..][..8];
+    let variables = format!("GROUP={} DAY={day}", group_of(example));
+    let verified = site.run(&format!("{variables}\n{}", guide::commands(FETCH, 1)?)).await?;
+
+    let times = verified.lines().filter_map(|line| line.split_once(": has every change up to "));
+    let (path, _) = times.max_by_key(|(_, time)| *time).context("`verify` has printed no time")?;
+    site.run(&guide::commands(FETCH, 2)?.replace("fetched/FILE", path)).await.map(drop)
+}
+
+/// Follows the steps of a restore, which begins without the namespace.
+async fn restore(site: &mut Site<'_>) -> Result<()> {
+    site.follow(RESTORE, 0).await?;
+    create_namespace_again(site).await?;
+
+    // The first command, Helm's, fails because the release is gone. The others must succeed.
+    site.run(&format!("! {}", guide::commands("Uninstall", 0)?)).await?;
+    site.follow("Uninstall", 1).await?;
+
+    let first = site.change_nodes(&site.nodes.clone(), 3);
+    site.save()?;
+    site.run(&stages::for_node(&guide::commands(RESTORE, 1)?, first)).await?;
+    site.run(&stages::for_node(&guide::commands(RESTORE, 2)?, first)).await?;
+
+    tokio::time::sleep(OVER_A_MINUTE).await;
+    let jobs = site.output(&format!("{JOBS} -o name")).await?;
+    ensure!(jobs.is_empty(), "a run has started while a node was held: {jobs}");
+    site.follow(RESTORE, 3).await.map(drop)
+}
+
+/// Spares the later stages a run in every minute.
+async fn use_default_schedule(site: &mut Site<'_>) -> Result<()> {
+    site.values["backup"].as_object_mut().context("backups are off")?.remove("schedule");
+    site.follow(CHANGE, 0).await.map(drop)
+}
+
+/// The Raft group in a backup's name.
+fn group_of(name: &str) -> &str {
+    name.trim_end_matches(".pibackup").rsplit('-').next().unwrap_or_default()
+}
