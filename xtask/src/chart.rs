@@ -12,8 +12,8 @@ const HELM_3: &str = "--helm3";
 /// The stage that begins with the previous release, and so needs a cluster of its own.
 const PREVIOUS: &str = "previous";
 
-/// Builds everything and runs `pi-chart`. A full run also upgrades the previous release, and repeats
-/// the failed upgrades with Helm 3.
+/// Builds everything and runs `pi-chart`. A full run also upgrades the previous release, and
+/// repeats the failed upgrades with Helm 3.
 ///
 /// # Errors
 /// The build or a stage failed.
