@@ -126,6 +126,7 @@ pub struct Pull {
     pub image_bytes_max: u64,
     /// PEM file with certificates used to verify registries, in addition to the system's. These can
     /// be CA certificates or the registries' own. Does not apply to pulls by a container runtime.
+    /// The file is read only at start, so restart `pi-kubelet` after you change it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_ca: Option<PathBuf>,
     /// Registries (`host:port`, as in an image name) that are contacted over plain HTTP, including

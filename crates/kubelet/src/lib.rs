@@ -11,6 +11,7 @@
 //! - A pod waits for its secrets, and uses only blobs that its namespace may use (`docs/adr/0011`).
 //! - Payloads are only in memory. One is wiped when its secret is deleted or no pod names it.
 //! - No text from a registry reaches a status or an event, because it could echo the credential.
+//!   The log has only the host and port of a server that cannot be reached (`pi-registry`).
 //! - The kubelet pulls and reports only while it has a lease. The lease ends when the region has
 //!   not acknowledged the kubelet for three quarters of the heartbeat timeout, or when another
 //!   kubelet takes over the machine.

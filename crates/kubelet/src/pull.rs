@@ -1,7 +1,8 @@
 //! Pulls an image: tries each matching credential of the pod's secrets, in Kubernetes' order.
 //!
 //! **Invariant:** no message contains a credential, or any text from a registry: the registry was
-//! sent the credential and may echo it.
+//! sent the credential and may echo it. Only the log names a token server or storage host that
+//! cannot be reached.
 
 pub mod cri;
 pub mod oci;
@@ -161,8 +162,13 @@ impl Puller {
             };
             let registry_key = &entry.shown_registry().unwrap_or_else(|| reference.registry().to_owned());
             tracing::debug!(%tenant, image = name, registry_key, ?refused, "pull attempt failed");
-            failures.push(Login::of(&secrets[entry.payload], registry_key).message(&refused, reference));
-            if matches!(refused, Refused::Failed(_)) {
+            let mut message = Login::of(&secrets[entry.payload], registry_key).message(&refused, reference);
+            // A runtime's error does not show whether the login was sent.
+            if matches!((self, &refused), (Self::Oci(_), Refused::Status(401 | 403))) {
+                message += ". If the password is a token, check its scopes";
+            }
+            failures.push(message);
+            if matches!(refused, Refused::Failed(_) | Refused::Unreachable { .. }) {
                 break;
             }
         }
@@ -177,9 +183,14 @@ impl Puller {
     }
 
     async fn attempt(&self, image: &Image, credential: Option<&Entry>) -> Result<Pulled, Refused> {
-        match self {
+        let result = match self {
             Self::Oci(oci) => oci.pull(image, credential).await,
             Self::Cri(cri) => cri.pull(image, credential).await,
+        };
+        if let Err(Refused::Unreachable { why, address }) = &result {
+            let tenant = &image.tenant;
+            tracing::warn!(%tenant, image = image.name, address, why, "cannot reach a server of the registry");
         }
+        result
     }
 }

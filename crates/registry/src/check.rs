@@ -1,9 +1,14 @@
-//! Checks a login against its registry, for `pi secret verify`.
+//! Tests a login against its registry, for `--verify`, `pi secret verify` and `pi integrate`.
+//!
+//! This is the only place that sends a login which the registry has not demanded.
+
+use std::time::Duration;
 
 use pi_types::docker_config::Entry;
-use reqwest::{Method, Request};
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Method, Response, Url};
 
-use crate::{Cause, Connections, MANIFESTS, Peer, Refused, Session};
+use crate::{Connections, MANIFESTS, Peer, Refused, Session, challenge};
 
 /// The image that the login must be able to pull.
 #[derive(Clone, Copy, Debug)]
@@ -19,90 +24,184 @@ pub struct Wanted<'a> {
 pub enum Checked {
     /// The registry accepted the login.
     Accepted,
-    /// The registry allows anonymous access, so the login was not tested.
-    NotNeeded,
+    /// The registry also answers without a login, so the login was not tested.
+    Open,
     /// The registry redirects to another server, so the login was not tested. Has the message.
     Redirected(String),
     /// The registry accepted a token, but from a server that got no login. Has the message.
     Unproven(String),
 }
 
-/// Checks that `registry`, written as in image names, accepts `login` and lets it pull `wanted`.
-/// Downloads no layers.
-pub async fn check(
-    connections: &Connections,
-    registry: &str,
-    wanted: Option<Wanted<'_>>,
-    login: &Entry,
-) -> Result<Checked, Refused> {
-    let pulled = request(connections, registry, wanted, Some(login)).await?;
-    if wanted.is_none() {
-        return Ok(pulled);
-    }
+/// The test of one login. No `Debug`: it holds a password.
+pub struct Check<'a> {
+    /// The connections, with the rules for TLS and for token servers.
+    pub connections: &'a Connections,
+    /// The registry, written as in image names.
+    pub registry: &'a str,
+    /// The login to test.
+    pub login: &'a Entry,
+    /// The limit for each request of the test, including its login and its redirects.
+    pub timeout: Duration,
+    /// The option that raises `timeout`, for messages.
+    pub timeout_option: Option<&'static str>,
+}
 
-    // Harbor answers a wrong password with an anonymous token, which can pull public images. So the
-    // pull proves the login only if it fails without one. Otherwise test the API's root.
-    if matches!(pulled, Checked::Accepted | Checked::Unproven(_)) {
-        let anonymous = request(connections, registry, wanted, None).await;
-        if matches!(anonymous, Err(Refused::Status(401 | 403 | 404))) {
+impl Check<'_> {
+    /// Checks that the registry accepts the login and lets it pull `wanted`. Downloads no layers.
+    pub async fn run(&self, wanted: Option<Wanted<'_>>) -> Result<Checked, Refused> {
+        // Harbor answers a wrong password with an anonymous token, which can pull public images. So
+        // the pull proves the login only if it fails without one. Otherwise test the API's root.
+        if let Some(wanted) = wanted
+            && let Checked::Accepted | Checked::Unproven(_) = self.image(wanted, Some(self.login)).await?
+            && let Err(Refused::Status(401 | 403 | 404)) = self.image(wanted, None).await
+        {
             return Ok(Checked::Accepted);
         }
+
+        let session = self.session(None, Some(self.login))?;
+        let (checked, response) = match self.root(&session).await {
+            // This 404 is for the API's root. As an error, the caller would report a missing image.
+            Err(refused) if wanted.is_some() && refused.status() == Some(404) => return Ok(Checked::Open),
+            answered => answered?,
+        };
+
+        // zot's root is open as soon as one repository is public, but it refuses a wrong password.
+        // Any other answer to the offer proves nothing, because an open registry gives it too.
+        if checked == Checked::Open
+            && let Err(Refused::Status(code @ (401 | 403))) =
+                self.in_time(&session, offer_login(&session, response)).await
+        {
+            return Err(Refused::Login(code));
+        }
+        Ok(checked)
     }
-    match request(connections, registry, None, Some(login)).await {
-        // This 404 is for the API's root. As an error, the caller would report a missing image.
-        Err(Refused::Status(404)) => Ok(Checked::NotNeeded),
-        checked => checked,
+
+    /// Tests the login at the API's root, and sends it only if the registry demands it. After a
+    /// refused image, this shows whether the login or the image is the cause.
+    pub async fn without_image(&self) -> Result<Checked, Refused> {
+        let (checked, _) = self.root(&self.session(None, Some(self.login))?).await?;
+        Ok(checked)
+    }
+
+    async fn root(&self, session: &Session<'_>) -> Result<(Checked, Response), Refused> {
+        match self.in_time(session, request(session, Method::GET, &session.base, "*/*")).await {
+            Ok(response) => Ok((proved(session, response.url()).await, response)),
+            Err(Refused::Status(code @ (400 | 401 | 403))) => Err(Refused::Login(code)),
+            Err(refused) => Err(refused),
+        }
+    }
+
+    async fn image(&self, wanted: Wanted<'_>, login: Option<&Entry>) -> Result<Checked, Refused> {
+        let session = self.session(Some(wanted.repository), login)?;
+        self.in_time(&session, request_image(&session, wanted.version)).await
+    }
+
+    fn session<'s>(
+        &'s self,
+        repository: Option<&'s str>,
+        login: Option<&'s Entry>,
+    ) -> Result<Session<'s>, Refused> {
+        Session::new(self.connections, self.registry, repository, login)
+    }
+
+    /// Runs the `work` of a session. After the timeout, blames the server that has not responded.
+    async fn in_time<T>(
+        &self,
+        session: &Session<'_>,
+        work: impl Future<Output = Result<T, Refused>>,
+    ) -> Result<T, Refused> {
+        pi_net::dns::timeout(self.timeout, work).await.unwrap_or_else(|| {
+            let seconds = self.timeout.as_secs_f64();
+            let remedy = self.timeout_option.map(|option| format!(". To wait longer, use {option}"));
+            let remedy = remedy.unwrap_or_default();
+            Err(session.timed_out(|server| format!("{server} did not respond within {seconds} s{remedy}")))
+        })
     }
 }
 
-/// Whether the HTTPS port of `registry` is closed or does not speak TLS. Sends no login, and
-/// follows no redirect, so the failure of another server does not count.
-pub async fn lacks_tls(connections: &Connections, registry: &str) -> bool {
-    let Ok(Session { base, .. }) = Session::new(connections, registry, None, None) else { return false };
-    let is_direct = connections.proxy(&base).is_none();
-    connections.execute(Request::new(Method::GET, base)).await.is_err_and(|error| match Cause::of(&error) {
-        Cause::ConnectionRefused | Cause::NoRoute => is_direct,
-        // Behind a firewall or a proxy, a closed port gives no answer.
-        Cause::NoAnswer | Cause::PlainHttp | Cause::HandshakeClosed => true,
-        _ => false,
-    })
-}
-
-/// Whether `registry` serves its API in plain HTTP, which `connections` must allow. Sends no login.
-pub async fn uses_plain_http(connections: &Connections, registry: &str) -> bool {
-    let Ok(session) = Session::new(connections, registry, None, None) else { return false };
-    let root = session.root().await;
-    root.is_ok_and(|root| root.url().scheme() == "http" && matches!(root.status().as_u16(), 200 | 401))
-}
-
-/// Requests `wanted`, or else the root of the API, in a new session.
-async fn request(
-    connections: &Connections,
-    registry: &str,
-    wanted: Option<Wanted<'_>>,
-    login: Option<&Entry>,
-) -> Result<Checked, Refused> {
-    let session = Session::new(connections, registry, wanted.map(|image| image.repository), login)?;
-    let (method, url, accept) = match wanted.map(|image| image.version) {
-        None => (Method::GET, session.base.clone(), "*/*"),
-        Some(None) => (Method::GET, session.url("tags/list?n=1")?, "application/json"),
+/// Requests the manifest of `version`, or else the repository's list of tags.
+async fn request_image(session: &Session<'_>, version: Option<&str>) -> Result<Checked, Refused> {
+    let (method, url, accept, expected) = match version {
+        None => (Method::GET, session.url("tags/list?n=1")?, "application/json", "a list of tags"),
         // Unlike GET, HEAD does not count against Docker Hub's rate limit.
-        Some(Some(version)) => (Method::HEAD, session.url(&format!("manifests/{version}"))?, MANIFESTS),
+        Some(version) => {
+            (Method::HEAD, session.url(&format!("manifests/{version}"))?, MANIFESTS, "a manifest")
+        }
     };
-    let mut result = session.request(method, &url, accept, 0).await;
-    // Some registries do not support HEAD.
-    if wanted.is_some()
-        && result.as_ref().is_err_and(|failure| matches!(failure.refused, Refused::Status(405 | 501)))
-    {
-        result = session.request(Method::GET, &url, accept, 0).await;
-    }
-    let responder = session.peer(result.map_err(|failure| failure.refused)?.url());
 
+    // Some registries do not support HEAD, and only a body shows what an unexpected type means.
+    let mut result = request(session, method.clone(), &url, accept).await;
+    let needs_body = match &result {
+        Ok(response) => method == Method::HEAD && !content_type(response).contains("json"),
+        Err(refused) => matches!(refused.status(), Some(405 | 501)),
+    };
+    if needs_body {
+        result = request(session, Method::GET, &url, accept).await;
+    }
+
+    let response = result?;
+    let checked = proved(session, response.url()).await;
+    if is_web_page(response).await {
+        return Err(Refused::Unclear(format!(
+            "{} answers with a web page instead of {expected}, so no image can be pulled. Check the \
+             registry's address, and any sign-in proxy in front of the registry",
+            session.registry
+        )));
+    }
+    Ok(checked)
+}
+
+/// Sends the login to a registry whose root has given the `open` response without one.
+async fn offer_login(session: &Session<'_>, open: Response) -> Result<(), Refused> {
+    let challenges = challenge::of(open.headers());
+    if *open.url() != session.base || is_web_page(open).await {
+        return Ok(());
+    }
+
+    let has_login = if challenges.is_empty() {
+        session.base.scheme() == "https" && session.use_basic_unasked().await?
+    } else {
+        session.answer(challenges, None).await.map_err(|failure| failure.refused)?
+    };
+    if has_login {
+        request(session, Method::GET, &session.base, "*/*").await?;
+    }
+    Ok(())
+}
+
+async fn request(
+    session: &Session<'_>,
+    method: Method,
+    url: &Url,
+    accept: &'static str,
+) -> Result<Response, Refused> {
+    session.request(method, url, accept, 0).await.map_err(|failure| failure.refused)
+}
+
+/// What a successful response from `url` proves about the session's login.
+async fn proved(session: &Session<'_>, url: &Url) -> Checked {
     let auth = session.auth.lock().await;
-    Ok(match (&auth.header, auth.redirected_by) {
+    match (&auth.header, auth.redirected_by) {
         (Some(_), None) => Checked::Accepted,
         (Some(_), Some(peer)) => Checked::Unproven(session.redirect(peer, "so the login may be untested")),
-        (None, _) if responder == Peer::Registry => Checked::NotNeeded,
+        (None, _) if session.peer(url) == Peer::Registry => Checked::Open,
         (None, _) => Checked::Redirected(session.redirect(Peer::Registry, "so the login was not tested")),
-    })
+    }
+}
+
+/// Whether a response is a web page. The body decides if it can, because servers mislabel both JSON
+/// and HTML.
+async fn is_web_page(mut response: Response) -> bool {
+    let start = response.chunk().await.ok().flatten().unwrap_or_default();
+    match start.trim_ascii_start().first() {
+        Some(b'{') => false,
+        Some(b'<') => true,
+        _ => content_type(&response).contains("html"),
+    }
+}
+
+/// The response's type in lower case. Empty if it has none.
+fn content_type(response: &Response) -> String {
+    let header = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    header.unwrap_or_default().to_ascii_lowercase()
 }

@@ -41,7 +41,7 @@ pub enum TokenServers {
     Any,
     /// Only the registry's own host, the known token server of Docker Hub or GitLab, and `hosts`.
     Listed {
-        /// Host names without a port.
+        /// Each is a `HOST:PORT`, or a `HOST` with all its ports.
         hosts: Vec<String>,
         /// The option that adds a host, for error messages.
         option: &'static str,

@@ -7,8 +7,12 @@ use reqwest::StatusCode;
 /// Why one attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// The registry answered with this HTTP status.
+    /// The registry answered with this HTTP status. If there is a login, it was used.
     Status(u16),
+    /// The registry answered with this status and did not ask for the login, which was not used.
+    Unasked(u16),
+    /// A test got the status 400, 401 or 403 for the login itself, in a request without an image.
+    Login(u16),
     /// A failure that may depend on the login, such as a missing token. Try the next login.
     Unclear(String),
     /// The registry has served the image's tag, but lacks a part of the image.
@@ -19,12 +23,27 @@ pub enum Refused {
     LoginWithheld(String),
     /// A failure that no other login would avoid, such as a network or TLS error. Try no more.
     Failed(String),
+    /// Like [`Self::Failed`], for the connection to a token server or a storage host.
+    Unreachable {
+        /// The cause and the remedy, without the server's name.
+        why: String,
+        /// The server's `HOST:PORT`. It is text from the registry, so no pod's status may have it.
+        address: String,
+    },
 }
 
 impl Refused {
     /// [`Self::Failed`] with a fixed message.
     pub fn failed(why: &str) -> Self {
         Self::Failed(why.to_owned())
+    }
+
+    /// The registry's HTTP status, whether or not the login was used.
+    pub fn status(&self) -> Option<u16> {
+        match self {
+            Self::Status(code) | Self::Unasked(code) | Self::Login(code) => Some(*code),
+            _ => None,
+        }
     }
 }
 

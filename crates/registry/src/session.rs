@@ -6,15 +6,18 @@
 
 pub(crate) mod auth;
 pub(crate) mod explain;
+mod trail;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pi_net::https::describe_proxy_failure;
 use pi_runtime::proxy::Protocol;
 use pi_types::docker_config::{Entry, HUB};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Method, Request, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 
+use self::trail::Trail;
 use crate::{Connections, Refused, RequestError, challenge};
 
 /// The `Accept` header for manifests: of an image, or an index of several.
@@ -36,6 +39,7 @@ pub struct Session<'a> {
     pub(crate) credential: Option<&'a Entry>,
     pub(crate) auth: Mutex<auth::State>,
     is_reached: AtomicBool,
+    trail: parking_lot::Mutex<Trail>,
 }
 
 /// The role of the server that receives a request.
@@ -65,7 +69,8 @@ impl<'a> Session<'a> {
             .map_err(|_| Refused::Failed(format!("invalid registry name {registry}")))?;
         let auth = Mutex::default();
         let is_reached = AtomicBool::new(false);
-        Ok(Self { connections, registry, base, repository, credential, auth, is_reached })
+        let trail = parking_lot::Mutex::default();
+        Ok(Self { connections, registry, base, repository, credential, auth, is_reached, trail })
     }
 
     /// The URL of a path in the repository, such as `manifests/latest`.
@@ -149,7 +154,8 @@ impl<'a> Session<'a> {
                 return Ok(response);
             }
             let peer = self.responder(url, response.url());
-            if peer == Peer::Registry && response.status() == 400 && self.base.scheme() == "http" {
+            let may_be_tls_port = peer == Peer::Registry && self.base.scheme() == "http" && sent.is_none();
+            if may_be_tls_port && response.status() == 400 {
                 return Err(Refused::Failed(self.plain_bad_request().await).into());
             }
             if peer != Peer::Registry || is_repeated || !self.log_in(&response, sent).await? {
@@ -199,13 +205,16 @@ impl<'a> Session<'a> {
             if let Some(socks) =
                 self.connections.proxy(&url).filter(|chosen| chosen.proxy.protocol() == Protocol::Socks5)
             {
-                return Err(self.proxy_failure(socks, peer, "SOCKS proxies are not supported").into());
+                let why = describe_proxy_failure(&self.name(peer), socks, "SOCKS proxies are not supported");
+                return Err(self.unreachable(peer, &url, why).into());
             }
 
             let mut request = Request::new(method.clone(), url.clone());
             request.headers_mut().clone_from(&headers);
+            self.trail.lock().request(peer, &url, headers.get(AUTHORIZATION));
             let response =
-                self.connections.execute(request).await.map_err(|error| self.failure(&error, peer))?;
+                self.connections.execute(request).await.map_err(|error| self.failure(&error, peer, &url))?;
+            self.trail.lock().response(&url);
             if !response.status().is_redirection() {
                 return Ok(response);
             }
@@ -242,7 +251,8 @@ impl<'a> Session<'a> {
         peer: Peer,
     ) -> Result<Vec<u8>, RequestError> {
         let mut body = Vec::new();
-        while let Some(bytes) = response.chunk().await.map_err(|error| self.failure(&error, peer))? {
+        let url = response.url().clone();
+        while let Some(bytes) = response.chunk().await.map_err(|error| self.failure(&error, peer, &url))? {
             if body.len() + bytes.len() > limit {
                 let why = format!("{} sent a response larger than {limit} bytes", self.name(peer));
                 return Err(Refused::Failed(why).into());

@@ -3,7 +3,7 @@
 //!
 //! The check reads the program's configuration by the program's own rules (`helper.rs`,
 //! `kubelet.rs`), runs the plugin as the program would (`plugin.rs`), and judges the answer
-//! (`login.rs`). It prints no password.
+//! (`login.rs`) at the registry (`reach.rs`). It prints no password.
 
 mod docker;
 mod helper;
@@ -13,6 +13,7 @@ mod plugin;
 mod podman;
 mod pods;
 mod providers;
+mod reach;
 mod target;
 
 use std::path::{Path, PathBuf};

@@ -150,6 +150,9 @@ async fn try_all(verifier: &Verifier, tests: &[LoginTest<'_>], cx: &Context) -> 
     if tally.failed > 0 {
         return Err(Failure::local("--verify failed, so nothing was stored in any region"));
     }
+    if !tests.is_empty() {
+        verifier.note_if_no_pull(cx);
+    }
     Ok(())
 }
 

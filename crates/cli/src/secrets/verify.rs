@@ -3,17 +3,20 @@
 //! `pi-registry` implements the protocol. A login is sent only to its own registry and to the hosts
 //! in `--token-servers`. `precheck` uses the same [`Verifier`] for `--verify`.
 
+mod explain;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
 use pi_registry::{
-    Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, check, reference, status,
+    Check, Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, advice, reference, status,
 };
 use pi_types::RegionName;
 use pi_types::docker_config::{self, Entry, Keyring};
 
+use self::explain::Test;
 use crate::context::{self, Context};
 use crate::failure::{Failure, Result, Tally};
 use crate::object::{Id, Kind};
@@ -21,7 +24,7 @@ use crate::session::Session;
 use crate::session::fanout;
 use crate::{input, output};
 
-/// Timeout for checking one credential, unless `--request-timeout` overrides it.
+/// Timeout for each request of a test, unless `--request-timeout` overrides it.
 const TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of the `--registry-ca` file, larger than any system CA bundle.
@@ -51,7 +54,7 @@ pub(crate) struct RegistryArgs {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub insecure_registries: Vec<String>,
     /// Allow sending the registry password to these external token servers (comma-separated)
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
     pub token_servers: Vec<String>,
 }
 
@@ -83,7 +86,7 @@ pub(super) enum Subject<'a> {
 /// A credential that its registry did not refuse.
 pub(super) struct Verified {
     pub line: String,
-    /// False if the registry asked for no credential.
+    /// False if the registry's answers prove nothing about the credential.
     pub was_tried: bool,
 }
 
@@ -118,6 +121,10 @@ async fn verify_all(session: &Session, secret: &Id, verifier: &Verifier) -> Tall
                 Err(failure) => _ = tally.record::<()>(cx, region.label(), Err(failure)),
             }
         }
+    }
+
+    if tally.done > 0 {
+        verifier.note_if_no_pull(cx);
     }
     tally
 }
@@ -205,6 +212,14 @@ impl Verifier {
         self.image().map(Image::qualified_repository)
     }
 
+    /// Without an image, a test shows who the user is, but not that the user may pull.
+    pub(super) fn note_if_no_pull(&self, cx: &Context) {
+        if self.image.is_none() {
+            let option = self.image_option;
+            cx.note(&format!("note: no pull was tested. To test one, name a private image with {option}"));
+        }
+    }
+
     /// A line for each credential of a stored payload that [`Self::verify_stored`] does not test.
     fn untested(&self, payload: &[u8]) -> Vec<String> {
         let why = "a test requires a username, a password and a valid registry address";
@@ -262,14 +277,15 @@ impl Verifier {
         subject: Subject<'_>,
         now_ms: i64,
     ) -> Result<Verified> {
-        let shown = shown(login);
         let expired_ms = login.expire_time_ms().filter(|expiry_ms| *expiry_ms <= now_ms);
-        let checked = self.check(login, image, expired_ms.is_some()).await.map_err(|refused| {
-            let expired_for = expired_ms.map(|expired_ms| output::span(now_ms.saturating_sub(expired_ms)));
-            Failure::local(format!("{shown}: {}", explain(&refused, expired_for, image, subject, &shown)))
-        })?;
+        let expired_for = expired_ms.map(|expired_ms| output::span(now_ms.saturating_sub(expired_ms)));
+        let registry = &shown(login);
+        let test = Test { registry, image, subject, expired_for };
 
-        Ok(self.describe(checked, login, image, now_ms))
+        match self.check(login, &test).await {
+            Ok(checked) => Ok(self.describe(checked, login, image, now_ms)),
+            Err(why) => Err(Failure::local(format!("{registry}: {why}"))),
+        }
     }
 
     /// Puts into words what a registry's answer proves about a login.
@@ -279,12 +295,12 @@ impl Verifier {
             (Checked::Redirected(remark) | Checked::Unproven(remark), _) => remark,
             (Checked::Accepted, Some(repository)) => format!("the login can pull {repository}"),
             (Checked::Accepted, None) => "the login works".to_owned(),
-            (Checked::NotNeeded, Some(repository)) => {
+            (Checked::Open, Some(repository)) => {
                 format!("{repository} is public, so the login was not tested")
             }
-            (Checked::NotNeeded, None) => format!(
-                "the registry does not require authentication, so the login was not tested. Specify a \
-                 private image with {}",
+            (Checked::Open, None) => format!(
+                "the login was not tested, because the registry answers this test without a login too. \
+                 Specify a private image with {}",
                 self.image_option
             ),
         };
@@ -295,58 +311,56 @@ impl Verifier {
         Verified { line: format!("{}: {works}{end}", shown(login)), was_tried }
     }
 
-    async fn check(
-        &self,
-        login: &Entry,
-        image: Option<&Image>,
-        is_expired: bool,
-    ) -> Result<Checked, Refused> {
-        let Some(image @ Image { registry, repository, version }) = image else {
-            return self.ask(&registry_of(login, self.image_option)?, None, login).await;
+    /// Runs the test. The error has the cause and the remedy.
+    async fn check(&self, login: &Entry, test: &Test<'_>) -> Result<Checked, String> {
+        let Some(image @ Image { registry, repository, version }) = test.image else {
+            let registry = registry_of(login, self.image_option)?;
+            return self.at(&registry, login).run(None).await.map_err(|refused| test.explain(&refused));
         };
 
-        let wanted = Wanted { repository, version: version.as_deref() };
-        match self.ask(registry, Some(wanted), login).await {
-            denied @ Err(Refused::Status(401 | 403)) if is_expired => denied,
-            Err(Refused::Status(code)) => Err(self.refusal_of(image, code, login).await),
-            checked => checked,
+        let check = self.at(registry, login);
+        let refused = match check.run(Some(Wanted { repository, version: version.as_deref() })).await {
+            Ok(checked) => return Ok(checked),
+            Err(refused) => refused,
+        };
+        if test.expired_for.is_some() && matches!(refused, Refused::Status(400 | 401 | 403)) {
+            return Err(test.explain(&refused));
         }
+
+        let of_tags = advice::on_tags(&refused).filter(|_| version.is_none()).unwrap_or_default();
+        Err(test.explain(&cause_of(refused, image, &check).await) + of_tags)
     }
 
-    /// One check at the registry, with its own timeout.
-    async fn ask(
-        &self,
-        registry: &str,
-        wanted: Option<Wanted<'_>>,
-        login: &Entry,
-    ) -> Result<Checked, Refused> {
-        let checked = check(&self.connections, registry, wanted, login);
-        pi_net::dns::timeout(self.timeout, checked).await.unwrap_or_else(|| {
-            let seconds = self.timeout.as_secs_f64();
-            Err(Refused::Failed(format!(
-                "{registry} did not respond within {seconds} s. To wait longer, use --request-timeout"
-            )))
-        })
+    fn at<'a>(&'a self, registry: &'a str, login: &'a Entry) -> Check<'a> {
+        let (connections, timeout) = (&self.connections, self.timeout);
+        Check { connections, registry, login, timeout, timeout_option: Some("--request-timeout") }
     }
+}
 
-    /// Blames the image for the status `code`, if a check without it accepts the address, or the
-    /// login.
-    async fn refusal_of(&self, image: &Image, code: u16, login: &Entry) -> Refused {
-        let without_image = || self.ask(&image.registry, None, login);
-        let remedy = match code {
-            401 | 403 if without_image().await == Ok(Checked::Accepted) => {
-                "Check the password, the image's name, the user's permissions and the registry's policies. \
-                 The registry accepts the login without an image, but some registries then accept any password"
-            }
-            401 | 403 | 404 | 429 | 500.. => return Refused::Status(code),
-            _ if matches!(without_image().await, Ok(_) | Err(Refused::Status(401 | 403))) => {
-                "Check its policies, such as those for vulnerable or unsigned images"
-            }
-            _ => return Refused::Status(code),
-        };
-        let (status, repository) = (status(code), image.qualified_repository());
-        Refused::Unclear(format!("{status}: the registry refused the request for {repository}. {remedy}"))
-    }
+/// Blames the image for its refusal, if a check without the image accepts the address or the login.
+async fn cause_of(refused: Refused, image: &Image, check: &Check<'_>) -> Refused {
+    const POLICIES: &str = "Check its policies, such as those for vulnerable or unsigned images";
+
+    let code = match refused {
+        Refused::Status(404 | 429 | 500..) | Refused::Unasked(401 | 403 | 404 | 429 | 500..) => {
+            return refused;
+        }
+        Refused::Status(code) | Refused::Unasked(code) => code,
+        _ => return refused,
+    };
+    let remedy = match (&refused, check.without_image().await) {
+        (Refused::Status(401 | 403), Ok(Checked::Accepted)) => {
+            "Check the password, a token's scopes, the image's name, the user's permissions and the \
+             registry's policies. The registry accepts the login without an image, but some registries then \
+             accept any password"
+        }
+        (Refused::Status(400), Ok(Checked::Accepted)) => POLICIES,
+        (Refused::Status(400 | 401 | 403), _) => return refused,
+        (_, Ok(_) | Err(Refused::Login(_))) => POLICIES,
+        _ => return refused,
+    };
+    let (status, repository) = (status(code), image.qualified_repository());
+    Refused::Unclear(format!("{status}: the registry refused the request for {repository}. {remedy}"))
 }
 
 /// A credential's registry, for messages.
@@ -354,65 +368,18 @@ fn shown(login: &Entry) -> String {
     login.shown_registry().unwrap_or_else(|| "an entry without a valid registry address".to_owned())
 }
 
-/// Describes why a credential failed and how to fix it. `expired_for` is the time since it expired.
-fn explain(
-    refused: &Refused,
-    expired_for: Option<String>,
-    image: Option<&Image>,
-    subject: Subject<'_>,
-    shown: &str,
-) -> String {
-    let code = match refused {
-        Refused::Status(code) => *code,
-        Refused::Unclear(why) | Refused::Incomplete(why) | Refused::Failed(why) => return why.clone(),
-        Refused::Redirected(why) | Refused::LoginWithheld(why) => return why.clone(),
-    };
-
-    let remedy = |purpose: &str| match subject {
-        Subject::New => String::new(),
-        Subject::Stored(Id { namespace, name, .. }, region) => format!(
-            ". {purpose}: `pi secret update {name} --docker-server={} --docker-password-stdin -n {namespace} -r {region}`",
-            pi_types::terminal::shell_word(shown)
-        ),
-    };
-
-    let status = status(code);
-    match (code, expired_for, image.map(Image::qualified_repository)) {
-        (401 | 403, Some(expired_for), _) => {
-            format!("{status}: the password expired {expired_for} ago{}", remedy("To store a new password"))
-        }
-        (403, None, Some(repository)) => {
-            format!(
-                "{status}: the login is not allowed to pull {repository}. Check its username and \
-                 password, or grant pull access in the registry's settings"
-            )
-        }
-        (401 | 403, None, _) => format!(
-            "{status}: the registry rejects the login. Check its username and password{}",
-            remedy("To store another password")
-        ),
-        (404, _, Some(repository)) => format!(
-            "{status}: the image does not exist, or the login has no access to {repository}. Check \
-             the name and tag"
-        ),
-        (429, ..) => format!("{status}: the registry's rate limit was exceeded. Try again later"),
-        (500.., ..) => format!("{status}: the registry reported a server error. Try again later"),
-        _ => format!("{status}: the server does not appear to be a container registry. Check the address"),
-    }
-}
-
 /// Returns a credential's registry host in the form used in image names.
-fn registry_of(login: &Entry, image_option: &str) -> Result<String, Refused> {
+fn registry_of(login: &Entry, image_option: &str) -> Result<String, String> {
     // An address that is unsafe to print may be a misplaced password, so it is never resolved.
     let address = login.shown_registry().and_then(|key| docker_config::registry(&key));
     let host = address.as_deref().and_then(|address| address.split('/').next()).unwrap_or_default();
     match host {
-        "" => Err(Refused::Failed("the registry address is invalid".to_owned())),
+        "" => Err("the registry address is invalid".to_owned()),
         hub if docker_config::is_docker_hub(hub) => Ok(docker_config::HUB.to_owned()),
-        pattern if pattern.contains(['*', '?']) => Err(Refused::Failed(format!(
+        pattern if pattern.contains(['*', '?']) => Err(format!(
             "a wildcard registry such as *.example.com cannot be tested directly. Specify an \
              image with {image_option}"
-        ))),
+        )),
         host => Ok(host.to_owned()),
     }
 }
@@ -463,7 +430,7 @@ mod tests {
             let found = registry_of(keyring.entries().next().unwrap(), "--image");
             match (found, registry) {
                 (Ok(found), Ok(registry)) => assert_eq!(found, registry),
-                (Err(Refused::Failed(why)), Err(expected)) => assert!(why.contains(expected), "{why}"),
+                (Err(why), Err(expected)) => assert!(why.contains(expected), "{why}"),
                 (found, _) => panic!("{key}: {found:?}"),
             }
         }

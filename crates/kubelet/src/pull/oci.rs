@@ -44,10 +44,10 @@ const DOWNLOADS: usize = 3;
 /// Includes the TLS handshake. The value is containerd's.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The settings that error messages suggest changing.
+/// The settings that error messages suggest changing. The kubelet reads both only at its start.
 const OPTIONS: Options = Options {
-    insecure: "pull.insecure_registries in pi-kubelet's configuration",
-    ca: "pi-kubelet's registry CA file (setting pull.registry_ca)",
+    insecure: "pull.insecure_registries in pi-kubelet's configuration, and restart pi-kubelet",
+    ca: "pi-kubelet's registry CA file (setting pull.registry_ca), and restart pi-kubelet",
 };
 
 /// Pulls into `dir/TENANT`.
@@ -109,10 +109,9 @@ impl Oci {
         let limit = Duration::from_millis(self.settings.progress_timeout_ms);
         tokio::select! {
             done = self.store(image, &download) => done,
-            () = download.progress.stalled(limit) => Err(Refused::Failed(format!(
-                "no data received from {registry} for {} s (pull.progress_timeout_ms)",
-                limit.as_secs_f64()
-            ))),
+            () = download.progress.stalled(limit) => Err(download.session.timed_out(|server| {
+                format!("no data received from {server} for {} s (pull.progress_timeout_ms)", limit.as_secs_f64())
+            })),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oci_spec::distribution::Reference;
-use pi_registry::{Refused, status};
+use pi_registry::{Refused, advice, status};
 
 use super::{LISTED_MAX, Secret};
 
@@ -38,6 +38,16 @@ impl Login {
     pub(crate) fn message(&self, refused: &Refused, reference: &Reference) -> String {
         match (refused, self) {
             (Refused::Failed(why), _) => why.clone(),
+            (Refused::Unreachable { why, .. }, _) => {
+                format!("{why} (the operator finds that server's address in pi-kubelet's log)")
+            }
+            (Refused::Unasked(code @ (401 | 403)), Self::Of(login)) => {
+                format!("{}: {login} was not sent. {}", status(*code), advice::unasked(*code))
+            }
+            (Refused::Unasked(code), Self::Of(login)) => {
+                let why = format!("the registry did not ask for {login}, so the pull was anonymous");
+                Self::Anonymous(why).message(&Refused::Status(*code), reference)
+            }
             (Refused::Unclear(why) | Refused::Incomplete(why), Self::Of(login)) => {
                 format!("{why} (tried with {login})")
             }
@@ -46,7 +56,9 @@ impl Login {
             (Refused::Redirected(why) | Refused::LoginWithheld(why) | Refused::Incomplete(why), _) => {
                 why.clone()
             }
-            (Refused::Status(code), _) => format!("{}: {}", status(*code), self.explain(*code, reference)),
+            (Refused::Status(code) | Refused::Unasked(code) | Refused::Login(code), _) => {
+                format!("{}: {}", status(*code), self.explain(*code, reference))
+            }
         }
     }
 
@@ -59,6 +71,9 @@ impl Login {
             (None, None) => format!("{registry} has no image {repository}"),
         };
         match (code, self) {
+            (400, Self::Of(login)) => {
+                format!("{registry} refused the request for {repository} with {login}. {}", advice::BAD_LOGIN)
+            }
             (401, Self::Of(login)) => format!(
                 "{registry} rejected {login}. Check the password, and that the user is allowed to pull \
                  {repository}"

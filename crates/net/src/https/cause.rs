@@ -70,9 +70,10 @@ impl Cause {
             Self::ConnectionRefused => Some("the proxy refused the connection"),
             Self::UnknownHost => Some("cannot resolve the proxy's host name"),
             Self::NoRoute => Some("no route to the proxy"),
-            Self::NoAnswer => {
-                Some("the proxy did not open a connection. Check its address, username and password")
-            }
+            Self::NoAnswer => Some(
+                "the proxy did not open a connection. Check that it allows the host, and check its address, \
+                 username and password",
+            ),
             _ => None,
         }
     }

@@ -39,6 +39,8 @@ pub(crate) struct State {
     pub header: Option<HeaderValue>,
     /// The server whose redirect has kept the login from being used for `header`.
     pub redirected_by: Option<Peer>,
+    /// Whether `header` is a basic login that the registry has not asked for.
+    pub is_unasked: bool,
     /// Where tokens come from, with scope and service in the query.
     token_url: Option<Url>,
     renew_at: Option<Instant>,
@@ -90,6 +92,7 @@ impl Session<'_> {
                 continue;
             }
             state.token_url = Some(self.token_url(realm, challenge));
+            state.is_unasked = false;
             self.renew(&mut state).await?;
             return Ok(true);
         }
@@ -101,6 +104,14 @@ impl Session<'_> {
         let Some(credential) = self.credential else { return Ok(false) };
         *state = State { header: Some(basic(credential)?), ..State::default() };
         Ok(state.header != sent)
+    }
+
+    /// Makes the next request carry the login without a challenge. Returns whether there is a
+    /// login.
+    pub(crate) async fn use_basic_unasked(&self) -> Result<bool, Refused> {
+        let header = self.credential.map(basic).transpose()?;
+        *self.auth.lock().await = State { header, is_unasked: true, ..State::default() };
+        Ok(self.credential.is_some())
     }
 
     /// Answers a bearer challenge of a server other than the registry. The token is requested
@@ -142,13 +153,21 @@ impl Session<'_> {
         let TokenServers::Listed { hosts, option } = &settings.token_servers else { return Ok(()) };
         let host = realm.host_str().unwrap_or_default();
         let is_known = base.host_str().is_some_and(|own| KNOWN_TOKEN_SERVERS.contains(&(own, host)));
-        if is_known || base.host_str() == Some(host) || hosts.iter().any(|trusted| trusted == host) {
+        let with_port = format!("{host}:{}", realm.port_or_known_default().unwrap_or_default());
+        let is_listed =
+            hosts.iter().any(|it| it.eq_ignore_ascii_case(host) || it.eq_ignore_ascii_case(&with_port));
+        if is_known || is_listed || base.host_str() == Some(host) {
             return Ok(());
         }
+
+        // A registry whose root is open names its token server only for a repository.
+        let of_repository =
+            self.repository.map(|name| format!(" {base}{name}/tags/list")).unwrap_or_default();
         Err(format!(
             "refusing to send the registry login to {server}, which is on a different host than the \
-             registry. If you trust the token server, add its host to {option}. The host appears after \
-             `realm=` in the output of `curl -sI {base}`"
+             registry. If you trust the token server, add its HOST or HOST:PORT to {option}. Its address \
+             appears after `realm=` in the output of `curl -sSi {base}{of_repository}`, which needs \
+             --cacert FILE for a private CA"
         ))
     }
 

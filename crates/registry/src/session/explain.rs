@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use pi_net::https::describe_proxy_failure;
-use pi_runtime::proxy::Chosen;
-use reqwest::Response;
+use pi_types::docker_config::Entry;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Response, Url};
 
 use super::auth::State;
 use super::{Peer, Session};
-use crate::{Cause, Refused, RequestError, Retry, status, time};
+use crate::{Cause, Refused, RequestError, Retry, advice, status, time};
 
 impl Session<'_> {
     /// Explains a response whose status is not a success.
@@ -23,11 +23,18 @@ impl Session<'_> {
             _ => Retry::Never,
         };
         let (server, status) = (self.name(peer), status(code));
+        let has_login = self.credential.is_some();
         let refused = match (code, peer) {
             (401 | 403, Peer::Registry | Peer::TokenServer) if let Some(by) = auth.redirected_by => {
                 Refused::LoginWithheld(self.redirect(by, &format!("and the result was {status}")))
             }
+            (_, Peer::Registry) if has_login && (auth.header.is_none() || auth.is_unasked) => {
+                Refused::Unasked(code)
+            }
             // The token server checks logins on behalf of the registry.
+            (400, Peer::TokenServer) if has_login && auth.redirected_by.is_none() => {
+                Refused::Unclear(format!("{server} returned {status} for the login. {}", advice::BAD_LOGIN))
+            }
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
             (404, Peer::RedirectTarget) if self.repository.is_some() => {
                 let result = format!("and the result was {status}. Check the image's name and tag");
@@ -71,8 +78,8 @@ impl Session<'_> {
         format!("{} redirects to another server, which gets no login, {result}. {remedy}", self.name(peer))
     }
 
-    /// Explains a request that got no complete response.
-    pub fn failure(&self, error: &reqwest::Error, peer: Peer) -> RequestError {
+    /// Explains a request to `url` that got no complete response.
+    pub fn failure(&self, error: &reqwest::Error, peer: Peer, url: &Url) -> RequestError {
         let cause = Cause::of(error);
         let options = self.connections.settings.options;
         let retry = match cause {
@@ -81,12 +88,12 @@ impl Session<'_> {
             Cause::NoAnswer | Cause::HandshakeClosed => Retry::IfReached,
             _ => Retry::Never,
         };
-        let proxy = error.url().and_then(|url| self.connections.proxy(url));
-        if let Some((proxy, why)) = proxy.zip(cause.as_fault_of_proxy()) {
-            return RequestError::new(self.proxy_failure(proxy, peer, why), retry);
+        let server = self.name(peer);
+        if let Some((proxy, why)) = self.connections.proxy(url).zip(cause.as_fault_of_proxy()) {
+            let why = describe_proxy_failure(&server, proxy, why);
+            return RequestError::new(self.unreachable(peer, url, why), retry);
         }
 
-        let server = self.name(peer);
         let remedy = match cause {
             Cause::PlainHttp | Cause::HandshakeClosed => {
                 let address = if peer == Peer::Registry { &format!("\"{server}\"") } else { "its HOST:PORT" };
@@ -97,12 +104,23 @@ impl Session<'_> {
             }
             _ => String::new(),
         };
-        RequestError::new(Refused::Failed(cause.describe(&server) + &remedy), retry)
+        RequestError::new(self.unreachable(peer, url, cause.describe(&server) + &remedy), retry)
     }
 
-    /// Explains a request that did not get past its proxy.
-    pub(crate) fn proxy_failure(&self, proxy: &Chosen, peer: Peer, why: &str) -> Refused {
-        Refused::Failed(describe_proxy_failure(&self.name(peer), proxy, why))
+    /// Explains the end of the caller's time limit. `describe` gets the name of the server that has
+    /// not responded.
+    pub fn timed_out(&self, describe: impl FnOnce(&str) -> String) -> Refused {
+        let awaited = self.trail.lock().awaited.clone();
+        let (peer, url) = awaited.unwrap_or_else(|| (Peer::Registry, self.base.clone()));
+        self.unreachable(peer, &url, describe(&self.name(peer)))
+    }
+
+    /// A failed connection to `url`, with the server's address if `why` cannot name the server.
+    pub(super) fn unreachable(&self, peer: Peer, url: &Url, why: String) -> Refused {
+        match self.trail.lock().address(url, self.credential.map(Entry::password)) {
+            Some(address) if peer != Peer::Registry => Refused::Unreachable { why, address },
+            _ => Refused::Failed(why),
+        }
     }
 }
 
@@ -137,7 +155,7 @@ mod tests {
         let session = session(&connections, "registry.test");
         let client = reqwest::Client::builder().no_proxy().dns_resolver(NoNames).build().unwrap();
         let error = client.get(session.base.clone()).send().await.unwrap_err();
-        let failure = session.failure(&error, Peer::Registry);
+        let failure = session.failure(&error, Peer::Registry, &session.base);
         let Refused::Failed(why) = failure.refused else { panic!("{failure:?}") };
         assert!(why.starts_with("cannot connect to registry.test: unknown host name"), "{why}");
         assert_eq!(failure.retry, Retry::IfReached);

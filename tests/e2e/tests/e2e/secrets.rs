@@ -9,4 +9,5 @@ mod precheck;
 mod program;
 mod rotate;
 mod usage;
+mod verdicts;
 mod verify;

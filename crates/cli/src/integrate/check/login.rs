@@ -1,21 +1,20 @@
 //! Judges the login that a plugin returned: its expiry, and for an image the registry's answer.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use pi_client::Hidden;
-use pi_registry::{Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, status};
+use pi_registry::{Checked, Connections, Refused, Wanted, advice, status};
 use pi_runtime::host::{is_loopback, without_port};
 use pi_types::docker_config::{self, IDENTITY_TOKEN_USER, Keyring};
 use pi_types::terminal::shell_word;
 
 use super::plugin::Explanation;
-use super::{Check, FILE_BYTES_MAX, PullSource, files_in};
-use crate::context::{Context, read_file};
+use super::reach::{
+    CertsDirectories, REGISTRY_TIMEOUT, connections, lacks_tls, may_need_client_certificate, uses_plain_http,
+};
+use super::{Check, PullSource};
+use crate::context::Context;
 use crate::output;
-
-/// The limit on trying one image at its registry.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A plugin's answer. Has no `Debug`, because it holds a password.
 pub(super) struct Login {
@@ -87,22 +86,35 @@ impl Login {
             return Ok("the login was not tested against the registry".to_owned());
         }
 
-        let wanted = Wanted { repository, version: target.version.as_deref() };
-        let (mut outcome, lacks_tls) =
-            tokio::join!(self.try_at(target, wanted, Vec::new(), cx), lacks_tls(&target.host));
+        self.try_at_registry(target, Wanted { repository, version: target.version.as_deref() }, cx).await
+    }
+
+    /// Tests the login in the way in which the pulling program would reach the registry.
+    async fn try_at_registry(
+        &self,
+        target: &PullSource,
+        wanted: Wanted<'_>,
+        cx: &Context,
+    ) -> Result<String, String> {
+        let host = &target.host;
+        let certs = CertsDirectories::of(host, self.certs_directory.clone(), cx);
+        let (mut outcome, lacks_tls) = tokio::join!(
+            self.try_at(host, wanted, connections(certs.authorities(), Vec::new())),
+            lacks_tls(host)
+        );
 
         // Without a port in the name, plain HTTP has a port of its own. An answer there must not
         // hide a fault of the HTTPS registry, such as an untrusted certificate.
         let may_be_plain = matches!(outcome, Err(Refused::Failed(_))) && lacks_tls;
 
         // Docker falls back to plain HTTP on loopback, where the password cannot be overheard.
-        if may_be_plain && is_loopback(without_port(&target.host)) {
-            let plain = self.try_at(target, wanted, vec![target.host.clone()], cx).await;
+        if may_be_plain && is_loopback(without_port(host)) {
+            let plain = self.try_at(host, wanted, connections(certs.authorities(), vec![host.clone()])).await;
             // An HTTPS port answers plain HTTP with 400, which must not hide the first error.
-            if !matches!(plain, Err(Refused::Failed(_) | Refused::Status(400))) {
+            if !matches!(plain, Err(Refused::Failed(_))) {
                 outcome = plain;
             }
-        } else if may_be_plain && uses_plain_http(&target.host).await {
+        } else if may_be_plain && uses_plain_http(host).await {
             return Ok(
                 "the login was not tested, because the registry uses plain HTTP. Pulls work only if the \
                        container runtime treats the registry as insecure"
@@ -110,68 +122,99 @@ impl Login {
             );
         }
 
-        // Without a tag or digest, the argument may be a path that is no repository itself.
-        let is_image = target.version.is_some();
+        if matches!(outcome, Err(Refused::Failed(_) | Refused::Unasked(400)))
+            && let Some(file) = certs.client_certificate()
+            && may_need_client_certificate(host, certs.authorities()).await
+        {
+            return Ok(format!(
+                "the login was not tested, because the registry seems to require a client certificate. Pulls \
+                 can use {}, but `pi` sends none",
+                file.display()
+            ));
+        }
+
         match outcome {
             Ok(Checked::Accepted) => Ok("the registry accepts the login".to_owned()),
-            Ok(Checked::NotNeeded) => Ok("the image is public".to_owned()),
+            Ok(Checked::Open) => Ok("the image is public".to_owned()),
             Ok(Checked::Redirected(remark) | Checked::Unproven(remark)) => Ok(remark),
-            Err(Refused::LoginWithheld(why)) => Err(why),
-            Err(Refused::Status(code @ (401 | 403))) => Err(format!(
+            Err(refused) => self.judge(refused, target),
+        }
+    }
+
+    /// Whether a failed test means that the pull would fail, with the cause.
+    fn judge(&self, refused: Refused, target: &PullSource) -> Result<String, String> {
+        // Without a tag or digest, the argument may be a path that is no repository itself.
+        let is_image = target.version.is_some();
+        let on_tags = advice::on_tags(&refused).filter(|_| !is_image).unwrap_or_default();
+        let untested = |why: String| match is_image {
+            true => Err(format!(
+                "cannot test the login against the registry: {why}. If the registry is reachable only \
+                 through a proxy or mirror, skip this test by specifying only the host: --check {}",
+                target.host
+            )),
+            false => Ok(format!("the login was not tested against the registry: {why}")),
+        };
+
+        match refused {
+            Refused::Unasked(code @ (401 | 403)) => {
+                Err(format!("{}: the login was not sent. {}{on_tags}", status(code), advice::unasked(code)))
+            }
+            Refused::Status(400) | Refused::Login(400) => Err(format!(
+                "the registry answers the login with {}. {}{on_tags}. {}",
+                status(400),
+                advice::BAD_LOGIN,
+                self.how_to_update(target)
+            )),
+            Refused::Status(code @ (401 | 403)) | Refused::Login(code) => Err(format!(
                 "the registry rejects the login, or denies it this image ({}). Check the image's name, the \
-                 user's permissions and the registry's policies. {}",
+                 user's permissions, a token's scopes and the registry's policies{on_tags}. {}",
                 status(code),
                 self.how_to_update(target)
             )),
-            Err(Refused::Status(404)) if !is_image => {
+            Refused::Status(404) | Refused::Unasked(404) if !is_image => {
                 Ok("the registry has no repository with this name. If you meant an image, include its tag: \
                     --check IMAGE:TAG"
                     .to_owned())
             }
-            Err(Refused::Status(404)) => {
+            Refused::Status(404) => {
                 Err("the registry has no such image, or the login has no access to the image".to_owned())
             }
-            Err(Refused::Incomplete(why)) => Err(why),
-            Err(Refused::Status(code)) => Err(format!("the registry returned {}", status(code))),
-            Err(Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why)) if is_image => {
-                Err(format!(
-                    "cannot test the login against the registry: {why}. If the registry is reachable only \
-                 through a proxy or mirror, skip this test by specifying only the host: --check {}",
-                    target.host
-                ))
+            Refused::Unasked(404) => Err("the registry has no such image, and asked for no login".to_owned()),
+            Refused::Status(code) | Refused::Unasked(code) => {
+                Err(format!("the registry returned {}{on_tags}", status(code)))
             }
-            Err(Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why)) => {
-                Ok(format!("the login was not tested against the registry: {why}"))
-            }
+            Refused::LoginWithheld(why) | Refused::Incomplete(why) => Err(why),
+            Refused::Unreachable { why, address } => untested(advice::with_address(&why, &address)),
+            Refused::Failed(why) | Refused::Unclear(why) | Refused::Redirected(why) => untested(why),
         }
     }
 
     async fn try_at(
         &self,
-        target: &PullSource,
+        registry: &str,
         wanted: Wanted<'_>,
-        insecure: Vec<String>,
-        cx: &Context,
+        connections: Result<Connections, Refused>,
     ) -> Result<Checked, Refused> {
-        let connections = connections(authorities(&target.host, self.certs_directory.clone(), cx), insecure)?;
-
         // `pi_registry` takes its logins from a payload, so wrap this one in a payload.
         let payload = docker_config::write(&docker_config::Login {
-            server: target.host.clone(),
+            server: registry.to_owned(),
             username: self.username.clone(),
             password: self.password.expose().to_owned().into(),
             email: None,
         });
 
         let keyring = Keyring::parse([payload.as_slice()]).unwrap_or_default();
-        let entry = keyring.entries().next().ok_or_else(|| Refused::Failed("invalid login".to_owned()))?;
+        let login = keyring.entries().next().ok_or_else(|| Refused::failed("invalid login"))?;
 
-        let checked = pi_registry::check(&connections, &target.host, Some(wanted), entry);
-        let late = || {
-            Refused::Failed(format!("the registry did not respond within {} s", REGISTRY_TIMEOUT.as_secs()))
+        let connections = &connections?;
+        let check = pi_registry::Check {
+            connections,
+            registry,
+            login,
+            timeout: REGISTRY_TIMEOUT,
+            timeout_option: None,
         };
-
-        pi_net::dns::timeout(REGISTRY_TIMEOUT, checked).await.ok_or_else(late)?
+        check.run(Some(wanted)).await
     }
 
     fn how_to_update(&self, target: &PullSource) -> String {
@@ -185,51 +228,4 @@ impl Login {
              -n {namespace} -r {region}`"
         )
     }
-}
-
-/// Whether the registry's HTTPS port is closed or does not speak TLS.
-async fn lacks_tls(registry: &str) -> bool {
-    let Ok(connections) = connections(None, Vec::new()) else { return false };
-    // The timeout for connecting must end first: a registry that stalls later does speak TLS.
-    let limit = REGISTRY_TIMEOUT + Duration::from_secs(1);
-    pi_net::dns::timeout(limit, pi_registry::lacks_tls(&connections, registry)).await.unwrap_or(false)
-}
-
-/// Whether the registry answers in plain HTTP, to which a container runtime may fall back.
-async fn uses_plain_http(registry: &str) -> bool {
-    let Ok(connections) = connections(None, vec![registry.to_owned()]) else { return false };
-    let answered = pi_registry::uses_plain_http(&connections, registry);
-    pi_net::dns::timeout(REGISTRY_TIMEOUT, answered).await.unwrap_or(false)
-}
-
-fn connections(ca: Option<Vec<u8>>, insecure: Vec<String>) -> Result<Connections, Refused> {
-    let connections = Connections::new(Settings {
-        agent: "pi",
-        connect_timeout: REGISTRY_TIMEOUT,
-        ca,
-        insecure,
-        // The pulling programs send the login to any token server that the registry names.
-        token_servers: TokenServers::Any,
-        options: Options {
-            insecure: "your container runtime's list of insecure registries",
-            ca: "your container runtime's certs.d directory",
-        },
-    });
-
-    connections.map_err(|error| Refused::Failed(error.to_string()))
-}
-
-/// The certificates that Docker, Podman or containerd trust for this registry alone.
-fn authorities(registry: &str, only: Option<PathBuf>, cx: &Context) -> Option<Vec<u8>> {
-    let system = ["/etc/docker", "/etc/containers", "/etc/containerd"].map(PathBuf::from);
-    let own = cx.home().map(|home| home.join(".config/containers"));
-    let all = system.into_iter().chain(own).map(|base| base.join("certs.d").join(registry));
-    let directories = only.map_or_else(|| all.collect(), |only| vec![only]);
-
-    let mut pem = Vec::new();
-    for file in directories.iter().flat_map(|directory| files_in(directory, &["crt"])) {
-        pem.extend(read_file(&file, FILE_BYTES_MAX).unwrap_or_default().iter());
-        pem.push(b'\n');
-    }
-    Some(pem).filter(|pem| !pem.is_empty())
 }

@@ -48,7 +48,7 @@ impl Download<'_> {
         let url = self.session.url(&format!("manifests/{version}"))?;
         let response = match self.retry(|| self.session.request(Method::HEAD, &url, MANIFESTS, 0)).await {
             // Some registries do not support HEAD.
-            Err(Refused::Status(400 | 405 | 501)) => return Ok(None),
+            Err(refused) if matches!(refused.status(), Some(400 | 405 | 501)) => return Ok(None),
             result => result?,
         };
         self.progress.touch();
@@ -96,12 +96,12 @@ impl Download<'_> {
             if received.bytes > before {
                 retries = Retries::new();
             }
-            match failure.refused {
+            match failure.refused.status() {
                 _ if failure.is_not_found => {
                     let missing = || incomplete(self.registry, "layer or configuration", &blob.digest);
                     url = others.next().filter(|_| before == 0).ok_or_else(missing)?;
                 }
-                Refused::Status(400 | 416) if from > 0 => has_ranges = false,
+                Some(400 | 416) if from > 0 => has_ranges = false,
                 _ => retries.pause(failure, self.session.is_reached()).await?,
             }
         }
@@ -131,8 +131,9 @@ impl Download<'_> {
 
         // Without `Content-Length`, a body that ends early may have been interrupted, so retry it.
         let retry = if response.content_length().is_some() { Retry::Never } else { Retry::Soon };
-        let peer = self.session.peer(response.url());
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.session.failure(&error, peer))? {
+        let source = response.url().clone();
+        let broken = |error| self.session.failure(&error, self.session.peer(&source), &source);
+        while let Some(chunk) = response.chunk().await.map_err(broken)? {
             let known = usize::try_from(received.bytes - at).unwrap_or(usize::MAX);
             let new = chunk.get(known..).unwrap_or_default();
             at += chunk.len() as u64;

@@ -1,5 +1,7 @@
 //! Tests that the message of a failed pull gives the cause and the remedy.
 
+use std::time::Duration;
+
 use pi_test_support::certificates::Identity;
 use pi_test_support::http::{Answer, Server};
 use pi_test_support::proxy::closed_address;
@@ -7,7 +9,7 @@ use pi_types::pod::PullPolicy;
 use serde_json::json;
 
 use super::mock::{Image, digest};
-use super::{Machine, PASSWORD, pull, secret, secret_with};
+use super::{LOGIN, Machine, PASSWORD, pull, secret, secret_with};
 
 async fn over_tls(identity: &Identity) -> Server {
     let image = Image::new(&[b"layer"]);
@@ -43,6 +45,68 @@ async fn a_plain_registry_that_refuses_an_image_is_not_taken_for_one_with_tls() 
 }
 
 #[tokio::test]
+async fn a_login_that_was_never_sent_is_not_blamed() {
+    for (answer, expected) in [
+        (Answer::status(403), "was not sent. The registry refused the request before it asked for a login"),
+        (Answer::status(401), "was not sent. The registry's answer does not say how to log in"),
+        (Answer::status(401).with("www-authenticate", "Bearer realm=/token"), "a valid URL as its realm"),
+        (Answer::status(404), "so the pull was anonymous"),
+        (Answer::status(429).with("retry-after", "3600"), "is rate-limiting anonymous pulls"),
+    ] {
+        let server = Server::start(move |_, _| answer.clone()).await;
+        let message = Machine::of(&server.address).fails(&server.address).await;
+
+        assert!(message.contains(expected) && message.contains("secret default/hub"), "{message}");
+        assert!(!message.contains("password"), "{message}");
+        assert!(server.requests().iter().all(|it| it.header("authorization").is_empty()));
+    }
+}
+
+#[tokio::test]
+async fn a_400_in_answer_to_a_login_names_the_secret_and_the_next_login_is_tried() {
+    let (identity, image) = (Identity::new("127.0.0.1", false), Image::new(&[b"layer"]));
+    let server =
+        Server::start_with(Some(&identity), move |_, request| match request.header("authorization") {
+            "" => Answer::status(401).with("www-authenticate", "Basic realm=r"),
+            LOGIN => image.answer(request),
+            _ => Answer::status(400),
+        })
+        .await;
+    let (machine, host) = (Machine::trusting(&identity.pem()), &server.address);
+    let wrong = secret_with("ecr", host, "of-another-region");
+
+    let message = machine.pull_with(host, vec![wrong.clone()]).await.unwrap_err().message;
+    assert!(message.contains("secret default/ecr") && message.contains("AWS region"), "{message}");
+    machine.pull_with(host, vec![wrong, secret("hub", host)]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_registry_that_answers_head_with_400_before_any_login_still_serves_the_image() {
+    let (identity, image) = (Identity::new("127.0.0.1", false), Image::new(&[b"layer"]));
+    let server = Server::start_with(Some(&identity), move |_, request| match request.method.as_str() {
+        "HEAD" => Answer::status(400),
+        _ => image.answer(request),
+    })
+    .await;
+
+    Machine::trusting(&identity.pem()).pull(&server.address).await.unwrap();
+    assert!(server.requests().iter().all(|it| it.header("authorization").is_empty()), "no login is offered");
+}
+
+#[tokio::test]
+async fn a_token_server_that_never_answers_is_blamed_but_not_named() {
+    let tokens = Server::start(|_, _| Answer::status(200).after(Duration::from_secs(3_600))).await;
+    let realm = tokens.address.clone();
+    let server = Server::start(move |_, _| Answer::token_from(&realm)).await;
+    let mut machine = Machine::of(&server.address);
+    machine.settings.progress_timeout_ms = 5_000;
+
+    let message = machine.fails(&server.address).await;
+    assert!(message.starts_with("no data received from the token server of"), "{message}");
+    assert!(message.contains("pi-kubelet's log") && !message.contains(&tokens.address), "{message}");
+}
+
+#[tokio::test]
 async fn a_redirect_that_drops_the_login_is_named_and_each_login_is_tried() {
     for (redirected, status, expected) in [
         ("/manifests/", 401, "redirects to another server, which gets no login"),
@@ -75,7 +139,7 @@ async fn only_trusted_and_valid_certificates_are_accepted() {
         // Self-signed with the CA flag, as in the Docker registry's guide.
         (Identity::new("127.0.0.1", true), true, None),
         (issued_to("127.0.0.1"), false, Some("is signed by an unknown CA. Add the CA")),
-        (Identity::new("127.0.0.1", true), false, Some("pull.registry_ca")),
+        (Identity::new("127.0.0.1", true), false, Some("pull.registry_ca), and restart pi-kubelet")),
         (Identity::valid_in("127.0.0.1", false, 2000, 2001), true, Some("has expired")),
         (Identity::valid_in("127.0.0.1", true, 2000, 2001), true, Some("has expired")),
         (Identity::valid_in("127.0.0.1", false, 3000, 3001), true, Some("is not valid yet")),
@@ -129,6 +193,7 @@ async fn each_http_status_has_its_own_message() {
         .await;
         let message = Machine::of(&server.address).fails(&server.address).await;
         assert!(message.starts_with(&expected.replace("HOST", &server.address)), "{message}");
+        assert_eq!(message.ends_with("check its scopes"), matches!(status, 401 | 403), "{message}");
     }
 }
 

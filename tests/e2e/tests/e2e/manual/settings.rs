@@ -25,8 +25,8 @@ Environment variables (`PI_GATEWAY_LIMITS__DRAIN_MS=500`) override the file, and
 A server does not start if a key is unknown or a value is invalid. It reports all problems together.
 
 A required setting in an optional section is required only if that section is present. Changes need
-a restart, with these exceptions: certificate files are reloaded when they change, and SIGHUP
-applies `log.level`, a node's `issuers` and a gateway's `regions`.
+a restart, with these exceptions: certificate files other than `pull.registry_ca` are reloaded when
+they change, and SIGHUP applies `log.level`, a node's `issuers` and a gateway's `regions`.
 ";
 /// Types that are strings in TOML.
 const TEXTS: [&str; 13] = [

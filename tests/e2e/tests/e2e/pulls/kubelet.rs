@@ -9,8 +9,11 @@ use pi_e2e::kubelet::{EXAMPLE_POD, Fixture, USER, events};
 use pi_e2e::process::audit_trail;
 use pi_e2e::tokens::token_client;
 use pi_e2e::{Pi, Registry, US, assert_has, eventually, one_node, pi_region, request, tenant};
+use pi_test_support::http::{Answer, Server};
 use pi_test_support::privileges::may_not_inspect;
+use pi_test_support::proxy::closed_address;
 use rustix::process::Signal;
+use serde_json::json;
 
 fn condition(pod: &pods::Pod) -> &pods::Condition {
     let conditions = &pod.status.as_ref().unwrap().conditions;
@@ -113,6 +116,29 @@ async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
     let request = request::update("regcred", fixture.payload(&fixture.password));
     fixture.client.update(request, CallOptions::default()).await.unwrap();
     fixture.is_pulled("app", &digest).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn only_the_kubelets_log_names_a_storage_host_that_cannot_be_reached() {
+    let storage = closed_address().to_string();
+    let location = format!("http://{storage}/layers?signature=abc");
+    let config = json!({"digest": format!("sha256:{}", "0".repeat(64)), "size": 2});
+    let registry = Server::start(move |_, request| match request.path.contains("/blobs/") {
+        true => Answer::status(307).with("location", location.as_str()),
+        false => Answer::body(json!({"config": config, "layers": []}).to_string()),
+    });
+    let registry = registry.await.address;
+    let insecure = ("pull.insecure_registries".to_owned(), format!("[\"{registry}\"]"));
+    let fixture = Fixture::start_with("storage", |spec| spec.kubelet_settings.push(insecure)).await;
+
+    fixture.pi.ok(&["run", "app", &format!("--image={registry}/app:v1")]).await;
+    let pod = format!("{:?}", fixture.becomes("app", "ImagePullBackOff").await);
+    assert_has(&pod, &["the storage server of registry", "the operator finds that server's address"]);
+    assert!(!pod.contains(&storage), "{pod}");
+
+    let log = std::fs::read_to_string(fixture.cluster.process(Role::Kubelet, US, 1).log()).unwrap();
+    assert!(log.contains(&storage) && !log.contains("signature"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,7 @@
 //! The credential plugins with Skopeo, Podman, Docker and a model of Kubernetes' kubelet. Each is
 //! configured from the output of `pi integrate`.
 
+mod causes;
 mod check;
 mod logins;
 mod outages;
