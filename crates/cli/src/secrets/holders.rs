@@ -139,13 +139,23 @@ fn addresses<'a>(logins: impl IntoIterator<Item = &'a Login>) -> String {
     shown.join(", ")
 }
 
-/// Reads every secret of the session's regions, because any address may have the user's password.
-pub(super) async fn all(session: &Session) -> (Vec<Holder>, Tally) {
-    let (answers, tally) = session.read_each(all_of_region).await;
-    (answers.into_iter().flat_map(|(_, holders)| holders).collect(), tally)
+/// All secrets that the caller can read in the session's regions.
+pub(super) struct Searched {
+    pub holders: Vec<Holder>,
+    pub tally: Tally,
+    /// Whether the caller's credential is limited to some namespaces in one of the regions.
+    pub is_limited: bool,
 }
 
-async fn all_of_region(region: Region<'_>) -> Result<Vec<Holder>> {
+/// Reads every secret of the session's regions, because any address may have the user's password.
+pub(super) async fn all(session: &Session) -> Searched {
+    let is_limited = Cell::new(false);
+    let (answers, tally) = session.read_each(async |region| all_of_region(region, &is_limited).await).await;
+    let holders = answers.into_iter().flat_map(|(_, holders)| holders).collect();
+    Searched { holders, tally, is_limited: is_limited.get() }
+}
+
+async fn all_of_region(region: Region<'_>, is_limited: &Cell<bool>) -> Result<Vec<Holder>> {
     let mut holders = Vec::new();
     for listed in region.list(Kind::Secret, &Filter::default()).await? {
         holders.extend(Holder::read(region, &listed.id()).await?);
@@ -154,11 +164,14 @@ async fn all_of_region(region: Region<'_>) -> Result<Vec<Holder>> {
 
     // A list of all namespaces silently leaves out those that the credential cannot use.
     match region.read(Client::get_caller, GetCallerRequest { region: region.to_string() }).await {
-        Ok(caller) if !caller.namespaces.is_empty() => region.cx().warn_once(&format!(
-            "your credential is limited to the namespaces {}, so secrets in other namespaces may still \
-             have the old password. Ask the tenant's admin to search them",
-            caller.namespaces.join(", ")
-        )),
+        Ok(caller) if !caller.namespaces.is_empty() => {
+            is_limited.set(true);
+            region.cx().warn_once(&format!(
+                "your credential is limited to the namespaces {}, so secrets in other namespaces may still \
+                 have the old password. Ask the tenant's admin to search them",
+                caller.namespaces.join(", ")
+            ));
+        }
         Err(failure) if failure.retryable() => return Err(failure),
         _ => {}
     }

@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::holders::login::Login;
 use super::holders::search::{self, Finding, Search};
-use super::holders::{self, Copies, Holder};
+use super::holders::{self, Copies, Holder, Searched};
 use crate::context::Context;
 use crate::failure::{EXIT_DIFFERS, Failure, Result};
 use crate::input;
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: &SecretOutdatedArgs, cx: &Context) -> Result {
     let findings = if let Some(exported) = &exported {
         print_exported(&search, exported, cx)
     } else {
-        let (holders, listed) = holders::all(&session).await;
+        let Searched { holders, tally: listed, .. } = holders::all(&session).await;
         tally = listed.with_failures_of(tally);
 
         let rows = search.rows(&holders, |holder| &holder.logins);

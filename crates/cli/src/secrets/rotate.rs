@@ -1,5 +1,5 @@
 //! `pi secret rotate`: replaces one login in every secret that holds it. `old` decides which login
-//! that is, and `replace` changes one secret.
+//! that is, `replace` changes one secret, and `left` reports the logins that stay.
 //!
 //! **Invariant:** the new password goes only into entries that have the named host, and the old
 //! user and password.
@@ -7,6 +7,7 @@
 //! second run must read the old login from the named secret, because no region returns an earlier
 //! payload.
 
+mod left;
 mod old;
 mod replace;
 
@@ -14,10 +15,10 @@ use clap::Args;
 use pi_client::settings::Side;
 use pi_types::terminal::{escaped, shell_word};
 
+use self::left::Left;
 use self::old::Sources;
 use self::replace::{NewLogin, Replacement};
 use super::holders::login::Login;
-use super::holders::search::{self, Finding, Search};
 use super::holders::{self, Copies, Holder};
 use super::precheck::{Precheck, VerifyArgs};
 use crate::args::ServerDryRun;
@@ -42,6 +43,10 @@ pub(crate) struct SecretRotateArgs {
     /// Name of a secret that has the old password
     #[arg(value_name = "NAME")]
     names: Vec<String>,
+    /// Change nothing, and exit with 7, if a login would keep the old password. Exit with 1 if a
+    /// region or namespace cannot be searched
+    #[arg(long)]
+    fail_if_left: bool,
     #[command(flatten)]
     preview: ServerDryRun,
     #[command(flatten)]
@@ -91,25 +96,39 @@ async fn rotate(
     let old = sources.old_login(&new.login)?;
 
     // The other secrets are read after the prompt, which may have waited for a long time.
-    let (holders, listed) = holders::all(session).await;
-    let searched = Tally::default().with_failures_of(found).with_failures_of(listed);
+    let mut searched = holders::all(session).await;
+    searched.tally = Tally::default().with_failures_of(found).with_failures_of(searched.tally);
+    if args.fail_if_left {
+        left::require_complete(&searched, session).await?;
+    }
+    let (holders, username) = (&searched.holders, args.credential.docker_username.as_deref());
 
     let Some(old) = old else {
         cx.note(&format!("note: secret \"{name}\" already has this login, so nothing was changed"));
         if let Some(expiry) = expiry {
             cx.note(&date_note(expiry, &id, &copies, server));
         }
-        print_left(&holders, None, &new.login, |_| false, args, cx);
-        return searched.outcome();
+        if args.fail_if_left {
+            cx.warn(
+                "--fail-if-left cannot search for the old password, because that secret no longer has it",
+            );
+        }
+        Left::find(holders, None, &new.login, username, |_| false).print(cx);
+        return searched.tally.outcome();
     };
 
     let replacement = Replacement::new(old, &new);
+    let left = Left::find(holders, Some(old), &new.login, username, |login| replacement.replaces(login));
+    if args.fail_if_left {
+        left.refuse_old_password(cx)?;
+    }
+
     let affected = Vec::from_iter(holders.iter().filter(|holder| replacement.applies_to(holder)));
     check_sizes(&affected, &replacement, cx)?;
 
     let (last, first): (Vec<_>, Vec<_>) = affected.into_iter().partition(|it| sources.depend_on(it, old));
     let changes = async {
-        let tally = replace_in(&first, &replacement, session).await.with_failures_of(searched);
+        let tally = replace_in(&first, &replacement, session).await.with_failures_of(searched.tally);
         if tally.failed > 0 {
             return tally;
         }
@@ -118,7 +137,7 @@ async fn rotate(
     };
     let tally = cx.changes.protect(changes).await;
 
-    print_left(&holders, Some(old), &new.login, |login| replacement.replaces(login), args, cx);
+    left.print(cx);
     replacement.print_undo(cx);
     print_next_step(tally, &id, old, &new.login, cx);
     tally.outcome()
@@ -198,42 +217,6 @@ async fn replace_in(holders: &[&Holder], replacement: &Replacement<'_>, session:
         holders.iter().copied().filter(|holder| holder.region == *region.name).map(Ok).collect()
     };
     session.change_found(find, None, async |region, holder| replacement.apply(region, holder).await).await
-}
-
-/// Lists the logins with the user, the registry or the old password that the rotation does not
-/// replace.
-fn print_left(
-    holders: &[Holder],
-    old: Option<&Login>,
-    new: &Login,
-    is_replaced: impl Fn(&Login) -> bool,
-    args: &SecretRotateArgs,
-    cx: &Context,
-) {
-    let search = Search { current: vec![new], former_user: old.map(|old| old.username.as_str()), old };
-    let mut rows = search.rows(holders, |holder| &holder.logins);
-    rows.retain(|row| !is_replaced(row.login));
-    if rows.is_empty() {
-        return;
-    }
-
-    // Do not advise another rotation, which would change the row's login in all namespaces.
-    let has_new_user =
-        old.map_or(args.credential.docker_username.is_some(), |old| old.username != new.username);
-    let user = if has_new_user { " --docker-username=USER" } else { "" };
-    cx.warn(&format!(
-        "these logins are left unchanged. To give one of them the new password, use the values of its row: \
-         `pi secret update NAME --merge --docker-server=REGISTRY{user} --docker-password-stdin -n NAMESPACE \
-         -r REGION`"
-    ));
-    cx.text(&search::table(&rows));
-
-    if rows.iter().any(|row| row.finding == Finding::OldPassword) {
-        cx.warn(
-            "do not revoke the old password yet: pulls with the logins marked \"old password\" may then \
-             fail. Update them first. Keep this list, because no later search can recognise the old password",
-        );
-    }
 }
 
 /// Prints how to finish a failed rotation, or how to search Kubernetes after a complete one.

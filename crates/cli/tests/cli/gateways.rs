@@ -73,6 +73,24 @@ fn a_rotation_prints_the_command_for_a_region_that_only_another_gateway_has() {
 }
 
 #[test]
+fn fail_if_left_changes_nothing_if_a_region_is_down_or_only_another_gateway_has_it() {
+    let strict = format!("{ROTATE} --fail-if-left");
+    for (first, second, cause) in [
+        (gateway(&BOTH, &["eu-west1"]), gateway(&BOTH, &["eu-west1"]), "a region could not be searched"),
+        (gateway(&["us-central1"], &[]), gateway(&BOTH, &[]), "the gateways disagree about the regions"),
+    ] {
+        let home = home_of(&first);
+        store(&home, "pull", &["r.test=bob:old-pw"]);
+        let stored = || ["regcred", "pull"].map(|name| logins(&home, name));
+
+        run(&home, &strict, &first, &second.address).fails(Exit::Error, cause);
+        assert_eq!(stored(), [["r.test=bob:old-pw"]; 2]);
+        run(&home, &format!("{strict} -r us-central1"), &first, &second.address).succeeded();
+        assert_eq!(stored(), [["r.test=bob:new-pw"]; 2]);
+    }
+}
+
+#[test]
 fn every_revocation_warns_of_a_further_region_also_if_it_fails() {
     let (outdated, current) = (Fake::start(&["us-central1"], &[]), Fake::start(&BOTH, &[]));
     let home = client_of(&outdated).var("PI_TOKEN", "insecure-operator:ops");

@@ -173,6 +173,39 @@ fn the_old_password_under_any_username_is_marked_and_stays() {
 }
 
 #[test]
+fn fail_if_left_changes_nothing_while_a_login_would_keep_the_old_password() {
+    let home = two_regions();
+    let strict = format!("{ROTATE} --fail-if-left");
+    store(&home, "regcred --all-regions", &[OLD]);
+    store(&home, "pull", &[OLD]);
+    store(&home, "unrelated", &["r.test=bob:other-pw", "r.test/a=carol:her-pw"]);
+
+    for left in ["r.test=ci:old-pw", "m.test=bob:old-pw"] {
+        store(&home, "left -n ci -r eu-west1", &[left]);
+        for option in [" --dry-run", ""] {
+            let refused = home.run_stdin(&format!("{strict}{option}"), "new-pw");
+            refused.reports("error: --fail-if-left: nothing was changed").exits(Exit::Differs);
+            assert_eq!(rows(&refused)[1], format!("eu-west1 ci left {} old password", &left[..6]));
+        }
+        for place in ["regcred", "regcred -r eu-west1", "pull"] {
+            assert_eq!(logins(&home, place), [OLD]);
+        }
+        home.run("secret delete left -n ci -r eu-west1").succeeded();
+    }
+
+    // Only the regions of `-r` count, and the second run still finds what the first has left out.
+    store(&home, "left -r eu-west1", &["r.test=ci:old-pw"]);
+    rotate(&home, &format!("{strict} -r us-central1"));
+    home.run_stdin(&strict, "new-pw").exits(Exit::Differs);
+    assert_eq!([logins(&home, "pull"), logins(&home, "regcred -r eu-west1")], [[NEW], [OLD]]);
+
+    home.run("secret delete left -r eu-west1").succeeded();
+    rotate(&home, &strict);
+    assert_eq!(logins(&home, "regcred -r eu-west1"), [NEW]);
+    rotate(&home, &strict).reports("--fail-if-left cannot search for the old password");
+}
+
+#[test]
 fn all_names_of_docker_hub_are_one_host() {
     let home = two_regions();
     let names = ["https://index.docker.io/v1/", "docker.io/team", "registry-1.docker.io"];

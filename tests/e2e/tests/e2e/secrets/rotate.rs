@@ -93,6 +93,10 @@ async fn a_missing_role_changes_nothing_and_hidden_namespaces_get_a_warning() {
     assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
 
     let limited = user("d", "--role=read,access,write --namespaces=default").await;
+    let refused = limited.line(&format!("{ROTATE} --fail-if-left"), Exit::Error).await;
+    assert!(refused.contains("your credential cannot search all namespaces"), "{refused}");
+    assert_eq!(passwords(&pi).await, ["old-pw"; 3]);
+
     for line in [ROTATE, "secret outdated db"] {
         assert_eq!(
             limited.line(line, Exit::Success).await.matches("limited to the namespaces default").count(),

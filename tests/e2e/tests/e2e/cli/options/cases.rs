@@ -188,8 +188,9 @@ pub const EXCUSED: &[(&str, &str)] = &[
     ("secret verify", "--insecure-registries --token-servers"),
     // These need a pod that changes: see wait.rs.
     ("wait", "--timeout --fail-fast"),
-    // This needs a second user: see the tests of `pi-cli`.
+    // These need a second user: see the tests of `pi-cli`.
     ("secret outdated", "--old-username"),
+    ("secret rotate", "--fail-if-left"),
     // These ask for what the line already does.
     ("secret get db", "--sort-by"),
     ("pod get web", "--sort-by"),

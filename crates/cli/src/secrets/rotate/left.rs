@@ -1,0 +1,93 @@
+//! Lists the logins that a rotation leaves unchanged, and with `--fail-if-left` refuses a rotation
+//! after which the old password may still be in use.
+
+use crate::context::Context;
+use crate::failure::{EXIT_DIFFERS, Failure, Result};
+use crate::secrets::holders::login::Login;
+use crate::secrets::holders::search::{self, Finding, Row, Search};
+use crate::secrets::holders::{Holder, Searched};
+use crate::session::Session;
+
+/// The logins with the user, the registry or the old password that a rotation does not replace.
+pub(super) struct Left<'a> {
+    rows: Vec<Row<'a, Holder>>,
+    /// Whether the new password may belong to another user than the old one.
+    has_new_user: bool,
+}
+
+impl<'a> Left<'a> {
+    /// `old` is `None` if the named secret already has the login `new`. `username` is the value of
+    /// `--docker-username`.
+    pub(super) fn find(
+        holders: &'a [Holder],
+        old: Option<&Login>,
+        new: &Login,
+        username: Option<&str>,
+        is_replaced: impl Fn(&Login) -> bool,
+    ) -> Self {
+        let search = Search { current: vec![new], former_user: old.map(|old| old.username.as_str()), old };
+        let mut rows = search.rows(holders, |holder| &holder.logins);
+        rows.retain(|row| !is_replaced(row.login));
+
+        Self { rows, has_new_user: old.map_or(username.is_some(), |old| old.username != new.username) }
+    }
+
+    /// Prints the list, as a rotation does when it has ended.
+    pub(super) fn print(&self, cx: &Context) {
+        self.print_rows(cx);
+        if self.has_old_password() {
+            cx.warn(
+                "do not revoke the old password yet: pulls with the logins marked \"old password\" may then \
+                 fail. Update them first. Keep this list, because no later search can recognise the old password",
+            );
+        }
+    }
+
+    /// Prints the list and fails if one of its logins has the old password.
+    pub(super) fn refuse_old_password(&self, cx: &Context) -> Result {
+        if !self.has_old_password() {
+            return Ok(());
+        }
+
+        self.print_rows(cx);
+        let refusal = Failure::local(
+            "--fail-if-left: nothing was changed, because the logins marked \"old password\" would keep that \
+             password. Update or delete them, and repeat this command",
+        );
+        cx.error(None, &refusal);
+        Err(Failure::Findings(EXIT_DIFFERS))
+    }
+
+    fn has_old_password(&self) -> bool {
+        self.rows.iter().any(|row| row.finding == Finding::OldPassword)
+    }
+
+    fn print_rows(&self, cx: &Context) {
+        if self.rows.is_empty() {
+            return;
+        }
+
+        // Do not advise another rotation, which would change the row's login in all namespaces.
+        let user = if self.has_new_user { " --docker-username=USER" } else { "" };
+        cx.warn(&format!(
+            "these logins are left unchanged. To give one of them the new password, use the values of its row: \
+             `pi secret update NAME --merge --docker-server=REGISTRY{user} --docker-password-stdin -n NAMESPACE \
+             -r REGION`"
+        ));
+        cx.text(&search::table(&self.rows));
+    }
+}
+
+/// Fails unless the search has covered every namespace of every region, or of the regions in `-r`.
+pub(super) async fn require_complete(searched: &Searched, session: &Session) -> Result {
+    let cause = if searched.tally.failed > 0 {
+        "a region could not be searched. Repeat this command when the error above is fixed"
+    } else if searched.is_limited {
+        "your credential cannot search all namespaces. Use a credential that is not limited to namespaces"
+    } else if session.cx.global.all_regions && !session.further_regions().await.is_empty() {
+        "the gateways disagree about the regions. Use --server with a gateway that serves all regions"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::local(format!("--fail-if-left: nothing was changed, because {cause}")))
+}
