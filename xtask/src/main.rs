@@ -120,7 +120,7 @@ fn run(task: &str, rest: &[String]) -> Result<()> {
         "sim" => setup::run(Build).and_then(|()| step::run_optimised("simulation", "pi-sim", rest)),
         "planted" => planted::run(rest),
         "mutants" => setup::run(Build).and_then(|()| mutants::run(rest)),
-        "setup" => setup::run(Test).and_then(|()| setup::tools::kubernetes()),
+        "setup" => setup::run(Test).and_then(|()| setup::tools::for_tests()),
         _ => unreachable!("the help lists the task {task}, but no code runs it"),
     }
 }

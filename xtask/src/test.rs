@@ -63,7 +63,7 @@ impl Options {
     fn set_up(&self) -> Result<Profile> {
         if self.all {
             setup::run(Purpose::Test)?;
-            setup::tools::kubernetes()?;
+            setup::tools::for_tests()?;
             Ok(Profile::Optimised)
         } else {
             setup::run(Purpose::Demo)?;

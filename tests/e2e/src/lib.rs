@@ -4,7 +4,7 @@
 //!   those of [`kubelet`], [`tokens`] and [`released`].
 //! - Clients: [`Load`], [`Pi`], [`shell`], [`request`], and [`raw`] for malformed requests.
 //! - Observing servers: [`status`], [`monitoring`], [`process`].
-//! - Environment: [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
+//! - Environment: [`Registry`], [`gitea`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
 //! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
 //!
 //! A function that returns no `Result` panics if it fails or times out.
@@ -20,6 +20,7 @@ mod containerd;
 mod control_plane;
 pub mod files;
 pub mod generated;
+pub mod gitea;
 pub mod helm;
 mod interpose;
 mod issuer;

@@ -11,14 +11,33 @@ use crate::step;
 const KUBERNETES: &str = "1.34";
 const HELM: &str = "4.2";
 const HELM_3: &str = "3.19";
+const RCLONE: &str = "1.73";
 /// One program of each package.
 const KUBERNETES_PROGRAMS: [&str; 6] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm", "coredns"];
+/// `tests/e2e/src/gitea.rs` looks for this version in the same place.
+const GITEA: &str = "1.25";
 const BUF: &str = "1.66";
 const CARGO_DENY: &str = "0.19";
 const ACTIONLINT: &str = "1.7";
 /// It must support the JSON format of this toolchain's rustdoc.
 const SEMVER_CHECKS: &str = "0.51.0";
 const CARGO_FUZZ: &str = "0.13.2";
+
+/// Installs what the end-to-end tests need from conda-forge: [`kubernetes`] and Gitea. Without
+/// micromamba it prints what to do, and the tests that need them are skipped.
+///
+/// # Errors
+/// micromamba fails.
+pub fn for_tests() -> Result<()> {
+    kubernetes()?;
+    if single_program("gitea", GITEA)?.is_none() {
+        eprintln!(
+            "warning: the tests with Gitea will be skipped, because neither gitea nor micromamba is on PATH. \
+             Install micromamba and run `cargo xtask setup`, which installs Gitea {GITEA} from conda-forge."
+        );
+    }
+    Ok(())
+}
 
 /// Installs Kubernetes, etcd, CoreDNS and Helm if they are missing. Without micromamba it prints
 /// what to do, and the tests that need them are skipped.
@@ -51,6 +70,15 @@ pub fn kubernetes() -> Result<()> {
 pub fn helm_3() -> Result<PathBuf> {
     from_conda_forge(&format!("helm-{HELM_3}"), &[format!("kubernetes-helm={HELM_3}")], &["helm"])?
         .context("cannot install Helm 3, because micromamba is not on PATH")
+}
+
+/// The path of `rclone`, which is installed if it is missing.
+///
+/// # Errors
+/// micromamba is missing or fails.
+pub fn rclone() -> Result<PathBuf> {
+    let bin = from_conda_forge(&format!("rclone-{RCLONE}"), &[format!("rclone={RCLONE}")], &["rclone"])?;
+    Ok(bin.context("cannot install rclone, because micromamba is not on PATH")?.join("rclone"))
 }
 
 /// The path of `buf`, or `None` if neither it nor micromamba is available.
