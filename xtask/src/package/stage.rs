@@ -55,7 +55,7 @@ pub fn client(programs: &Programs, usr: &Path) -> Result<()> {
     // The manual's index, `docs/README.md`, is installed as the README.
     documents(usr, &["CHANGELOG.md", "CHANGELOG-archive.md"])?;
     documents(usr, &["CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"])?;
-    documents(usr, &["deploy/README.md", "deploy/kubernetes"])?;
+    documents(usr, &["deploy/README.md", "deploy/kubernetes", "deploy/rotate-gitea-token.sh"])?;
 
     charts(&usr.join(INSTALLED_CHARTS))?;
     Ok(symlink("../../../pi-secrets/helm", usr.join(DOCUMENTED_CHARTS))?)

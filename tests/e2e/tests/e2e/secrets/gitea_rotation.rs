@@ -1,0 +1,276 @@
+//! The script `deploy/rotate-gitea-token.sh` with a real Gitea and two regions, set up by the
+//! blocks of its guide.
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+use pi_e2e::command::{execute, path_with_programs};
+use pi_e2e::files::{files_below, read, root};
+use pi_e2e::gitea::{Gitea, PASSWORD, Team};
+use pi_e2e::{CommandOutput, EU, Exit, TestCluster, assert_has};
+use pi_test_report::markdown;
+use pi_test_support::preload;
+use tempfile::TempDir;
+
+const GUIDE: &str = "docs/rotating-on-a-schedule.md";
+/// The name of a token that the script must leave alone.
+const UNRELATED: &str = "unrelated";
+
+/// Bash reads this before the script. It appends each call of these programs to `~/calls`. The
+/// commands in `FAULT` run in place of the call with the number `FAULT_AT`, which they get as `$@`.
+const INTERCEPT: &str = r#"
+intercept() {
+    echo "${*//$'\n'/ }" >>~/calls
+    if [[ $1 != jq && $(grep -vc ^jq ~/calls) == "$FAULT_AT" ]]; then eval "$FAULT"; else command "$@"; fi
+}
+for program in curl jq mv pi rm sleep; do eval "$program() { intercept $program \"\$@\"; }"; done"#;
+
+/// Faults for [`INTERCEPT`]. The script is the leader of its process group.
+const FAIL: &str = "return 1";
+const KILL_AFTERWARDS: &str = r#"command "$@"; kill -9 -- -$$"#;
+const KILL_AFTER_ONE_REGION: &str = r#"command "$@" -r us-central1; kill -9 -- -$$"#;
+
+/// The job of the guide. The secrets `regcred` and `copy` have the token `pulls` in both regions.
+struct Job {
+    gitea: &'static Gitea,
+    team: Team,
+    cluster: TestCluster,
+    home: TempDir,
+    slow_clock: PathBuf,
+}
+
+impl Job {
+    async fn set_up(name: &str) -> Option<Self> {
+        let gitea = Gitea::shared_or_skip().await?;
+        if pi_test_report::lacks(&["flock", "jq"]) {
+            return None;
+        }
+        let team = gitea.create_team().await;
+        let cluster = TestCluster::start(name, |spec| spec.nodes = 1).await.unwrap();
+        let home = tempfile::tempdir().unwrap();
+        let slow_clock = preload::slow_clock(home.path(), &["pi"]).unwrap();
+        let job = Self { gitea, team, cluster, home, slow_clock };
+
+        let token = gitea.create_token(&job.team.user, "pulls", "read:package");
+        job.store("regcred --all-regions", "bot", &token);
+        job.store("copy -n ci --all-regions", "bot", &token);
+        job.store(UNRELATED, "bot", &gitea.create_token(&job.team.user, UNRELATED, "read:package"));
+
+        job.shell(&block_with("pi credential create")).succeeded();
+        job.shell(&block_with("install -d")).succeeded();
+        let netrc = markdown::texts_of(&read(GUIDE), "text").remove(0).replace("PASSWORD", PASSWORD);
+        let netrc = job.with_real_names(&netrc.replace("gitea.example.com", "127.0.0.1"));
+        fs::write(job.home.path().join("rotation/netrc"), netrc).unwrap();
+        fs::write(job.home.path().join("intercept"), INTERCEPT).unwrap();
+        Some(job)
+    }
+
+    fn with_real_names(&self, text: &str) -> String {
+        text.replace("bot", &self.team.user)
+            .replace("gitea.example.com/team/app:v1", &self.team.image)
+            .replace("gitea.example.com", self.gitea.address())
+            .replace("/usr/share/doc/pi-secrets", root().to_str().unwrap())
+    }
+
+    /// Commands with the guide's names. Outside the job, `pi` is an operator and the tenant's
+    /// admin.
+    fn command(&self, commands: &str) -> Command {
+        let mut sh = Command::new("sh");
+        sh.args(["-ec", &self.with_real_names(commands)]).current_dir(&self.home).process_group(0);
+        sh.env_clear().env("HOME", self.home.path()).env("PATH", path_with_programs());
+        sh.env("PI_CONFIG", self.cluster.dir().join("config")).env("SSL_CERT_FILE", self.gitea.ca());
+        sh.env("LD_PRELOAD", &self.slow_clock).env("WAIT_SECONDS", "0");
+        sh
+    }
+
+    fn shell(&self, commands: &str) -> CommandOutput {
+        execute(&mut self.command(commands))
+    }
+
+    fn store(&self, place: &str, user: &str, token: &str) {
+        let login = format!("--docker-server=gitea.example.com --docker-username={user}");
+        self.shell(&format!("echo {token} | pi secret create {place} {login} --docker-password-stdin"))
+            .succeeded();
+    }
+
+    fn stored_token(&self, place: &str) -> String {
+        let payload = self.shell(&format!("pi secret get {place} --reveal")).json();
+        payload["auths"][self.gitea.address()]["password"].as_str().unwrap().to_owned()
+    }
+
+    /// The content of a file in the job's state directory.
+    fn state(&self, file: &str) -> Option<String> {
+        let text = fs::read_to_string(self.home.path().join("rotation/state").join(file)).ok()?;
+        Some(text.trim_end().to_owned())
+    }
+
+    fn run(&self) -> CommandOutput {
+        self.run_with_fault(0, "")
+    }
+
+    /// Runs the job with `fault` in place of the call `number`, which counts from 1. Checks that no
+    /// token appears in the output or in a command line.
+    fn run_with_fault(&self, number: usize, fault: &str) -> CommandOutput {
+        let calls = self.home.path().join("calls");
+        fs::write(&calls, "").unwrap();
+        let mut command = self.command("exec sh ~/rotation/run");
+        command.env("BASH_ENV", self.home.path().join("intercept"));
+        let ran =
+            execute(command.env("FAULT_AT", number.to_string()).env("FAULT", self.with_real_names(fault)));
+
+        // Gitea's tokens have 40 hexadecimal digits.
+        let visible = format!("{ran:?}{}", fs::read_to_string(calls).unwrap());
+        assert!(visible.split(|c: char| !c.is_ascii_hexdigit()).all(|digits| digits.len() < 40), "{visible}");
+        ran
+    }
+
+    /// The calls of the last run that a fault can replace.
+    fn calls(&self) -> Vec<String> {
+        let calls = fs::read_to_string(self.home.path().join("calls")).unwrap();
+        calls.lines().filter(|call| !call.starts_with("jq")).map(str::to_owned).collect()
+    }
+
+    /// The number of the last run's first call that starts with `start`.
+    fn number_of(&self, start: &str) -> usize {
+        1 + self.calls().iter().position(|call| call.starts_with(start)).unwrap()
+    }
+
+    #[track_caller]
+    fn assert_pulls_work(&self) {
+        for place in ["regcred", "copy -n ci"] {
+            self.shell(&format!(
+                "pi secret verify {place} --all-regions --image=gitea.example.com/team/app:v1"
+            ))
+            .succeeded();
+        }
+    }
+
+    /// Asserts that the job has one valid token, which is in its secrets and not in its files.
+    #[track_caller]
+    fn assert_finished(&self) {
+        let current = self.state("current-name").unwrap();
+        assert_eq!(self.gitea.token_names(&self.team.user), [&current, UNRELATED]);
+        self.assert_pulls_work();
+
+        let files = files_below(&self.home.path().join("rotation/state")).into_keys();
+        let names = Vec::from_iter(files.map(|path| path.file_name().unwrap().to_owned()));
+        assert_eq!(names, ["current-name", "lock"]);
+    }
+}
+
+/// The guide's first block of commands that contains `text`.
+fn block_with(text: &str) -> String {
+    markdown::texts_of(&read(GUIDE), "sh skip").into_iter().find(|block| block.contains(text)).unwrap()
+}
+
+fn filled(block: &str, name: &str, namespace: &str, region: &str) -> String {
+    block.replace("NAMESPACE", namespace).replace("NAME", name).replace("REGION", region)
+}
+
+/// Each call of `curl` and `pi` fails once, and the script is killed after each change.
+fn faults_for(call: &str) -> Vec<&'static str> {
+    let is_request = call.starts_with("curl") || call.starts_with("pi");
+    let is_change = !is_request || ["--data", "DELETE", "secret rotate"].iter().any(|it| call.contains(it));
+    let faults = [
+        (is_request && !call.contains("?page=") || call.ends_with("?page=1"), FAIL),
+        (is_change, KILL_AFTERWARDS),
+        (call.contains("secret rotate"), KILL_AFTER_ONE_REGION),
+    ];
+    faults.into_iter().filter_map(|(applies, fault)| applies.then_some(fault)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_fault_at_any_step_pulls_work_and_the_next_run_finishes_with_the_same_token() {
+    let Some(job) = Job::set_up("gitea-faults").await else { return };
+    job.shell(&block_with("run pulls")).succeeded();
+    job.assert_finished();
+    job.run().succeeded();
+
+    let calls = job.calls();
+    assert!(calls.len() > 15, "{calls:#?}");
+    for (index, call) in calls.iter().enumerate() {
+        for fault in faults_for(call) {
+            println!("`{fault}` in place of: {call}");
+            let old_name = job.state("current-name");
+            assert_ne!(job.run_with_fault(index + 1, fault).code, Exit::Success);
+            job.assert_pulls_work();
+
+            let (new_name, new_token) = (job.state("new-name"), job.state("new-token"));
+            job.run().succeeded();
+            job.assert_finished();
+            assert_ne!(job.state("current-name"), old_name);
+            if new_name.is_some() {
+                assert_eq!(job.state("current-name"), new_name);
+                assert!(new_token.is_none_or(|token| token == job.stored_token("regcred")));
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_revokes_no_token_that_a_secret_has() {
+    let Some(job) = Job::set_up("gitea-holders").await else { return };
+    let update = block_with("secret update NAME");
+    job.shell(&block_with("run pulls")).succeeded();
+
+    // Gitea ignores the username that comes with a token.
+    let old = job.stored_token("regcred");
+    job.store(&format!("renamed -n ci -r {EU}"), "other", &old);
+    job.run().reports("--fail-if-left: nothing was changed").exits(Exit::Differs);
+    assert_eq!(job.stored_token("regcred"), old);
+    job.shell(&filled(&update, "renamed", "ci", EU)).succeeded();
+    job.run().succeeded();
+    job.run().succeeded();
+    assert_eq!(job.stored_token(&format!("renamed -n ci -r {EU}")), job.stored_token("regcred"));
+
+    // During the wait, a rollback brings the old token back, and a second run starts.
+    let meanwhile = format!("command pi secret rollback copy -n ci -r {EU}; ! FAULT_AT=0 sh ~/rotation/run");
+    let refused = job.run_with_fault(job.number_of("sleep"), &meanwhile);
+    assert_has(
+        &refused.exits(Exit::Error).err,
+        &["another run is using", "not revoked", "eu-west1: ci/copy"],
+    );
+    job.assert_pulls_work();
+
+    // `pi secret rotate` no longer knows the old token.
+    job.run().reports("eu-west1: ci/copy").exits(Exit::Error);
+    job.shell(&filled(&update, "copy", "ci", EU)).succeeded();
+    job.run().succeeded();
+    job.assert_finished();
+
+    // A later rollback brings back a revoked token, and the guide's command repairs the secret.
+    job.shell(&format!("pi secret rollback copy -n ci -r {EU}")).succeeded();
+    job.shell(&format!("pi secret verify copy -n ci -r {EU}")).reports("401").exits(Exit::Error);
+    let repair = filled(&block_with("secret rotate NAME"), "copy", "ci", EU);
+    job.shell(&format!("PI_CONFIG=credential.yaml\n{repair}")).succeeded();
+    job.assert_finished();
+
+    // Only the regions that have the secret are tested. Without a test, no token is revoked.
+    job.shell(&format!("pi secret delete regcred -r {EU}")).succeeded();
+    job.run().succeeded();
+    job.run_with_fault(job.number_of("sleep"), "command pi secret delete regcred -r us-central1")
+        .reports("has been deleted")
+        .exits(Exit::Error);
+    assert_eq!(job.gitea.token_names(&job.team.user).len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_run_needs_the_name_of_the_secrets_token_and_a_private_directory() {
+    let Some(job) = Job::set_up("gitea-first-run").await else { return };
+    let token = job.stored_token("regcred");
+
+    for (name, cause) in [
+        ("", "the first run needs the name"),
+        (&token, "has no token with the name"),
+        (UNRELATED, "does not have the token that you named"),
+    ] {
+        let refused = job.shell(&format!("sh ~/rotation/run {name}"));
+        assert!(!refused.fails(Exit::Error, cause).err.contains(&token));
+    }
+    job.shell("chmod 750 ~/rotation/state; sh ~/rotation/run pulls").fails(Exit::Error, "the mode 700");
+
+    assert_eq!(job.gitea.token_names(&job.team.user), ["pulls", UNRELATED]);
+    assert_eq!(job.state("current-name"), None);
+}
