@@ -1,10 +1,12 @@
 //! Follows "A password has leaked" and "Remove a tenant". The reader knows neither the thief nor
-//! the deleted secrets, and acts only on what the pages' commands print.
+//! the deleted secrets, and acts only on what the pages' commands print. Each step after a leak
+//! runs with the role that the page names.
 
 use pi_e2e::files::read;
-use pi_e2e::{EU, TestCluster, US};
+use pi_e2e::{EU, Registry, TestCluster, US};
 use pi_test_report::markdown;
 
+use super::rotation::{PERSONAL_LOGIN, assert_personal_login_is_not_stored};
 use super::shell::Shell;
 use super::{BE_PATIENT, shell_in};
 
@@ -17,7 +19,9 @@ store leaked old -n team -r eu-west1
 pi secret delete old -n team -r eu-west1
 pi credential create thief --tenant acme --role access --output thief.yaml
 pi --config thief.yaml secret get regcred --reveal -r eu-west1
-echo new >new-password"#;
+pi credential create reader --tenant acme --role admin --output reader.yaml
+pi credential create manager --tenant acme --role manage --output manager.yaml
+echo new-password >new-password"#;
 
 const CUSTOMER: &str = r#"
 pi credential create dave --tenant globex --role write -r us-central1 --output dave.yaml
@@ -30,14 +34,26 @@ pi credential delete globex:dave -r us-central1"#;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
+    if pi_test_report::lacks(&["jq"]) {
+        return;
+    }
+    let registry = Registry::start(&[("bob", "new-password")]).await.unwrap();
+    registry.push("team/app", "v1", 1_000).await.unwrap();
     let cluster =
         TestCluster::start("leak-guide", |spec| (spec.nodes, spec.kubelets) = (1, 0)).await.unwrap();
     let home = tempfile::tempdir().unwrap();
     let mut shell = shell_in(home.path());
-    shell.must_run(&format!("export PI_CONFIG={:?}\n{BE_PATIENT}", cluster.dir().join("config")));
+    let as_operator = format!("export PI_CONFIG={:?}", cluster.dir().join("config"));
+    shell.substitute("registry.example.com", registry.address());
+    shell.must_run(&format!("{as_operator} SSL_CERT_FILE={:?}\n{BE_PATIENT}", registry.ca()));
 
     shell.must_run(LEAK);
+    shell.must_run(PERSONAL_LOGIN);
+    shell.must_run("export PI_CONFIG=~/reader.yaml");
     follow_leak(&mut shell);
+    assert_personal_login_is_not_stored(&mut shell);
+
+    shell.must_run(&as_operator);
     assert_eq!(shell.run("pi --config thief.yaml secret get regcred --reveal -r eu-west1").failures, [1]);
     for (name, namespace, region) in
         [("regcred", "default", US), ("regcred", "default", EU), ("copy", "ci", US), ("old", "team", EU)]
@@ -45,7 +61,7 @@ async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
         let rollback = format!("pi secret rollback {name} -n {namespace} -r {region}");
         assert_eq!(shell.run(&rollback).failures, [1], "{rollback}");
     }
-    shell.must_run(r#"[ $(pi secret get copy -n ci --reveal | grep -c '"password":"new"') = 1 ]"#);
+    shell.must_run(r#"[ $(pi secret get copy -n ci --reveal | grep -c '"password":"new-password"') = 1 ]"#);
 
     shell.must_run(CUSTOMER);
     follow_removal(&mut shell);
@@ -57,22 +73,34 @@ async fn after_a_leak_or_a_removal_no_rollback_brings_a_password_back() {
 }
 
 fn follow_leak(shell: &mut Shell) {
-    let [audit, disable, rotate, purge, purge_other, list, purge_deleted] = blocks(&read("docs/leaked.md"));
+    let [audit, preview, audit_other, disable, rotate, remove_file, purge, purge_other, list, purge_deleted] =
+        blocks(&read("docs/leaked.md"));
 
     let found = shell.must_run(&audit);
     let thief = cells(&found).find(|row| row.contains(&"thief")).unwrap_or_else(|| panic!("{found}"));
     assert_eq!([thief[0], thief[1], thief[4]], [EU, "access_secret", "127.0.0.1"]);
-    shell.must_run(&disable.replace("ACCESS_KEY", thief[3]));
+    let previewed = shell.must_run(&preview);
+    for_each_updated(&previewed, &audit_other, shell);
+    shell.must_run(&format!("PI_CONFIG=~/manager.yaml {}", disable.replace("ACCESS_KEY", thief[3])));
 
     let changed = shell.must_run(&rotate);
+    shell.must_run(&remove_file);
     shell.must_run(&purge);
-    for row in cells(&changed).filter(|row| row.get(3) == Some(&"updated")) {
-        let [region, namespace] = [row[0], row[1]].map(|it| it.trim_end_matches(':'));
-        shell.must_run(&filled(&purge_other, region, namespace, row[2].trim_start_matches("secret/")));
-    }
+    for_each_updated(&changed, &purge_other, shell);
 
     for row in cells(&shell.must_run(&list)).filter(|row| [US, EU].contains(&row[0])) {
         shell.must_run(&filled(&purge_deleted, row[0], row[1], row[2]));
+    }
+}
+
+/// Runs `block` for each of the three secrets that a rotation has listed in `printed`.
+fn for_each_updated(printed: &str, block: &str, shell: &mut Shell) {
+    let updated = Vec::from_iter(cells(printed).filter(|row| row.get(3) == Some(&"updated")));
+    assert_eq!(updated.len(), 3, "{printed}");
+
+    for row in updated {
+        let [region, namespace] = [row[0], row[1]].map(|it| it.trim_end_matches(':'));
+        shell.must_run(&filled(block, region, namespace, row[2].trim_start_matches("secret/")));
     }
 }
 

@@ -1,7 +1,8 @@
 //! Follows the guide to a rotation where the old password has many holders, and then revokes it.
 //!
 //! The reader knows none of these holders, and acts only on what the guide's commands print. The
-//! registry allows one password for each user, so the new one belongs to a second user.
+//! registry allows one password for each user, so the new one belongs to a second user. Each step
+//! runs with the weakest roles that the guide names.
 
 use std::path::Path;
 
@@ -53,6 +54,26 @@ for name in sync stuck; do
     pi credential create $name --tenant acme --role read,access -r us-central1 --output $name.yaml
 done"#;
 
+/// The reader's credentials, which exist in both regions and so name no default region.
+const READER: &str = r#"
+pi credential create rotator --tenant acme --role read,access,write --output rotator.yaml
+pi credential create auditor --tenant acme --role admin --output auditor.yaml
+export PI_CONFIG=~/rotator.yaml"#;
+
+/// The reader's own `docker login`.
+pub const PERSONAL_LOGIN: &str = r#"
+mkdir -p ~/.docker
+echo '{"auths": {"registry.example.com": {"auth": "'$(printf me:personal-password | base64)'"}}}' >~/.docker/config.json"#;
+
+/// Asserts that no secret has the password of [`PERSONAL_LOGIN`].
+pub fn assert_personal_login_is_not_stored(shell: &mut Shell) {
+    let logins = shell.must_run(
+        "pi secret get -A --all-regions --reveal -o json |
+            jq '.items[].data[] | @base64d | fromjson | .auths[] | ., (.auth | strings | @base64d)'",
+    );
+    assert!(logins.contains("new-password") && !logins.contains("personal-password"), "{logins}");
+}
+
 /// Each function writes the logins with which `pull` runs Skopeo.
 const PULLS: &str = r#"
 pull() { "$@" >auth.json && skopeo copy -q --authfile auth.json docker://registry.example.com/team/app:v1 dir:app; }
@@ -91,7 +112,7 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
         registry.ca(),
         ControlPlane::bin_dir()
     ));
-    for commands in [HOLDERS_IN_PI, HOLDERS_IN_KUBERNETES, PULLS] {
+    for commands in [HOLDERS_IN_PI, HOLDERS_IN_KUBERNETES, PULLS, PERSONAL_LOGIN] {
         shell.must_run(commands);
     }
 
@@ -104,7 +125,8 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
     registry.set_password("second", "new-password").unwrap();
     // Windows tools save a file with a byte-order mark.
     shell.must_run(r"printf '\xef\xbb\xbfnew-password\r\n' >new-password");
-    for step in page::steps(&part("## 2.", "## 5.")) {
+    shell.must_run(READER);
+    for step in page::steps(&part("## 2.", "## Be warned")) {
         follow_and_act(&step, &mut shell);
     }
 
@@ -113,7 +135,8 @@ async fn after_the_guide_every_holder_pulls_without_the_old_password() {
     for step in page::steps(&part("## 5.", "## Undo")) {
         shell.must_run(&step.commands);
     }
-    shell.must_run("pi secret get carol-logins --reveal | grep -q her-password");
+    assert_personal_login_is_not_stored(&mut shell);
+    shell.must_run("pi secret get carol-logins --reveal -r us-central1 | grep -q her-password");
     shell.must_run("copy mixed regcred | grep -q dave");
     shell.must_run("kubectl get secrets -n own -l team=own -o name | grep -q regcred");
 }
@@ -135,8 +158,9 @@ fn part(from: &str, to: &str) -> String {
 /// Runs a step with the options for a new user, and then the guide's remedy for each found login.
 /// A search must then succeed.
 fn follow_and_act(step: &Step, shell: &mut Shell) {
-    let commands =
-        as_new_user(&step.commands).replace("outdated regcred", "outdated regcred --old-username=bob");
+    let commands = as_new_user(&step.commands)
+        .replace("outdated regcred", "outdated regcred --old-username=bob")
+        .replace("pi secret readers", "pi --config auditor.yaml secret readers");
     let ran = shell.run(&commands);
     println!("$ {commands}{}", ran.output);
     if !commands.contains("outdated") {
@@ -150,7 +174,7 @@ fn follow_and_act(step: &Step, shell: &mut Shell) {
                 (as_new_user(&block_with("update NAME")), region, namespace, name, registry)
             }
             [namespace, name, key, entries, registry] => {
-                (repair(key, entries), "", namespace, name, registry)
+                (repair(key, entries), US, namespace, name, registry)
             }
             _ => panic!("unknown row: {row}"),
         };
@@ -172,11 +196,8 @@ fn as_new_user(commands: &str) -> String {
 
 /// The guide's commands for a Secret in Kubernetes.
 fn repair(key: &str, entries: &str) -> String {
-    const DELETE: &str = "kubectl delete secret NAME -n NAMESPACE";
-    assert!(read(PAGE).contains(DELETE));
-
     match (key, entries) {
-        (".dockercfg", "1") => format!("{DELETE}\n{}", block_with("create NAME --docker-server")),
+        (".dockercfg", "1") => block_with("kubectl delete") + &block_with("create NAME --docker-server"),
         (_, "1") => block_with("create NAME --docker-server"),
         _ => block_with("create repair"),
     }
