@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::backups;
 use crate::site::{Release, Site};
-use crate::stages;
+use crate::stages::{self, CHANGE};
 
 /// With this option, the new chart gets the old chart's defaults, which lack every new value.
 const UPGRADE: &str = "pi_helm upgrade pi $CHART --reuse-values --wait --wait-for-jobs --timeout 30m";
@@ -36,7 +36,7 @@ pub async fn upgrade(site: &mut Site<'_>) -> Result<()> {
     backups::fetch(site, &backup).await?;
 
     site.run("pi cluster upgrade finalize -r $REGION").await?;
-    site.follow(stages::CHANGE, 0).await?;
+    site.follow(CHANGE, 0).await?;
     site.stop_load(load).await?;
     site.verify().await
 }
