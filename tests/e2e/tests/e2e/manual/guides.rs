@@ -19,6 +19,7 @@ mod moving;
 mod output;
 mod page;
 mod regions;
+mod roles;
 mod rotation;
 mod runner;
 mod shell;

@@ -65,7 +65,7 @@ fn operator(cluster: &Generated, issuer: &Issuer) -> (Shell, TempDir) {
 }
 
 /// The shell of a job of GitHub Actions. It has no key and no configuration.
-fn job(cluster: &Generated, issuer: &Issuer, registry: &Registry) -> (Shell, TempDir) {
+pub fn job(cluster: &Generated, issuer: &Issuer, registry: &Registry) -> (Shell, TempDir) {
     let (mut shell, home) = shell();
     shell.must_run(&format!(
         "export ACTIONS_ID_TOKEN_REQUEST_URL='{}/token?api-version=2.0' ACTIONS_ID_TOKEN_REQUEST_TOKEN=request-token
@@ -84,10 +84,11 @@ fn job(cluster: &Generated, issuer: &Issuer, registry: &Registry) -> (Shell, Tem
     (shell, home)
 }
 
-/// The commands of a block. Here-documents and continued lines belong to their command.
+/// The commands of a block. Here-documents and continued lines belong to their command, and
+/// comments do not count.
 fn count_commands(block: &str) -> usize {
     let joined = block.replace("\\\n", " ");
-    let mut lines = joined.lines();
+    let mut lines = joined.lines().filter(|line| !line.starts_with('#'));
     let mut count = 0;
     while let Some(line) = lines.next() {
         assert!(!line.contains([';', '&', '|', '$']), "several commands in one line: {line}");

@@ -17,16 +17,16 @@ use super::{follow, follow_some, shell_in};
 
 /// The guides that are not followed here, and what each needs.
 const LEFT_OUT: &[(&str, &str)] = &[
-    ("operating/kubernetes-sync.md", "Kubernetes"),
+    ("operating/kubernetes-sync.md", "Kubernetes: see `roles.rs`"),
     ("operating/kubernetes-moving.md", "Kubernetes: see `moving.rs`"),
     ("operating/kubernetes.md", "Kubernetes: see `cargo xtask chart`"),
     ("operating/kubernetes-backups.md", "Kubernetes: see `cargo xtask chart`"),
     ("operating/kubernetes-keys.md", "Kubernetes: see `cargo xtask chart`"),
     ("../deploy/README.md", "Docker or Kubernetes"),
-    ("renewing.md", "a cloud's credential helper"),
-    ("operating/oidc.md", "an issuer: see `keyless.rs`"),
+    ("renewing.md", "a credential helper and Kubernetes: see `roles.rs`"),
+    ("operating/oidc.md", "an issuer: see `roles.rs`"),
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
-    ("operating/single-sign-on.md", "an identity provider"),
+    ("operating/single-sign-on.md", "an identity provider: see `roles.rs`"),
     ("operating/production.md", "several machines: see `tests/machines/check.sh`"),
     ("operating/emergencies.md", "several machines: see `tests/machines/check.sh`"),
     ("operating/regions.md", "a cluster file: see `regions.rs`"),

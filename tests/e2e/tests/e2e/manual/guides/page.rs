@@ -48,7 +48,7 @@ pub fn steps(page: &str) -> Vec<Step> {
                 steps.extend(console_steps(block, line, may_retry));
                 continue;
             }
-            ("sh" | "console", "skip") | ("text" | "json" | "toml" | "yaml", "") => continue,
+            ("sh" | "console", "skip") | ("text" | "json" | "toml" | "yaml" | "dockerfile", "") => continue,
             _ => panic!("line {line}: unknown kind of block {:?}; see guides.rs", block.kind),
         }
 
@@ -60,7 +60,7 @@ pub fn steps(page: &str) -> Vec<Step> {
 
         let shown = blocks.get(index + 1).filter(|next| next.kind == "text" && next.is_adjacent);
         let shown = shown.map(|next| Shown { text: next.text.to_owned(), range: next.range.clone() });
-        steps.push(Step { line, commands: block.text.to_owned(), may_retry, shown });
+        steps.push(Step { line, commands: block.unindented(), may_retry, shown });
     }
     steps
 }

@@ -1,0 +1,190 @@
+//! Follows the guide to API credentials. Its last sections replace the cluster's operator.
+
+use pi_e2e::{EU, US, assert_has};
+use serde_json::Value;
+
+use super::block::Reader::{self, Anyone, Operator, RootOnEachHost};
+use super::block::blocks;
+use super::site::{Choice, Site};
+
+pub const PAGE: &str = "docs/operating/api-credentials.md";
+
+/// A tenant with one secret, and one that it has deleted.
+const GLOBEX: &str = "
+pi credential create dave --tenant globex --role write -r us-central1 --output dave.yaml
+for name in kept gone; do store theirs $name -n team --config dave.yaml; done
+pi --config dave.yaml secret delete gone -n team";
+
+pub fn follow(site: &mut Site) {
+    create_and_copy(site);
+    limit_and_delegate(site);
+    replace_a_key(site);
+    for choice in [Choice::Operator, Choice::User] {
+        site.choice = choice;
+        replace_a_leaked_key(site);
+    }
+    let_alice_leave(site);
+    remove_a_tenant(site);
+
+    replace_the_configured_operator(site);
+    regain_an_operator(site);
+}
+
+fn create_and_copy(site: &mut Site) {
+    let [create, use_file] = blocks(PAGE, "Users, machines, operators");
+    site.follow(&create);
+    assert_has(&site.follow(&use_file), &["regcred"]);
+    assert_has(&site.must_run(&Anyone, "pi secret list; rm -r .pi"), &["regcred"]);
+
+    let [copy] = blocks(PAGE, "Add a credential to a region");
+    let [register] = blocks(PAGE, "While another region is down");
+    site.must_fail(&Anyone, &log_in("alice", EU));
+    site.follow(&copy);
+    site.must_run(&Anyone, &log_in("alice", EU));
+
+    site.must_run(&Operator, &format!("pi credential delete acme:alice -r {EU}"));
+    site.follow(&register);
+    assert_works(site, "alice");
+}
+
+fn limit_and_delegate(site: &mut Site) {
+    let [create] = blocks(PAGE, "Namespaces and expiry");
+    site.follow(&create);
+    assert_has(&site.must_run(&Anyone, &log_in("tests", US)), &["dev,test"]);
+
+    let [grant, create_as_alice] = blocks(PAGE, "Let a tenant manage its credentials");
+    site.follow(&grant);
+    site.follow(&create_as_alice);
+    assert_works(site, "deploy");
+}
+
+fn replace_a_key(site: &mut Site) {
+    let [create, disable, delete] = blocks(PAGE, "Replacing a secret key");
+    site.follow(&create);
+    site.follow(&disable);
+    assert_disabled(site, "uploader");
+
+    site.follow(&delete);
+    assert!(!site.must_run(&Operator, "pi credential list").contains(&access_key(site, "uploader")));
+    assert_works(site, "uploader2");
+}
+
+/// The third step is that of [`let_alice_leave`].
+fn replace_a_leaked_key(site: &mut Site) {
+    site.must_run(&Operator, "pi credential create builds --tenant acme --role pull --output builds.yaml");
+
+    let [disable, create] = blocks(PAGE, "If a secret key has leaked");
+    site.follow(&disable);
+    assert_disabled(site, "builds");
+    site.follow(&create);
+    let get = "docker-credential-pi --config builds2.yaml get <<<registry.example.com";
+    assert_has(&site.must_run(&Anyone, get), &["AWS"]);
+
+    site.must_run(&Operator, "pi credential delete acme:builds acme:builds2; rm builds.yaml builds2.yaml");
+}
+
+fn let_alice_leave(site: &mut Site) {
+    site.must_run(&Anyone, "store hers alice-logins --config alice.yaml");
+    let [disable, search, disable_found, list, delete] = blocks(PAGE, "When a person leaves");
+    site.follow(&disable);
+    assert_disabled(site, "alice");
+
+    // Each region has recorded that Alice created `deploy`.
+    let created = access_key(site, "deploy");
+    let key_in = |line| serde_json::from_str::<Value>(line).unwrap()["resource"]["credential"].clone();
+    let records = site.follow(&search);
+    assert_eq!(Vec::from_iter(records.lines().map(key_in)), [created.as_str(); 2]);
+    site.follow(&disable_found.with("ACCESS_KEY", &created));
+    assert_disabled(site, "deploy");
+
+    assert_has(&site.follow(&list), &["alice-logins"]);
+    site.follow(&delete);
+    for verb in ["get", "rollback"] {
+        site.must_fail(&Reader::admin(), &format!("pi secret {verb} alice-logins -r {US}"));
+    }
+}
+
+fn remove_a_tenant(site: &mut Site) {
+    site.must_run(&Operator, GLOBEX);
+    let [revoke] = blocks(PAGE, "Revoke all credentials of a tenant");
+    site.follow(&revoke);
+    site.must_fail(&Anyone, &log_in("dave", US));
+
+    let [delete, purge, finish] = blocks(PAGE, "Remove a tenant");
+    assert_has(&site.follow(&delete), &["gone"]);
+    site.follow(&purge.with("NAMESPACE", "team").with("NAME", "gone"));
+    for name in ["kept", "gone"] {
+        site.must_fail(&Anyone, &format!("pi --config cleanup.yaml secret rollback {name} -n team"));
+    }
+    site.follow(&finish);
+    assert!(!site.must_run(&Operator, "pi credential list").contains("globex"));
+}
+
+fn replace_the_configured_operator(site: &mut Site) {
+    site.must_run(&Anyone, "pi --config bob.yaml credential disable operator; cp -p config refused");
+    site.must_fail(&Operator, "pi credential list -r us-central1");
+
+    let [log_in_as_bob] = blocks(PAGE, "Before a region starts without data");
+    site.follow(&log_in_as_bob);
+    site.must_run(&Operator, "pi credential list; mv refused config");
+
+    let [replace, restart, restart_by_hand] = blocks(PAGE, "Replace the configured operator");
+    site.follow(&replace);
+    let configured = format!("grep {} /etc/pi-region.toml", access_key(site, "bob"));
+    site.must_run(&RootOnEachHost, &configured);
+
+    for block in [restart, restart_by_hand] {
+        let before = processes_of_nodes(site);
+        site.follow(&block);
+        assert!(processes_of_nodes(site).iter().zip(&before).all(|(now, before)| now != before));
+        assert_works(site, "bob");
+    }
+}
+
+/// Bob, who has the operator's files, is disabled. The only enabled operator has lost its key.
+fn regain_an_operator(site: &mut Site) {
+    site.must_run(
+        &Operator,
+        "pi credential create lost --operator --output lost.yaml; pi credential disable bob",
+    );
+
+    let [create, deploy, restart, log_in_again, disable] = blocks(PAGE, "If no operator is left");
+    for block in [create, deploy, restart] {
+        site.follow(&block);
+    }
+    let lost = access_key(site, "lost");
+    assert_has(&site.follow(&log_in_again), &[lost.as_str()]);
+    site.follow(&disable.with("ACCESS_KEY", &lost));
+
+    assert_disabled(site, "lost");
+    assert_has(
+        &site.must_run(&Operator, &format!("pi auth whoami -r {EU}")),
+        &[&access_key(site, "keys/root")],
+    );
+}
+
+fn processes_of_nodes(site: &Site) -> [String; 2] {
+    [1, 2].map(|machine| site.machines.pid(machine, "pi-region").unwrap())
+}
+
+fn assert_works(site: &mut Site, holder: &str) {
+    for region in [US, EU] {
+        site.must_run(&Anyone, &log_in(holder, region));
+    }
+}
+
+fn assert_disabled(site: &mut Site, holder: &str) {
+    for region in [US, EU] {
+        assert_has(&site.must_fail(&Anyone, &log_in(holder, region)), &["disabled"]);
+    }
+}
+
+/// The command that logs in with the file `HOLDER.yaml`.
+fn log_in(holder: &str, region: &str) -> String {
+    format!("pi --config {holder}.yaml auth whoami -r {region}")
+}
+
+fn access_key(site: &Site, holder: &str) -> String {
+    let file = site.read(&format!("{holder}.yaml"));
+    file.lines().find_map(|line| line.strip_prefix("access-key: ")).unwrap().to_owned()
+}
