@@ -1,6 +1,7 @@
 //! The Helm chart `pi-secrets` against a real API server, and the commands of its pods.
 //! `cargo xtask chart` runs it on a cluster with a kubelet.
 
+mod backup;
 mod outdated;
 mod regions;
 
@@ -221,6 +222,11 @@ async fn the_values_of_0_10_0_install_and_an_upgrade_changes_no_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_values_of_0_11_0_install_and_an_upgrade_changes_no_key() {
     check_released_values("0.11.0", "released-0-11-0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_values_of_0_11_1_install_and_an_upgrade_changes_no_key() {
+    check_released_values("0.11.1", "released-0-11-1").await;
 }
 
 /// `namespace` is the one in the fixture's cluster file.
