@@ -20,7 +20,7 @@ pub fn unasked(code: u16) -> &'static str {
 /// A further sentence for a test without a tag, if the registry may have refused only the list of
 /// tags. A pull-only login at ECR or ACR may not read that list.
 pub fn on_tags(refused: &Refused) -> Option<&'static str> {
-    matches!(refused, Refused::Status(400..=405) | Refused::Unasked(400..=405)).then_some(
+    matches!(refused, Refused::Status(400..=405 | 501) | Refused::Unasked(400..=405 | 501)).then_some(
         ". Without a tag, the test lists the repository's tags, which can need more rights than a pull. To \
          test a pull, name a tag",
     )

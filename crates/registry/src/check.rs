@@ -49,16 +49,13 @@ pub struct Check<'a> {
 impl Check<'_> {
     /// Checks that the registry accepts the login and lets it pull `wanted`. Downloads no layers.
     pub async fn run(&self, wanted: Option<Wanted<'_>>) -> Result<Checked, Refused> {
-        // Harbor answers a wrong password with an anonymous token, which can pull public images. So
-        // the pull proves the login only if it fails without one. Otherwise test the API's root.
         if let Some(wanted) = wanted
-            && let Checked::Accepted | Checked::Unproven(_) = self.image(wanted, Some(self.login)).await?
-            && let Err(Refused::Status(401 | 403 | 404)) = self.image(wanted, None).await
+            && self.pull_proves_login(wanted).await?
         {
             return Ok(Checked::Accepted);
         }
 
-        let session = self.session(None, Some(self.login))?;
+        let mut session = self.session(None, Some(self.login))?;
         let (checked, response) = match self.root(&session).await {
             // This 404 is for the API's root. As an error, the caller would report a missing image.
             Err(refused) if wanted.is_some() && refused.status() == Some(404) => return Ok(Checked::Open),
@@ -67,6 +64,7 @@ impl Check<'_> {
 
         // zot's root is open as soon as one repository is public, but it refuses a wrong password.
         // Any other answer to the offer proves nothing, because an open registry gives it too.
+        session.follows_redirects = false;
         if checked == Checked::Open
             && let Err(Refused::Status(code @ (401 | 403))) =
                 self.in_time(&session, offer_login(&session, response)).await
@@ -81,6 +79,22 @@ impl Check<'_> {
     pub async fn without_image(&self) -> Result<Checked, Refused> {
         let (checked, _) = self.root(&self.session(None, Some(self.login))?).await?;
         Ok(checked)
+    }
+
+    /// Fails unless the login can pull the image. Returns whether that proves the login.
+    async fn pull_proves_login(&self, wanted: Wanted<'_>) -> Result<bool, Refused> {
+        match self.image(wanted, Some(self.login)).await {
+            // Harbor answers a wrong password with an anonymous token, which can pull public
+            // images. So the pull proves the login only if it fails without one.
+            Ok(Checked::Accepted | Checked::Unproven(_)) => {
+                Ok(matches!(self.image(wanted, None).await, Err(Refused::Status(401 | 403 | 404))))
+            }
+            Ok(Checked::Open | Checked::Redirected(_)) => Ok(false),
+            Err(Refused::Status(400)) if self.without_image().await != Ok(Checked::Accepted) => {
+                Err(Refused::Login(400))
+            }
+            Err(refused) => Err(refused),
+        }
     }
 
     async fn root(&self, session: &Session<'_>) -> Result<(Checked, Response), Refused> {
@@ -131,11 +145,11 @@ async fn request_image(session: &Session<'_>, version: Option<&str>) -> Result<C
 
     // Some registries do not support HEAD, and only a body shows what an unexpected type means.
     let mut result = request(session, method.clone(), &url, accept).await;
-    let needs_body = match &result {
-        Ok(response) => method == Method::HEAD && !content_type(response).contains("json"),
-        Err(refused) => matches!(refused.status(), Some(405 | 501)),
+    let needs_get = match &result {
+        Ok(response) => !content_type(response).contains("json"),
+        Err(refused) => matches!(refused.status(), Some(400 | 405 | 501)),
     };
-    if needs_body {
+    if method == Method::HEAD && needs_get {
         result = request(session, Method::GET, &url, accept).await;
     }
 
@@ -196,6 +210,8 @@ async fn is_web_page(mut response: Response) -> bool {
     match start.trim_ascii_start().first() {
         Some(b'{') => false,
         Some(b'<') => true,
+        // Quay's root has the type of a web page, but also the header of a registry.
+        _ if response.headers().contains_key("docker-distribution-api-version") => false,
         _ => content_type(&response).contains("html"),
     }
 }

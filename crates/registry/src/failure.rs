@@ -11,7 +11,7 @@ pub enum Refused {
     Status(u16),
     /// The registry answered with this status and did not ask for the login, which was not used.
     Unasked(u16),
-    /// A test got the status 400, 401 or 403 for the login itself, in a request without an image.
+    /// A test has found that the status 400, 401 or 403 is due to the login, and not to an image.
     Login(u16),
     /// A failure that may depend on the login, such as a missing token. Try the next login.
     Unclear(String),

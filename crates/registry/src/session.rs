@@ -38,6 +38,8 @@ pub struct Session<'a> {
     pub(crate) repository: Option<&'a str>,
     pub(crate) credential: Option<&'a Entry>,
     pub(crate) auth: Mutex<auth::State>,
+    /// Whether redirects of the registry itself are followed.
+    pub(crate) follows_redirects: bool,
     is_reached: AtomicBool,
     trail: parking_lot::Mutex<Trail>,
 }
@@ -70,7 +72,17 @@ impl<'a> Session<'a> {
         let auth = Mutex::default();
         let is_reached = AtomicBool::new(false);
         let trail = parking_lot::Mutex::default();
-        Ok(Self { connections, registry, base, repository, credential, auth, is_reached, trail })
+        Ok(Self {
+            connections,
+            registry,
+            base,
+            repository,
+            credential,
+            auth,
+            follows_redirects: true,
+            is_reached,
+            trail,
+        })
     }
 
     /// The URL of a path in the repository, such as `manifests/latest`.
@@ -215,7 +227,7 @@ impl<'a> Session<'a> {
             let response =
                 self.connections.execute(request).await.map_err(|error| self.failure(&error, peer, &url))?;
             self.trail.lock().response(&url);
-            if !response.status().is_redirection() {
+            if !response.status().is_redirection() || (peer == Peer::Registry && !self.follows_redirects) {
                 return Ok(response);
             }
 

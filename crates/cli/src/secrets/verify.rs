@@ -323,7 +323,7 @@ impl Verifier {
             Ok(checked) => return Ok(checked),
             Err(refused) => refused,
         };
-        if test.expired_for.is_some() && matches!(refused, Refused::Status(400 | 401 | 403)) {
+        if test.expired_for.is_some() && matches!(refused, Refused::Status(401 | 403)) {
             return Err(test.explain(&refused));
         }
 
@@ -339,24 +339,17 @@ impl Verifier {
 
 /// Blames the image for its refusal, if a check without the image accepts the address or the login.
 async fn cause_of(refused: Refused, image: &Image, check: &Check<'_>) -> Refused {
-    const POLICIES: &str = "Check its policies, such as those for vulnerable or unsigned images";
+    let Some(code) = refused.status() else { return refused };
+    let is_registry = async || matches!(check.without_image().await, Ok(_) | Err(Refused::Login(_)));
 
-    let code = match refused {
-        Refused::Status(404 | 429 | 500..) | Refused::Unasked(401 | 403 | 404 | 429 | 500..) => {
-            return refused;
-        }
-        Refused::Status(code) | Refused::Unasked(code) => code,
-        _ => return refused,
-    };
-    let remedy = match (&refused, check.without_image().await) {
-        (Refused::Status(401 | 403), Ok(Checked::Accepted)) => {
+    let remedy = match (&refused, code) {
+        (Refused::Status(_), 401 | 403) if check.without_image().await == Ok(Checked::Accepted) => {
             "Check the password, a token's scopes, the image's name, the user's permissions and the \
              registry's policies. The registry accepts the login without an image, but some registries then \
              accept any password"
         }
-        (Refused::Status(400), Ok(Checked::Accepted)) => POLICIES,
-        (Refused::Status(400 | 401 | 403), _) => return refused,
-        (_, Ok(_) | Err(Refused::Login(_))) => POLICIES,
+        (Refused::Login(_), _) | (_, 401 | 403 | 404 | 429 | 500..) => return refused,
+        _ if is_registry().await => "Check its policies, such as those for vulnerable or unsigned images",
         _ => return refused,
     };
     let (status, repository) = (status(code), image.qualified_repository());

@@ -159,8 +159,11 @@ impl Login {
             Refused::Unasked(code @ (401 | 403)) => {
                 Err(format!("{}: the login was not sent. {}{on_tags}", status(code), advice::unasked(code)))
             }
-            Refused::Status(400) | Refused::Login(400) => Err(format!(
-                "the registry answers the login with {}. {}{on_tags}. {}",
+            Refused::Status(400) if !is_image => {
+                untested(format!("the registry returned {}{on_tags}", status(400)))
+            }
+            Refused::Login(400) => Err(format!(
+                "the registry answers the login with {}. {}. {}",
                 status(400),
                 advice::BAD_LOGIN,
                 self.how_to_update(target)

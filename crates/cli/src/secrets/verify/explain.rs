@@ -24,7 +24,7 @@ impl Test<'_> {
                 (*code, format!("the login was not sent. {}", advice::unasked(*code)))
             }
             (Refused::Login(code), _) => (*code, self.refused_login(*code, None)),
-            (Refused::Status(code @ (400 | 401 | 403)), repository) => {
+            (Refused::Status(code @ (401 | 403)), repository) => {
                 (*code, self.refused_login(*code, repository))
             }
             (Refused::Unasked(404), Some(repository)) => (

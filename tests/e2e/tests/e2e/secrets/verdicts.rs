@@ -84,6 +84,12 @@ fn page() -> Answer {
     Answer::body("\n<!doctype html><title>Sign in</title>").with("content-type", "Text/HTML; charset=utf-8")
 }
 
+fn like_quay() -> Answer {
+    Answer::body("true")
+        .with("content-type", "text/html")
+        .with("docker-distribution-api-version", "registry/2.0")
+}
+
 fn basic(status: u16) -> Answer {
     Answer::status(status).with("www-authenticate", "Basic realm=r")
 }
@@ -111,10 +117,11 @@ async fn an_open_root_is_offered_the_login_and_its_refusal_fails_the_test() {
 
     // How the registry answers no login and a wrong password. Then where the password arrives.
     type Row = (fn(&str) -> Answer, fn(&str) -> Answer, &'static [&'static str]);
-    let table: [Row; 4] = [
+    let table: [Row; 5] = [
         (|_| basic(200), |_| basic(401), &["/v2/"]),
         (|_| basic(200), |_| Answer::status(403), &["/v2/"]),
         (|_| json(), |_| basic(401), &["/v2/"]),
+        (|_| like_quay(), |_| basic(401), &["/v2/"]),
         (|own| bearer(200, own), |_| basic(401), &["/token"]),
     ];
     for (row, (open, refusal, expected)) in table.into_iter().enumerate() {
@@ -159,7 +166,8 @@ async fn no_other_answer_to_an_offered_login_fails_the_test() {
     // A bare 401 or 403 does not show that this registry takes basic logins at all.
     let statuses = [400, 401, 403, 404, 429, 500].map(Answer::status);
     let others = [bearer(401, &other_host), bearer(401, &closed_address().to_string()), page()];
-    for answer in statuses.into_iter().chain(others) {
+    let redirect = Answer::status(302).with("location", "/sign-in");
+    for answer in statuses.into_iter().chain(others).chain([redirect]) {
         let registry = tester
             .registry(move |_, request| if sent(request) == Sent::Nothing { json() } else { answer.clone() });
         let registry = registry.await;
@@ -290,7 +298,7 @@ async fn a_400_in_answer_to_a_login_points_to_the_login() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_list_of_tags_asks_for_a_tag() {
     let tester = Tester::new().await;
-    for status in [401, 403, 404] {
+    for status in [400, 401, 403, 404, 501] {
         let registry = tester.registry(move |_, request| {
             behind_login(
                 request,

@@ -73,6 +73,30 @@ async fn the_check_names_the_cause_of_a_refused_image() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn the_check_does_not_blame_an_accepted_login_for_a_400() {
+    let cluster = shared().await.unwrap();
+    let registry = Server::start(|_, request| match (request.method.as_str(), request.path.as_str()) {
+        _ if request.header("authorization").is_empty() => {
+            Answer::status(401).with("www-authenticate", "Basic realm=r")
+        }
+        ("GET", "/v2/" | "/v2/app/manifests/1") => Answer::body("{}"),
+        _ => Answer::status(400),
+    });
+    let registry = registry.await.address;
+    let machine = machine_for(&cluster, &registry, &Identity::new("127.0.0.1", false).pem()).await;
+
+    for (image, code, expected) in [
+        ("app:1", Exit::Success, "the registry accepts the login"),
+        ("app", Exit::Success, "To test a pull, name a tag"),
+        ("app:2", Exit::Error, "the registry returned 400"),
+    ] {
+        let printed = check(&machine, &format!("{registry}/{image}"), code).await;
+        assert!(printed.contains(expected) && !printed.contains("pi secret update"), "{printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_check_passes_untested_if_pulls_have_the_client_certificate_that_it_lacks() {
     if pi_test_report::lacks(&["openssl"]) {
         return;
