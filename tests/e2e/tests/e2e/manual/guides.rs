@@ -9,6 +9,9 @@
 //! - After a guide has finished, its blocks run a second time, and must lose nothing (`again.rs`).
 //! - The tutorial's directory and ports are replaced by those of the test.
 //!
+//! The tutorial's reader has every role. `roles.rs` follows six guides with only the rights that
+//! each block names, and also runs their blocks that are marked `sh skip`.
+//!
 //! `UPDATE_GOLDENFILES=1` corrects the output that the pages show.
 
 mod again;
