@@ -6,7 +6,8 @@
 # Usage: rotate-gitea-token.sh [NAME]
 #
 # NAME is Gitea's name for the token that the secret has now. Only the first run needs it.
-# `pi` takes its credential from PI_CONFIG, and the secret's namespace from PI_NAMESPACE.
+# `pi` takes its credential from PI_CONFIG, and the secret's namespace from PI_NAMESPACE. If the
+# registry's certificate is from a private CA, name that CA's certificate in SSL_CERT_FILE.
 set -euo pipefail
 shopt -s inherit_errexit
 umask 077
@@ -60,7 +61,7 @@ gitea_token() {
 # Calls the API for the account's tokens. $1 continues the URL, and the rest are options of curl.
 gitea() {
     curl --disable --silent --show-error --fail --max-time 60 --netrc-file "$GITEA_NETRC" \
-        "${@:2}" "$GITEA_URL/api/v1/users/$GITEA_USER/tokens$1"
+        ${SSL_CERT_FILE:+--cacert "$SSL_CERT_FILE"} "${@:2}" "$GITEA_URL/api/v1/users/$GITEA_USER/tokens$1"
 }
 
 # The rotation. $STATE has these files:
