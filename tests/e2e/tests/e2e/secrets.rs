@@ -3,6 +3,7 @@
 mod compare;
 mod expiry;
 mod exports;
+mod gitea_rotation;
 mod history;
 mod limits;
 mod precheck;
