@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
 use pi_auth::pki;
@@ -16,10 +16,12 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use crate::command::run;
-use crate::{Registry, eventually, tenant};
+use crate::{Registry, tenant};
 
 /// Where `cargo xtask setup` installs the program, below the user's cache directory.
 const INSTALLED: &str = "pi-secrets/gitea-1.25/bin";
+/// How long the server may take to start. It needs several CPU seconds.
+const START_WITHIN: Duration = Duration::from_secs(180);
 /// The user and group `nobody`. Gitea refuses to run as root.
 const NOBODY: u32 = 65_534;
 const ADMIN: &str = "administrator";
@@ -86,9 +88,13 @@ impl Gitea {
         server.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let this = Self { _shell: server.spawn()?, dir, address };
 
-        let serves = || async { this.call("GET", "version", &Value::Null).ok() };
-        let log = || fs::read_to_string(this.dir.join("log")).unwrap_or_default();
-        eventually("Gitea serves", serves).await.with_context(log)?;
+        let until = Instant::now() + START_WITHIN;
+        while let Err(error) = this.call("GET", "version", &Value::Null) {
+            if Instant::now() > until {
+                return Err(error.context(fs::read_to_string(this.dir.join("log"))?));
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
         Ok(this)
     }
 

@@ -21,6 +21,7 @@ mod manual;
 mod moving;
 mod output;
 mod page;
+mod personal;
 mod regions;
 mod roles;
 mod rotation;

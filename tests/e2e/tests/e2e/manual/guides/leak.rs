@@ -6,7 +6,7 @@ use pi_e2e::files::read;
 use pi_e2e::{EU, Registry, TestCluster, US};
 use pi_test_report::markdown;
 
-use super::rotation::{PERSONAL_LOGIN, assert_personal_login_is_not_stored};
+use super::personal::{PERSONAL_LOGIN, assert_personal_login_is_not_stored};
 use super::shell::Shell;
 use super::{BE_PATIENT, shell_in};
 

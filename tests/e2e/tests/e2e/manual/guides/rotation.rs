@@ -12,6 +12,7 @@ use pi_e2e::{ControlPlane, EU, Registry, Supervised, TestCluster, US};
 use pi_test_report::markdown;
 
 use super::page::{self, Step};
+use super::personal::{PERSONAL_LOGIN, assert_personal_login_is_not_stored};
 use super::shell::Shell;
 use super::{run, shell_in};
 
@@ -59,20 +60,6 @@ const READER: &str = r#"
 pi credential create rotator --tenant acme --role read,access,write --output rotator.yaml
 pi credential create auditor --tenant acme --role admin --output auditor.yaml
 export PI_CONFIG=~/rotator.yaml"#;
-
-/// The reader's own `docker login`.
-pub const PERSONAL_LOGIN: &str = r#"
-mkdir -p ~/.docker
-echo '{"auths": {"registry.example.com": {"auth": "'$(printf me:personal-password | base64)'"}}}' >~/.docker/config.json"#;
-
-/// Asserts that no secret has the password of [`PERSONAL_LOGIN`].
-pub fn assert_personal_login_is_not_stored(shell: &mut Shell) {
-    let logins = shell.must_run(
-        "pi secret get -A --all-regions --reveal -o json |
-            jq '.items[].data[] | @base64d | fromjson | .auths[] | ., (.auth | strings | @base64d)'",
-    );
-    assert!(logins.contains("new-password") && !logins.contains("personal-password"), "{logins}");
-}
 
 /// Each function writes the logins with which `pull` runs Skopeo.
 const PULLS: &str = r#"
