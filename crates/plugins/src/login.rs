@@ -249,7 +249,8 @@ async fn history(region: &Region, secret: &str) -> Result<Option<ListVersionsRes
     };
     match region.client.list_versions(request, region.call_options()).await {
         Err(error @ Error::Unavailable(_)) => Err(error),
-        // The secret has no versions, or the region is too old to show them to this caller.
+        // The secret has no versions.
+        // Compatibility with 0.3.0: its nodes show versions only to the role `read`.
         answer => Ok(answer.ok()),
     }
 }

@@ -215,7 +215,7 @@ pub(super) async fn apply(region: Region<'_>, id: &Id, manifest: &Manifest, batc
 
     let existing = region.get_pod(id, false).await?;
 
-    // Parsing removes server-written fields that an earlier version stored.
+    // Compatibility with 0.1.0: it stored server-written fields, which parsing removes.
     let stored = Manifest::parse(existing.manifest.as_bytes());
     if comparable(stored.as_ref().map_or(&existing.manifest, Manifest::json)) != comparable(manifest.json()) {
         let Id { namespace, name, .. } = id;
