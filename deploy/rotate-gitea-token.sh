@@ -135,12 +135,14 @@ create_token() {
     save new-token registry_create_token "$1"
 }
 
-# Tests the login in each region that has the secret.
+# Tests the login in each region in which the secret is for this registry.
 verify_secret() {
     local regions
     regions=$(pi secret list --all-regions --output=json |
-        jq --raw-output --arg name "$SECRET" '[.items[].metadata | select(.name == $name).region] | join(",")')
-    [[ $regions ]] || fail "the secret $SECRET has been deleted"
+        jq --raw-output --arg name "$SECRET" --arg registry "$registry" '
+            [.items[].metadata | select(.name == $name and any(.registries[]?; contains($registry))).region]
+            | join(",")')
+    [[ $regions ]] || fail "the secret $SECRET has been deleted, or has no login for $registry"
     pi secret verify "$SECRET" --region="$regions" --image="$IMAGE"
 }
 

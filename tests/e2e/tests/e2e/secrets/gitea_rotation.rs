@@ -247,8 +247,19 @@ async fn the_job_revokes_no_token_that_a_secret_has() {
     job.shell(&format!("PI_CONFIG=credential.yaml\n{repair}")).succeeded();
     job.assert_finished();
 
-    // Only the regions that have the secret are tested. Without a test, no token is revoked.
+    // The job takes over a token that was stored by hand, and revokes it.
+    let by_hand = job.gitea.create_token(&job.team.user, "manual", "read:package");
+    let rotate = "pi secret rotate regcred --docker-server=gitea.example.com --docker-password-stdin";
+    job.shell(&format!("echo {by_hand} | {rotate}")).succeeded();
+    job.gitea.revoke_token(&job.team.user, &job.state("current-name").unwrap());
+    job.shell(&block_with("run manual")).succeeded();
+    job.assert_finished();
+
+    // Only the regions with the secret's login are tested. Without a test, no token is revoked.
     job.shell(&format!("pi secret delete regcred -r {EU}")).succeeded();
+    job.run().succeeded();
+    let elsewhere = "--docker-server=127.0.0.1:1 --docker-username=u --docker-password=p";
+    job.shell(&format!("pi secret create regcred -r {EU} {elsewhere}")).succeeded();
     job.run().succeeded();
     job.run_with_fault(job.number_of("sleep"), "command pi secret delete regcred -r us-central1")
         .reports("has been deleted")
