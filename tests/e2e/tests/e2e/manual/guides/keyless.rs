@@ -9,8 +9,9 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::again::follow_twice;
+use super::homes::{job, shell};
 use super::shell::Shell;
-use super::{output, page, shell_in};
+use super::{output, page};
 
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
 /// A reader needs no more commands from a running region to a pull.
@@ -40,14 +41,6 @@ fn region_with(issuer: &Issuer) -> String {
     format!("{ONE_NODE}\n{}ca = {:?}", section.replace(GITHUB, issuer.url()), issuer.ca())
 }
 
-/// A shell with the programs, in an empty home directory.
-fn shell() -> (Shell, TempDir) {
-    let home = tempfile::tempdir().unwrap();
-    let mut shell = shell_in(home.path());
-    shell.must_run("export XDG_RUNTIME_DIR=$HOME");
-    (shell, home)
-}
-
 /// The shell of an operator who has formed the region.
 fn operator(cluster: &Generated, issuer: &Issuer) -> (Shell, TempDir) {
     let (mut shell, home) = shell();
@@ -61,26 +54,6 @@ fn operator(cluster: &Generated, issuer: &Issuer) -> (Shell, TempDir) {
     ));
 
     shell.substitute(GITHUB, issuer.url());
-    (shell, home)
-}
-
-/// The shell of a job of GitHub Actions. It has no key and no configuration.
-pub fn job(cluster: &Generated, issuer: &Issuer, registry: &Registry) -> (Shell, TempDir) {
-    let (mut shell, home) = shell();
-    shell.must_run(&format!(
-        "export ACTIONS_ID_TOKEN_REQUEST_URL='{}/token?api-version=2.0' ACTIONS_ID_TOKEN_REQUEST_TOKEN=request-token
-        export SSL_CERT_FILE={:?}
-        cp {:?} ca.crt
-        install -D {:?} .config/containers/certs.d/{}/ca.crt",
-        issuer.url(),
-        issuer.ca(),
-        cluster.path("keys/ca/ca.crt"),
-        registry.ca(),
-        registry.address()
-    ));
-
-    shell.substitute("pi.example.com", &cluster.host(GATEWAY));
-    shell.substitute("registry.example.com", registry.address());
     (shell, home)
 }
 

@@ -14,6 +14,9 @@ mod sign_on;
 mod site;
 mod sync;
 
+use pi_test_report::markdown;
+
+use self::block::Reader;
 use self::site::Site;
 
 /// The pages whose blocks must all run.
@@ -44,4 +47,21 @@ async fn each_block_works_with_the_rights_that_it_names_and_no_personal_password
     let places = PAGES.into_iter().flat_map(block::all).map(|block| block.place);
     let unrun = Vec::from_iter(places.filter(|place| !site.has_followed(place)));
     assert_eq!(unrun, UNRUN.map(|(place, _)| place), "each block must run, or be listed in UNRUN");
+}
+
+#[test]
+fn the_first_line_of_a_block_names_its_readers() {
+    let user = |roles: &[&str]| Reader::User(roles.iter().map(|role| (*role).to_owned()).collect());
+    for (first_line, expected) in [
+        ("pi auth whoami    # As an operator", vec![Reader::Anyone]),
+        ("# With the role write", vec![user(&["write"])]),
+        (
+            "# As an operator, or with the roles manage, read and access",
+            vec![Reader::Operator, user(&["manage", "read", "access"])],
+        ),
+    ] {
+        let text = format!("```sh skip\n{first_line}\n```\n");
+        let found = block::blocks_in("page.md", &markdown::Section { heading: "Steps", text: &text });
+        assert_eq!(found[0].readers(), expected);
+    }
 }

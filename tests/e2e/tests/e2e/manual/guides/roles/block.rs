@@ -95,25 +95,9 @@ fn section<'a>(text: &'a str, heading: &str) -> Section<'a> {
     found.unwrap_or_else(|| panic!("the page has no heading {heading:?}"))
 }
 
-fn blocks_in(page: &str, section: &Section<'_>) -> Vec<Block> {
+/// The command blocks of one section of `page`.
+pub fn blocks_in(page: &str, section: &Section<'_>) -> Vec<Block> {
     let steps = page::steps(&section.text.replace("```sh skip", "```sh"));
     let place = |number: usize| format!("{page}, {}, block {number}", section.heading);
     steps.into_iter().zip(1..).map(|(step, number)| Block { place: place(number), step }).collect()
-}
-
-#[test]
-fn the_first_line_of_a_block_names_its_readers() {
-    let user = |roles: &[&str]| Reader::User(roles.iter().map(|role| (*role).to_owned()).collect());
-    for (first_line, expected) in [
-        ("pi auth whoami    # As an operator", vec![Reader::Anyone]),
-        ("# With the role write", vec![user(&["write"])]),
-        (
-            "# As an operator, or with the roles manage, read and access",
-            vec![Reader::Operator, user(&["manage", "read", "access"])],
-        ),
-    ] {
-        let text = format!("```sh skip\n{first_line}\n```\n");
-        let found = blocks_in("page.md", &Section { heading: "Steps", text: &text });
-        assert_eq!(found[0].readers(), expected);
-    }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::block::Reader::{Anyone, Operator};
 use super::block::{blocks, text_of};
 use super::site::{ENTRA, GITHUB, GITLAB, Site};
-use crate::manual::guides::keyless;
+use crate::manual::guides::homes;
 
 pub const PAGE: &str = "docs/operating/oidc.md";
 
@@ -34,7 +34,7 @@ fn pull_in_a_github_job(site: &mut Site) {
 
     let github = &site.issuers[GITHUB];
     github.set(&json!({"github": {"claims": {"sub": "job", "repository_id": "123456"}}}));
-    let (mut job, home) = keyless::job(&site.machines.cluster, github, &site.registry);
+    let (mut job, home) = homes::job(&site.machines.cluster, github, &site.registry);
     job.must_run(&pull.step.commands);
     assert!(home.path().join("app/index.json").exists());
     site.count_as_followed(&pull);
