@@ -12,6 +12,7 @@ use crate::stages::{self, CHANGE, RESTORE, UID};
 
 pub const SCHEDULE: &str = "Schedule backups";
 const FETCH: &str = "Fetch a backup from the bucket";
+const RETAINED: &str = "The volumes outlived the namespace";
 /// What the chart's notes say of a region without backups.
 pub const WARNING: &str = "takes no backups";
 
@@ -130,6 +131,19 @@ pub async fn lose_the_namespace_and_restore(site: &mut Site<'_>) -> Result<()> {
         "{resumed} has an old group"
     );
     use_default_schedule(site).await
+}
+
+/// Deletes the namespace, and starts the region again on its volumes.
+pub async fn lose_the_namespace_but_not_the_volumes(site: &mut Site<'_>) -> Result<()> {
+    turn_on(site).await?;
+    let volumes = site.output("kubectl get pvc -n pi -o jsonpath='{..volumeName}'").await?;
+    delete_namespace(site).await?;
+
+    create_namespace_again(site).await?;
+    let listed = site.follow(RETAINED, 0).await?;
+    ensure!(volumes.split(' ').all(|volume| listed.contains(volume)), "the list lacks one of {volumes}");
+
+    site.run(&format!("VOLUMES='{volumes}'\n{}", guide::commands(RETAINED, 1)?)).await.map(drop)
 }
 
 async fn create_secret(site: &Site<'_>, name: &str) -> Result<()> {

@@ -10,13 +10,14 @@ use crate::site::Site;
 use crate::{backups, failures, guide, previous, regions};
 
 /// In the order of a full run. After the last one, Helm no longer knows the region.
-pub const STAGES: [&str; 21] = [
+pub const STAGES: [&str; 22] = [
     "install",
     "trial",
     "previous",
     "upgrade",
     "outage",
     "bucket",
+    "retained",
     "public",
     "broken",
     "scale",
@@ -60,7 +61,7 @@ pub async fn run(name: &str, site: &mut Site<'_>) -> Result<()> {
     }
 
     let load = site.start_load().await?;
-    if let "bucket" | "reinstall" | "restore" | "recover" | "template" = name {
+    if let "bucket" | "retained" | "reinstall" | "restore" | "recover" | "template" = name {
         site.stop_load(load).await?;
         with_downtime(name, site).await?;
     } else {
@@ -95,6 +96,7 @@ async fn under_load(name: &str, site: &mut Site<'_>) -> Result<()> {
 async fn with_downtime(name: &str, site: &mut Site<'_>) -> Result<()> {
     match name {
         "bucket" => backups::lose_the_namespace_and_restore(site).await,
+        "retained" => backups::lose_the_namespace_but_not_the_volumes(site).await,
         "reinstall" => uninstall_and_reinstall(site).await,
         "restore" => lose_everything_and_restore(site).await,
         "recover" => recover_from_one_volume(site).await,
