@@ -8,7 +8,7 @@ const BYTES_MAX: usize = 261;
 
 /// Whether `address` is `host:port`, with a DNS name or a non-wildcard IP address (IPv6 in
 /// brackets) and a port from 1 to 65535. Checks only the syntax.
-pub(crate) fn is_reachable(address: &str) -> bool {
+pub(crate) fn is_host_and_port(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let host_fits = match bare.parse::<IpAddr>() {
@@ -50,9 +50,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_host_with_a_valid_port_is_reachable() {
+    fn an_address_needs_a_host_and_a_valid_port() {
         for good in ["node-1:7101", "127.0.0.1:1", "[::1]:65535", "node_1.pi.svc.cluster.local:80"] {
-            assert!(is_reachable(good), "{good}");
+            assert!(is_host_and_port(good), "{good}");
         }
         let long = format!("{}:80", "a".repeat(300));
         for bad in [
@@ -71,7 +71,7 @@ mod tests {
             "h h:80",
             long.as_str(),
         ] {
-            assert!(!is_reachable(bad), "{bad}");
+            assert!(!is_host_and_port(bad), "{bad}");
         }
     }
 }

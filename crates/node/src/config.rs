@@ -425,7 +425,7 @@ impl Config {
     fn check_advertised(&self, [client, raft]: [Listener; 2], problems: &mut Problems) -> Option<Member> {
         let mut advertised = |key, text: Option<&str>, (listen_key, listen): Listener| {
             let address = text.map(str::to_owned).or_else(|| listen.map(|listen| listen.to_string()))?;
-            if !address::is_reachable(&address) {
+            if !address::is_host_and_port(&address) {
                 problems.push(Problem::found(key, &address, REACHABLE).against(listen_key));
                 return None;
             }
@@ -483,7 +483,7 @@ fn listen(key: &'static str, text: &str, usual_port: u16) -> Result<SocketAddr, 
 
 /// Parses an entry of `raft.moved`.
 fn moved(entry: &str) -> Result<(u64, String), Problem> {
-    let parts = entry.split_once('=').filter(|(_, address)| address::is_reachable(address));
+    let parts = entry.split_once('=').filter(|(_, address)| address::is_host_and_port(address));
     let read = parts.and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
     read.ok_or_else(|| Problem::found("raft.moved", entry, "ID=host:port, such as 2=10.1.0.2:7102"))
 }

@@ -11,7 +11,7 @@ use pi_raft::codec::command_format;
 use pi_raft::{BootstrapError, Member, NodeId};
 
 use super::Operations;
-use crate::address::is_reachable;
+use crate::address::is_host_and_port;
 use crate::core::Call;
 use crate::validate::Fields;
 use crate::{Failure, Result};
@@ -152,7 +152,7 @@ pub fn read_members(list: Vec<WireMember>, own: NodeId) -> Result<BTreeMap<NodeI
             refuse("id", "must be 1 to 2^63-1, and must not reuse an earlier node's id");
         }
         for (field, address) in [("raft_address", &raft_address), ("client_address", &client_address)] {
-            if !is_reachable(address) {
+            if !is_host_and_port(address) {
                 refuse(field, "must be a reachable host:port, with a port from 1 to 65535");
             }
             if !addresses.insert(address.clone()) {

@@ -8,7 +8,7 @@ use pi_raft::{GroupId, Member, NodeId};
 use pi_state::query;
 use pi_transport::StatusDetail;
 
-use crate::address::{is_reachable, is_same};
+use crate::address::{is_host_and_port, is_same};
 use crate::core::Call;
 use crate::operations::Operations;
 use crate::{Failure, Result};
@@ -53,7 +53,7 @@ impl Operations {
     pub(super) async fn check_newcomer(&self, call: &Call, new: JoiningNode<'_>) -> Result<Member> {
         let JoiningNode { id, address, replaces } = new;
         let region = self.core.region();
-        if !is_reachable(address) {
+        if !is_host_and_port(address) {
             let why = "must be the new node's Raft address, as a host:port that the other nodes can reach";
             return Err(Failure::invalid("raft_address", why));
         }

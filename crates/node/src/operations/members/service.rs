@@ -29,7 +29,7 @@ use serde_json::json;
 use tonic::Request;
 
 use super::newcomer::JoiningNode;
-use crate::address::is_reachable;
+use crate::address::is_host_and_port;
 use crate::core::{Call, Reply, serve};
 use crate::operations::Operations;
 use crate::operations::status::wire_member;
@@ -159,7 +159,7 @@ impl Operations {
             return Err(Failure::invalid("node_id", why));
         }
         // Validate the address even if this step does not use it, because it is audited.
-        if !request.raft_address.is_empty() && !is_reachable(&request.raft_address) {
+        if !request.raft_address.is_empty() && !is_host_and_port(&request.raft_address) {
             return Err(Failure::invalid(
                 "raft_address",
                 "must be a host:port that the other nodes can reach",
@@ -341,7 +341,7 @@ impl Operations {
     async fn relocate(&self, call: &mut Call, request: MoveNodeRequest) -> Result<MoveNodeResponse> {
         let id = request.node_id;
         let address = &request.raft_address;
-        if !is_reachable(address) {
+        if !is_host_and_port(address) {
             return Err(Failure::invalid(
                 "raft_address",
                 "must be a host:port that the other nodes can reach",
