@@ -560,6 +560,18 @@ tests:
             exp_annotations:
               summary: "the CronJob pi-backup in the namespace pi has stored no backup for 13h 10m 0s"
               action: "run `kubectl get cronjobs,jobs,pods -n pi -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
+  - name: kube-state-metrics runs in another namespace, and is scraped without honor_labels
+    interval: 1m
+    input_series:
+      - { series: 'kube_cronjob_created{namespace="monitoring",exported_namespace="pi",cronjob="pi-backup"}', values: "-46200x30" }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: PiBackupJobOld
+        exp_alerts:
+          - exp_labels: { namespace: "monitoring", exported_namespace: "pi", cronjob: "pi-backup", severity: "ticket" }
+            exp_annotations:
+              summary: "the CronJob pi-backup in the namespace pi has stored no backup for 13h 10m 0s"
+              action: "run `kubectl get cronjobs,jobs,pods -n pi -l app=pi-backup`; see /usr/share/doc/pi-secrets/operating/kubernetes-backups.md"
   - name: audit forwarding is stuck (1), or only busy (2)
     interval: 1m
     input_series:
