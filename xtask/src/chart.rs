@@ -31,6 +31,7 @@ pub fn run(args: &[String]) -> Result<()> {
 fn run_stages(pi_chart: &Path, args: &[String]) -> Result<()> {
     let mut program = Command::new(pi_chart);
     program.env("PI_RCLONE", setup::tools::rclone()?);
+    program.env("PI_ARGOCD_BIN", setup::tools::argo_cd()?);
     if args.iter().any(|arg| arg == PREVIOUS) {
         let release = compat::previous_release(Profile::Optimised)?;
         program.env(pi_test_report::RELEASED_BIN_DIR, release.programs());

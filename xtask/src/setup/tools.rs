@@ -11,6 +11,7 @@ use crate::step;
 const KUBERNETES: &str = "1.34";
 const HELM: &str = "4.2";
 const HELM_3: &str = "3.19";
+const ARGO_CD: &str = "3.4";
 const RCLONE: &str = "1.73";
 /// One program of each package.
 const KUBERNETES_PROGRAMS: [&str; 6] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm", "coredns"];
@@ -70,6 +71,16 @@ pub fn kubernetes() -> Result<()> {
 pub fn helm_3() -> Result<PathBuf> {
     from_conda_forge(&format!("helm-{HELM_3}"), &[format!("kubernetes-helm={HELM_3}")], &["helm"])?
         .context("cannot install Helm 3, because micromamba is not on PATH")
+}
+
+/// The directory of `argocd` and `redis-server`, which are installed if they are missing.
+///
+/// # Errors
+/// micromamba is missing or fails.
+pub fn argo_cd() -> Result<PathBuf> {
+    let packages = [format!("argocd-cli={ARGO_CD}"), "redis-server".to_owned()];
+    from_conda_forge(&format!("argocd-{ARGO_CD}"), &packages, &["argocd", "redis-server"])?
+        .context("cannot install Argo CD, because micromamba is not on PATH")
 }
 
 /// The path of `rclone`, which is installed if it is missing.
