@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::num::NonZeroU16;
 
 use pi_runtime::config::{Problem, Problems, Settings};
+use pi_types::limits::REGION_NODES_MAX;
 use pi_types::{ClusterName, RegionName};
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqAccessDeserializer};
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
@@ -19,8 +20,6 @@ use crate::{Cluster, Gateway, Host, Kubernetes, Node, Region, kubernetes};
 const CERTIFICATE_DAYS: u32 = 1_825;
 /// The lifetime of a new CA, which no certificate can exceed.
 const CERTIFICATE_DAYS_MAX: u64 = 3_650;
-/// The maximum number of members that a region accepts.
-const NODES_MAX: usize = 9;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -171,8 +170,8 @@ impl WrittenRegion {
                 (ids.iter().map(pod).collect(), Some(kubernetes))
             }
         };
-        if !(1..=NODES_MAX).contains(&written.len()) {
-            let expected = format!("1 to {NODES_MAX} nodes (usually 3)");
+        if !(1..=REGION_NODES_MAX).contains(&written.len()) {
+            let expected = format!("1 to {REGION_NODES_MAX} nodes (usually 3)");
             problems.push(Problem::found(&key, written.len(), expected));
         }
 

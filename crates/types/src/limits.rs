@@ -1,4 +1,6 @@
-//! Every limit of the system with its reason, and compile-time checks of their relations.
+//! The limits of requests and stored data with their reasons, and compile-time checks of their
+//! relations. A bound that protects only one program, such as the size of a file that it reads,
+//! stands beside the code that enforces it.
 //!
 //! A *limit* is fixed. An operator may change a *quota* per tenant and region, up to its limit.
 //! `docs/reference/limits.md` lists the same values for users, and a test compares the two.
@@ -139,6 +141,10 @@ pub const AUDIT_HEADS_MAX: usize = 1_024;
 /// Reserved node ids that are still unused. A further reservation cancels the oldest. Operators
 /// prepare far fewer nodes concurrently.
 pub const NODE_IDS_RESERVED_MAX: usize = 64;
+
+/// The nodes that a region can be formed with, and that a cluster file can list for one region.
+/// Nine tolerate four failures, and each further node adds to the leader's work for every write.
+pub const REGION_NODES_MAX: usize = 9;
 
 /// A pod's manifest in bytes, inclusive: compact JSON as it is stored.
 pub const POD_MANIFEST_BYTES_MAX: usize = 128 * KIB;

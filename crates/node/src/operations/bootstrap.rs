@@ -9,6 +9,7 @@ use pi_proto::admin::v1::{BootstrapRequest, BootstrapResponse, Member as WireMem
 use pi_proto::problem::{self, Kind};
 use pi_raft::codec::command_format;
 use pi_raft::{BootstrapError, Member, NodeId};
+use pi_types::limits::REGION_NODES_MAX;
 
 use super::Operations;
 use crate::address::is_host_and_port;
@@ -20,8 +21,6 @@ use crate::{Failure, Result};
 /// first seed.
 const FORMED_WAIT: Duration = Duration::from_secs(2);
 const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
-/// Maximum number of initial members.
-const MEMBERS_MAX: usize = 9;
 
 impl Operations {
     pub(crate) async fn form_region(
@@ -139,8 +138,9 @@ fn swapped(id: NodeId, member: &Member, cause: &str) -> Failure {
 /// Parses the first members. Ids and addresses must be distinct, and `own` must be among the ids.
 pub fn read_members(list: Vec<WireMember>, own: NodeId) -> Result<BTreeMap<NodeId, Member>> {
     let mut fields = Fields::default();
-    if list.is_empty() || list.len() > MEMBERS_MAX {
-        let description = format!("must have 1 to {MEMBERS_MAX} members (usually 3), but has {}", list.len());
+    if list.is_empty() || list.len() > REGION_NODES_MAX {
+        let description =
+            format!("must have 1 to {REGION_NODES_MAX} members (usually 3), but has {}", list.len());
         return Err(Failure::invalid("members", description));
     }
 

@@ -56,6 +56,7 @@ fn values() -> BTreeMap<&'static str, i128> {
         WRAPPED_SEED_BYTES_MAX,
         AUDIT_HEADS_MAX,
         NODE_IDS_RESERVED_MAX,
+        REGION_NODES_MAX,
         POD_MANIFEST_BYTES_MAX,
         PODS_QUOTA_DEFAULT,
         PODS_QUOTA_MAX,
