@@ -164,7 +164,7 @@ impl Store for RocksStore {
         let (log, meta, state) = (database.family(LOG)?, database.family(META)?, database.state_family()?);
         let property = |family: &Family<'_>, name: &str| -> Result<u64> {
             let value = database.db.property_int_value_cf(family, name);
-            Ok(value.map_err(database.rocks("read a database property"))?.unwrap_or(0))
+            Ok(value.map_err(database.failed_to("read a database property"))?.unwrap_or(0))
         };
         let sum =
             |name| [&log, &meta, &state].iter().map(|family| property(family, name)).sum::<Result<u64>>();

@@ -31,7 +31,7 @@ impl Cleaner {
             return Ok(());
         }
         self.wait();
-        let files = database.db.live_files().map_err(database.rocks("list its files"))?;
+        let files = database.db.live_files().map_err(database.failed_to("list its files"))?;
         if !can_delete(&files, purged) {
             return Ok(());
         }
@@ -85,7 +85,7 @@ pub(super) fn delete(database: &Database, purged: u64) -> Result<()> {
 
     failpoint::reach("clean.before");
     let deleted = database.db.delete_file_in_range_cf(&database.family(LOG)?, log_key(0), log_key(purged));
-    deleted.map_err(database.rocks("delete files of the log"))?;
+    deleted.map_err(database.failed_to("delete files of the log"))?;
     failpoint::reach("clean.deleted");
     Ok(())
 }

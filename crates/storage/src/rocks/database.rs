@@ -92,9 +92,9 @@ impl Database {
         Ok(self)
     }
 
-    /// Adds the action and this database's path to a RocksDB error.
-    pub(super) fn rocks(&self, action: &'static str) -> impl Fn(rocksdb::Error) -> Error + Copy {
-        rocks_at(action, &self.layout.db)
+    /// A function for `map_err` that adds the action and this database's path to a RocksDB error.
+    pub(super) fn failed_to(&self, action: &'static str) -> impl Fn(rocksdb::Error) -> Error + Copy {
+        failed_to(action, &self.layout.db)
     }
 
     pub(super) fn family(&self, name: &str) -> Result<Family<'_>> {
@@ -132,7 +132,7 @@ impl Database {
         put_synced(&mut batch, self.synced.load(Ordering::Acquire));
         // Sync separately. With `set_sync`, RocksDB syncs inside its writer queue, so the state's
         // unsynced batches would wait for every fsync of the log.
-        self.poison_on_error(self.db.write(batch).map_err(self.rocks(action)))?;
+        self.poison_on_error(self.db.write(batch).map_err(self.failed_to(action)))?;
         match mode {
             Durability::Synced => self.sync(),
             Durability::Buffered => Ok(()),
@@ -146,7 +146,7 @@ impl Database {
         }
         // Read before the sync, which may not cover concurrent writes.
         let written = self.db.latest_sequence_number();
-        self.poison_on_error(self.db.flush_wal(true).map_err(self.rocks("sync the write-ahead log")))?;
+        self.poison_on_error(self.db.flush_wal(true).map_err(self.failed_to("sync the write-ahead log")))?;
         self.synced.fetch_max(written, Ordering::AcqRel);
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Database {
         decode: Decode<T, E>,
     ) -> Result<Option<T>> {
         let stored = self.db.get_pinned_cf_opt(&self.family(META)?, key, options);
-        let Some(stored) = stored.map_err(self.rocks("read a metadata record"))? else { return Ok(None) };
+        let Some(stored) = stored.map_err(self.failed_to("read a metadata record"))? else { return Ok(None) };
         let value = decode_meta(key, &stored).map_err(|why| damaged(key, why))?;
         decode(value).map(Some).map_err(|why| damaged(key, why))
     }
@@ -226,8 +226,8 @@ pub(super) fn fatal(error: impl std::error::Error + Send + Sync + 'static) -> Fa
     Fatal::Storage(Box::new(error))
 }
 
-/// Adds the action and the path to a RocksDB error.
-pub(super) fn rocks_at(action: &'static str, path: &Path) -> impl Fn(rocksdb::Error) -> Error + Copy {
+/// A function for `map_err` that adds the action and the path to a RocksDB error.
+pub(super) fn failed_to(action: &'static str, path: &Path) -> impl Fn(rocksdb::Error) -> Error + Copy {
     move |source| Error::Rocks { action, path: path.to_owned(), source }
 }
 

@@ -55,7 +55,7 @@ impl FileCheck {
 /// The files without which the store does not open, except the manifest and the write-ahead logs.
 fn needed_files(database: &Database) -> Result<Vec<PathBuf>> {
     let Layout { db, marker, high_water, .. } = &database.layout;
-    let live = database.db.live_files().map_err(database.rocks("list its files"))?;
+    let live = database.db.live_files().map_err(database.failed_to("list its files"))?;
     let tables = live.iter().map(|file| db.join(file.name.trim_start_matches('/')));
     Ok(tables.chain([db.join("CURRENT"), marker.clone(), high_water.clone()]).collect())
 }

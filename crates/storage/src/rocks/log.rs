@@ -265,7 +265,7 @@ impl Log {
         }
         let key = log_key(id.index);
         let value = self.database.db.get_pinned_cf(&self.database.family(LOG)?, key);
-        let value = value.map_err(self.database.rocks("read the log"))?;
+        let value = value.map_err(self.database.failed_to("read the log"))?;
         let stored =
             decode_log(id.index, &key, &value.ok_or_else(|| damaged(id.index, "the record is missing"))?)?;
         Ok((stored.record.term == term(id)).then_some(stored.crc))
@@ -303,7 +303,7 @@ fn scan(
         index += 1;
         records.next();
     }
-    records.status().map_err(database.rocks("read the log"))
+    records.status().map_err(database.failed_to("read the log"))
 }
 
 /// The chain value after a position that this log never held. It only has to be deterministic.

@@ -14,7 +14,7 @@ use pi_raft::{GroupId, StoreId};
 use rocksdb::{WriteBatch, WriteOptions};
 use uuid::Uuid;
 
-use super::database::{Database, Db, FIRST_STATE, key, rocks_at};
+use super::database::{Database, Db, FIRST_STATE, failed_to, key};
 use super::file_check::FileCheck;
 use super::options::{DEFAULT, LOG, META, Options, Setup, state_name};
 use super::{Log, RocksStore, State, wal};
@@ -172,13 +172,13 @@ fn replace_with_empty_store(layout: &Layout, store: Uuid) -> Result<()> {
 }
 
 fn create_database(layout: &Layout, store: Uuid) -> Result<()> {
-    let rocks = rocks_at("create the database", &layout.db);
-    let mut setup = Setup::new(Options::default()).map_err(rocks)?;
+    let failed = failed_to("create the database", &layout.db);
+    let mut setup = Setup::new(Options::default()).map_err(failed)?;
     setup.db.create_if_missing(true);
     setup.db.create_missing_column_families(true);
     setup.db.set_error_if_exists(true);
-    let families = setup.families(vec![LOG.into(), META.into(), state_name(FIRST_STATE)]).map_err(rocks)?;
-    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(rocks)?;
+    let families = setup.families(vec![LOG.into(), META.into(), state_name(FIRST_STATE)]).map_err(failed)?;
+    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(failed)?;
     let database = Database::new(db, setup, layout, None);
 
     let mut batch = WriteBatch::default();
@@ -186,28 +186,28 @@ fn create_database(layout: &Layout, store: Uuid) -> Result<()> {
     database.put_meta(&mut batch, key::STATE, Some(&FIRST_STATE.to_be_bytes()))?;
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
-    database.db.write_opt(batch, &synced).map_err(rocks)
+    database.db.write_opt(batch, &synced).map_err(failed)
 }
 
 fn open_database(layout: &Layout, options: Options, lock: File) -> Result<Database> {
-    let rocks = rocks_at("open the database", &layout.db);
-    let setup = Setup::new(options).map_err(rocks)?;
+    let failed = failed_to("open the database", &layout.db);
+    let setup = Setup::new(options).map_err(failed)?;
     wal::check_manifest(&layout.db)?;
-    let names = Db::list_cf(&setup.db, &layout.db).map_err(rocks)?;
-    let families = setup.families(names).map_err(rocks)?;
+    let names = Db::list_cf(&setup.db, &layout.db).map_err(failed)?;
+    let families = setup.families(names).map_err(failed)?;
     wal::repair(&layout.db)?;
-    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(rocks)?;
+    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(failed)?;
     Ok(Database::new(db, setup, layout, Some(lock)))
 }
 
 /// Drops the column families of replaced states, and received snapshots that were never installed.
 fn remove_leftovers(database: &Database) -> Result<()> {
-    let rocks = database.rocks("delete leftover state data");
+    let failed = database.failed_to("delete leftover state data");
     let current = state_name(*database.state_number());
-    for name in Db::list_cf(&rocksdb::Options::default(), &database.layout.db).map_err(rocks)? {
+    for name in Db::list_cf(&rocksdb::Options::default(), &database.layout.db).map_err(failed)? {
         if ![LOG, META, DEFAULT, &current].contains(&name.as_str()) {
             tracing::info!(state = name, "deleting unused data left over from a crash");
-            database.db.drop_cf(&name).map_err(rocks)?;
+            database.db.drop_cf(&name).map_err(failed)?;
         }
     }
     remove_dir(&database.layout.incoming)

@@ -89,6 +89,6 @@ impl StateView for View {
             pairs.next();
         }
         // An iterator also ends at a read error.
-        Ok(pairs.status().map_err(self.pinned.borrow_owner().rocks("read the state"))?)
+        Ok(pairs.status().map_err(self.pinned.borrow_owner().failed_to("read the state"))?)
     }
 }

@@ -12,7 +12,7 @@ use pi_state::Read;
 use uuid::Uuid;
 
 use super::RocksStore;
-use super::database::{Database, Db, rocks_at};
+use super::database::{Database, Db, failed_to};
 use super::options::{Options, Setup};
 use super::wal::{Copies, check_manifest, manifest_path};
 use crate::error::{Error, Result};
@@ -58,18 +58,18 @@ fn version(db: &Path) -> Result<(PathBuf, u64)> {
 }
 
 fn open(layout: &Layout, store: Uuid) -> Result<Database> {
-    let rocks = rocks_at("read the database", &layout.db);
-    let mut setup = Setup::new(Options::default()).map_err(rocks)?;
+    let failed = failed_to("read the database", &layout.db);
+    let mut setup = Setup::new(Options::default()).map_err(failed)?;
     // Open all files now, so that they stay readable if a running node deletes them.
     setup.db.set_max_open_files(-1);
     check_manifest(&layout.db)?;
-    let names = Db::list_cf(&setup.db, &layout.db).map_err(rocks)?;
+    let names = Db::list_cf(&setup.db, &layout.db).map_err(failed)?;
     // RocksDB needs the copies only while it opens.
     let copies = Copies::repaired(&layout.db)?;
     if let Some(Copies(dir)) = &copies {
         setup.db.set_wal_dir(dir);
     }
-    let families = setup.families(names).map_err(rocks)?;
-    let db = Db::open_cf_descriptors_read_only(&setup.db, &layout.db, families, false).map_err(rocks)?;
+    let families = setup.families(names).map_err(failed)?;
+    let db = Db::open_cf_descriptors_read_only(&setup.db, &layout.db, families, false).map_err(failed)?;
     Database::new(db, setup, layout, None).load(store)
 }

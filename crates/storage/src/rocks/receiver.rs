@@ -8,7 +8,7 @@ use pi_raft::store::{ReceivedSnapshot, StateReceiver};
 use pi_raft::types::SnapshotMeta;
 use rocksdb::SstFileWriter;
 
-use super::database::{Database, rocks_at};
+use super::database::{Database, failed_to};
 use super::options;
 use crate::digest::StreamCheck;
 use crate::error::Result;
@@ -46,7 +46,7 @@ impl Receiver {
 
     fn close_file(&mut self) -> Result<()> {
         let Some(mut file) = self.file.take() else { return Ok(()) };
-        file.writer.finish().map_err(rocks_at("finish a received snapshot", &file.path))?;
+        file.writer.finish().map_err(failed_to("finish a received snapshot", &file.path))?;
         self.closed_files += 1;
         sync_file(&file.path)
     }
@@ -63,12 +63,12 @@ impl StateReceiver for Receiver {
             None => {
                 let path = self.dir.join(format!("{:08}.sst", self.closed_files));
                 let writer = SstFileWriter::create(&FILE_OPTIONS);
-                writer.open(&path).map_err(rocks_at("write a received snapshot", &path))?;
+                writer.open(&path).map_err(failed_to("write a received snapshot", &path))?;
                 self.file.insert(OpenFile { path, writer, bytes: 0 })
             }
         };
         file.bytes += key.len() + value.len();
-        Ok(file.writer.put(key, value).map_err(rocks_at("write a received snapshot", &file.path))?)
+        Ok(file.writer.put(key, value).map_err(failed_to("write a received snapshot", &file.path))?)
     }
 
     fn finish(

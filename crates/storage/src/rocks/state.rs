@@ -142,7 +142,7 @@ impl State {
         stored.clone_from(last_membership);
         *self.current.lock() = Some(Arc::new(View::pin(database)?));
         let dropped = database.db.drop_cf(&state_name(old));
-        database.poison_on_error(dropped.map_err(database.rocks("delete the replaced state")))?;
+        database.poison_on_error(dropped.map_err(database.failed_to("delete the replaced state")))?;
         failpoint::reach("install.dropped");
         Ok(())
     }
@@ -154,12 +154,12 @@ fn ingest(database: &Database, dir: &Path, number: u64) -> Result<()> {
     let family = database
         .setup
         .family(&name)
-        .map_err(database.rocks("configure a column family for the received snapshot"))?;
+        .map_err(database.failed_to("configure a column family for the received snapshot"))?;
     failpoint::reach("install.before");
     database
         .db
         .create_cf(&name, &family)
-        .map_err(database.rocks("create a column family for the received snapshot"))?;
+        .map_err(database.failed_to("create a column family for the received snapshot"))?;
     failpoint::reach("install.created");
     let mut files = files::list(dir)?;
     if files.is_empty() {
@@ -173,5 +173,5 @@ fn ingest(database: &Database, dir: &Path, number: u64) -> Result<()> {
     // files a sequence number that is in no write-ahead log, which `wal` would take for a hole.
     options.set_snapshot_consistency(false);
     let ingested = database.db.ingest_external_file_cf_opts(&database.family(&name)?, &options, files);
-    ingested.map_err(database.rocks("ingest a received snapshot"))
+    ingested.map_err(database.failed_to("ingest a received snapshot"))
 }

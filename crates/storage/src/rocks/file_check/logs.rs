@@ -141,7 +141,7 @@ fn bytes_before(file: &File, end: u64) -> io::Result<Vec<u8>> {
 /// The number of the oldest log that the next start needs.
 fn first_needed(database: &Database) -> Result<u64> {
     let number = database.db.property_int_value("rocksdb.min-log-number-to-keep");
-    Ok(number.map_err(database.rocks("read a database property"))?.unwrap_or(0))
+    Ok(number.map_err(database.failed_to("read a database property"))?.unwrap_or(0))
 }
 
 /// Writes all data from memory to table files, and begins a new log.
@@ -162,5 +162,5 @@ fn flush_all(database: &Database) -> Result<()> {
     database.put_meta(&mut batch, key::STORE, store.as_deref())?;
     database.write(ACTION, batch, Durability::Buffered)?;
 
-    db.flush_cfs_opt(&families.each_ref(), &Default::default()).map_err(database.rocks(ACTION))
+    db.flush_cfs_opt(&families.each_ref(), &Default::default()).map_err(database.failed_to(ACTION))
 }
