@@ -36,9 +36,12 @@ const CANCELLED_MAX: usize = 1_024;
 /// For this long after a failed connect, other requests fail with the same error without trying.
 const FAILURE_SHARED: Duration = Duration::from_millis(50);
 
+/// The id of a *contact*: a configured address whose node is unknown. The ids of nodes start at 1.
+pub(crate) const CONTACT_ID: u64 = 0;
+
 /// A node's client listener.
 pub(crate) struct Node {
-    /// 0 for a contact, whose node is unknown. Ids start at 1.
+    /// The member's id, or [`CONTACT_ID`].
     pub(crate) id: u64,
     pub(crate) address: String,
     /// Notified by `view.rs` while the node hangs and another one leads. The watches that wait for

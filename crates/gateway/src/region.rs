@@ -19,7 +19,7 @@ use crate::config::{self, Config, ReadyNeeds};
 use crate::contacts::Contacts;
 use crate::fair_share::FairShares;
 use crate::headers::Size;
-use crate::node::Node;
+use crate::node::{CONTACT_ID, Node};
 use crate::refusal;
 use crate::route::{Leader, Route, State, contacts_advice};
 use crate::secure::Certificates;
@@ -126,7 +126,7 @@ impl Region {
 
     /// Returns once a request should stop waiting for `node`, because another node leads or the
     /// region is unreachable ([`Route::should_leave`]). The nodes are polled often meanwhile.
-    pub(crate) async fn until_should_leave(&self, node: u64) {
+    pub(crate) async fn until_should_leave(&self, node: Option<u64>) {
         let mut routes = self.route.subscribe();
         self.refresh.notify_one();
         // Cannot fail, because `self` holds the sender.
@@ -176,8 +176,8 @@ impl Region {
     /// adds all configured contacts. In the route, a contact is a node with the id 0.
     pub(crate) fn route_to_contacts(&self) {
         self.update(|Route { nodes, .. }| {
-            nodes.retain(|node| node.id != 0 || self.is_contact(node));
-            if nodes.iter().all(|node| node.id == 0) {
+            nodes.retain(|node| node.id != CONTACT_ID || self.is_contact(node));
+            if nodes.iter().all(|node| node.id == CONTACT_ID) {
                 nodes.extend(self.other_contacts(nodes));
             }
         });
@@ -193,7 +193,7 @@ impl Region {
         let others =
             contacts.configured.iter().filter(|contact| nodes.iter().all(|node| node.address != **contact));
         others
-            .filter_map(|contact| Node::new(0, contact, self.any_node.clone(), &self.config.nodes))
+            .filter_map(|contact| Node::new(CONTACT_ID, contact, self.any_node.clone(), &self.config.nodes))
             .collect()
     }
 

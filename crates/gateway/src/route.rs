@@ -11,7 +11,7 @@ use std::time::Duration;
 use pi_types::phrases::{CONTACTS_SETTING, GATEWAY_NAME_SERVERS};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::node::{CONTACT_ID, Node};
 
 /// A member that has not answered for this long is reported to the other nodes in the polls,
 /// because it may be a leader that no client can reach.
@@ -33,7 +33,7 @@ pub(crate) fn contacts_advice() -> String {
 
 #[derive(Clone, Default)]
 pub(crate) struct Route {
-    /// The members or, until they are known, the contacts: the configured addresses, with the id 0.
+    /// The members or, until they are known, the contacts ([`CONTACT_ID`]).
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) leader: Leader,
     pub(crate) state: State,
@@ -84,11 +84,11 @@ pub(crate) enum Leader {
 }
 
 impl Leader {
-    /// 0 while the leader is unknown.
-    pub(crate) fn id(self) -> u64 {
+    /// `None` while the leader is unknown.
+    pub(crate) fn id(self) -> Option<u64> {
         match self {
-            Self::Unknown => 0,
-            Self::Named(id) | Self::Successor(id) | Self::Confirmed(id) => id,
+            Self::Unknown => None,
+            Self::Named(id) | Self::Successor(id) | Self::Confirmed(id) => Some(id),
         }
     }
 
@@ -101,7 +101,7 @@ impl Leader {
     pub(crate) fn after_failure(self, node: u64, named: Option<u64>) -> Self {
         match named {
             // The leader itself has failed. The failure of any other node changes nothing.
-            None if node == self.id() => Self::Unknown,
+            None if self.id() == Some(node) => Self::Unknown,
             None => self,
             // A node that names itself may be an old leader that does not know of the new one.
             Some(id) if id == node && self != Self::Unknown => self,
@@ -113,28 +113,44 @@ impl Leader {
 
 impl Route {
     /// Whether a request should stop waiting for `node`: another node leads, or the region is
-    /// unreachable.
-    pub(crate) fn should_leave(&self, node: u64) -> bool {
+    /// unreachable. With `None`, the request waits for any leader.
+    pub(crate) fn should_leave(&self, node: Option<u64>) -> bool {
         !self.state.is_reachable() || (self.leader.is_available() && self.leader.id() != node)
     }
 
     /// Chooses the leader, or else the next node by the counter `round_robin`. Skips the addresses
-    /// in `avoid`. Also skips nodes that do not answer polls, unless none does. A request could
-    /// hang at such a node, while one that answers can report the cause, such as a missing leader.
+    /// in `avoid`.
+    ///
+    /// For example, the nodes are 1, 2 and 3, the counter points at node 2, and node 2 does not
+    /// answer polls. The choice is node 1 if the leader is `Confirmed(1)` or `Named(1)`. It is
+    /// node 3 if the leader is `Named(2)` or `Unknown`.
     pub(crate) fn pick(&self, avoid: &[String], round_robin: impl FnOnce() -> usize) -> Option<&Arc<Node>> {
-        let Self { nodes, leader, silent, .. } = self;
-        let usable = |node: &&Arc<Node>| !avoid.contains(&node.address);
-        let presumed = nodes.iter().find(|node| node.id != 0 && node.id == leader.id()).filter(usable);
-        if presumed.is_some() && leader.is_available() {
-            return presumed;
+        let leader = self.leader_node().filter(|node| !avoid.contains(&node.address));
+        if leader.is_some() && self.leader.is_available() {
+            return leader;
         }
 
-        // Otherwise take the first candidate that answers polls. The candidates are the `Named`
-        // leader, which may be dead, and then all nodes, starting at the counter's position.
-        let others =
-            nodes.iter().cycle().skip(round_robin() % nodes.len().max(1)).take(nodes.len()).filter(usable);
-        let any_answers = nodes.iter().any(|node| !silent.contains_key(&node.id));
-        presumed.into_iter().chain(others).find(|node| !any_answers || !silent.contains_key(&node.id))
+        // A `Named` leader may be dead, so it is only the first candidate. All nodes follow it,
+        // starting at the counter's position.
+        let position = round_robin() % self.nodes.len().max(1);
+        let (earlier, later) = self.nodes.split_at(position);
+        let mut candidates = leader.into_iter().chain(later).chain(earlier);
+        candidates.find(|node| !avoid.contains(&node.address) && self.is_worth_trying(node))
+    }
+
+    /// The member that is believed to lead.
+    fn leader_node(&self) -> Option<&Arc<Node>> {
+        let id = self.leader.id()?;
+        self.nodes.iter().find(|node| node.id != CONTACT_ID && node.id == id)
+    }
+
+    /// Whether `node` answers polls, or no node does. A request could hang at a silent node, while
+    /// one that answers can report the cause, such as a missing leader.
+    fn is_worth_trying(&self, node: &Node) -> bool {
+        if !self.silent.contains_key(&node.id) {
+            return true;
+        }
+        self.nodes.iter().all(|other| self.silent.contains_key(&other.id))
     }
 
     /// [`UNREACHABLE`], with the addresses that do not answer.
@@ -171,11 +187,12 @@ impl Route {
     /// Sends requests to `node` too. It replaces a member that had the same address.
     pub(crate) fn include(&mut self, node: &Arc<Node>) {
         // Nothing changes if the route has this address as the same node, or as a contact.
-        let covers =
-            |known: &Arc<Node>| known.address == node.address && (known.id == 0 || known.id == node.id);
-        if !self.nodes.iter().any(covers) {
-            self.nodes.retain(|known| known.address != node.address);
-            self.nodes.push(Arc::clone(node));
+        for known in &self.nodes {
+            if known.address == node.address && (known.id == CONTACT_ID || known.id == node.id) {
+                return;
+            }
         }
+        self.nodes.retain(|known| known.address != node.address);
+        self.nodes.push(Arc::clone(node));
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::contacts::Reload;
 use crate::groups::{Groups, is_pristine};
-use crate::node::Node;
+use crate::node::{CONTACT_ID, Node};
 use crate::region::Region;
 use crate::route::{IGNORED, Leader, Route, State};
 
@@ -139,7 +139,7 @@ impl View {
             // may now run there. TLS accepts only the member's id on a member's connection, but any
             // node of the region on a contact's.
             let mut covered = nodes.clone();
-            covered.retain(|node| node.id == 0 || region.route().leader.is_available());
+            covered.retain(|node| node.id == CONTACT_ID || region.route().leader.is_available());
             nodes.extend(region.other_contacts(&covered));
         }
         self.reports.retain(|key, _| nodes.iter().any(|node| key_of(node) == *key));
@@ -149,7 +149,7 @@ impl View {
             let report = self.reports.entry(key_of(&node)).or_insert_with(|| Report::new(Arc::clone(&node)));
             // A member's `Node` comes from the route. A contact's may have been created just above,
             // so its report keeps the earlier `Node`, which has the open connection.
-            if node.id != 0 {
+            if node.id != CONTACT_ID {
                 report.node = node;
             }
             if !std::mem::replace(&mut report.is_pending, true) {
@@ -213,7 +213,8 @@ impl View {
             self.update_members(region, route);
             log_state(region.name(), before, route.state);
 
-            let leader = route.leader.id();
+            // The log and the metrics show an unknown leader as 0.
+            let leader = route.leader.id().unwrap_or(0);
             region.leaders.observe(leader);
             if std::mem::replace(&mut self.logged_leader, leader) != leader {
                 tracing::info!(region = region.name(), leader, "leader changed");
@@ -227,7 +228,7 @@ impl View {
         // A member's address may lead to a node of another group, which must get no request.
         // A *pristine* node belongs to no group yet, and is allowed.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
-        let members = self.reports.values().filter(|report| report.node.id != 0 && !report.is_new);
+        let members = self.reports.values().filter(|report| report.node.id != CONTACT_ID && !report.is_new);
         let silent = members.clone().filter(|report| !report.answer.as_ref().is_some_and(counts));
         route.set_silent(silent.map(|report| report.node.id));
 
@@ -294,7 +295,7 @@ impl View {
         // switch only if the operator has changed the contacts. If a contact is a current member's
         // address, also wait until the followed group is lost: that member may have missed just one
         // poll.
-        let awaits_member = contacts.any(|report| report.node.id != 0) && !self.is_lost(region);
+        let awaits_member = contacts.any(|report| report.node.id != CONTACT_ID) && !self.is_lost(region);
         if reload == Reload::SameContacts || awaits_member {
             return None;
         }

@@ -82,14 +82,14 @@ async fn until_abandoned(call: &Call<'_>, node: &Node) -> String {
     }
 
     loop {
-        call.region.until_should_leave(node.id).await;
+        call.region.until_should_leave(Some(node.id)).await;
         tokio::time::sleep(LAST_ANSWER_WAIT).await;
 
         let route = call.region.route();
         if !route.state.is_reachable() {
             return route.unreachable_cause();
         }
-        if route.should_leave(node.id) {
+        if route.should_leave(Some(node.id)) {
             return format!("node {} lost leadership before it responded", node.address);
         }
     }
