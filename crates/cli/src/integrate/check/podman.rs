@@ -1,13 +1,15 @@
 //! Where Podman, Buildah and Skopeo get a registry's credential, by the rules of their common
 //! library: containers-config(5), containers-registries.conf(5) and containers-auth.json(5).
+//!
+//! [`paths`] finds the files, whose places differ between versions. This file reads them.
+
+mod paths;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use pi_runtime::platform::podman_login_file;
-use pi_runtime::process::User;
 use pi_types::terminal::shell_word;
 use pi_types::text::paste_hint;
 use serde::Deserialize;
@@ -22,8 +24,6 @@ use crate::payload::docker_login::{DockerConfig, Exchange};
 /// The entry of `credential-helpers` that stands for the auth files. It is the default.
 const AUTH_FILES: &str = "containers-auth.json";
 const REMEDY: &str = "To add it: `pi integrate podman --write REGISTRY`";
-/// The directories of Podman 6 for all users, by rising priority.
-const SYSTEM_DIRECTORIES: [&str; 2] = ["/usr/share/containers", "/etc/containers"];
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Podman's configuration for the current user.
@@ -73,7 +73,11 @@ impl Podman {
             is_6_or_later: major_version().await.is_some_and(|major| major >= 6),
         };
 
-        let files = if podman.is_6_or_later { conf_files(cx)? } else { conf_files_before_6(cx) };
+        let files = if podman.is_6_or_later {
+            paths::conf_files_since_6(cx)?
+        } else {
+            paths::conf_files_before_6(cx)
+        };
         for file in files {
             podman.apply(file)?;
         }
@@ -130,9 +134,7 @@ impl Podman {
 
     /// The one directory from which Podman 6 takes a registry's CAs. `None` for earlier versions.
     pub(super) fn certs_directory(&self, host: &str, cx: &Context) -> Option<PathBuf> {
-        let mut candidates = directories("certs", "d", cx).into_iter().map(|directory| directory.join(host));
-        let of_docker = Path::new("/etc/docker/certs.d").join(host);
-        self.is_6_or_later.then(|| candidates.rfind(|directory| directory.exists()).unwrap_or(of_docker))
+        self.is_6_or_later.then(|| paths::certs_directory_since_6(host, cx))
     }
 
     fn used_auth_files(&self) -> &[AuthFile] {
@@ -141,15 +143,9 @@ impl Podman {
 
     /// What Podman pulls instead of `target`: a `[[registry]]` table can block or redirect it.
     pub(super) fn redirect(&self, target: &PullSource) -> Result<PullSource, String> {
-        let name = target.name();
-        let covers = |prefix: &str| match prefix.strip_prefix('*') {
-            Some(domain) => target.host.split(':').next().is_some_and(|host| host.ends_with(domain)),
-            None => name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
-        };
-
         // The rule with the longest matching prefix applies.
-        let longest =
-            self.rules.iter().filter(|(prefix, _)| covers(prefix)).max_by_key(|(prefix, _)| prefix.len());
+        let matching = self.rules.iter().filter(|(prefix, _)| prefix_covers(prefix, target));
+        let longest = matching.max_by_key(|(prefix, _)| prefix.len());
         let Some((prefix, rule)) = longest else { return Ok(target.clone()) };
 
         if rule.blocked {
@@ -159,6 +155,8 @@ impl Podman {
             return Ok(target.clone());
         }
 
+        // The location replaces the prefix, or the whole host if the prefix has a wildcard.
+        let name = target.name();
         let rest = name.strip_prefix(prefix.as_str()).unwrap_or(&name[target.host.len()..]);
         Ok(target.moved_to(&format!("{}{rest}", rule.location.trim_end_matches('/'))))
     }
@@ -189,31 +187,28 @@ impl Podman {
             }
         }
 
-        // No source leads to Pi. A misspelt key is the most useful cause to report.
-        let spelled =
-            |file: &AuthFile| Some((misspelled(&file.config, key)?, file.path.display().to_string()));
-        Err(match self.used_auth_files().iter().find_map(spelled) {
-            Some((spelled, file)) => format!(
-                "credHelpers in {file} has the key {spelled:?}, but Podman looks only for {key:?}. Add that key"
-            ),
-            None => format!(
-                "no Podman configuration file uses the credential helper {HELPER:?} for {key}. {REMEDY}"
-            ),
-        })
+        Err(self.why_pi_is_not_asked(key))
+    }
+
+    /// The error for a registry that no source assigns to Pi. A misspelt key is the most useful
+    /// cause to report.
+    fn why_pi_is_not_asked(&self, key: &str) -> String {
+        for file in self.used_auth_files() {
+            if let Some(spelled) = misspelled(&file.config, key) {
+                let file = file.path.display();
+                return format!(
+                    "credHelpers in {file} has the key {spelled:?}, but Podman looks only for {key:?}. Add that key"
+                );
+            }
+        }
+        format!("no Podman configuration file uses the credential helper {HELPER:?} for {key}. {REMEDY}")
     }
 }
 
 impl AuthFile {
     /// Fails if the file has a login that Podman would use for `target`.
     fn require_no_login(&self, target: &PullSource) -> Result<(), String> {
-        let name = target.name();
-        let is_parent = |key: &str| name.strip_prefix(key).is_some_and(|rest| rest.starts_with('/'));
-        let is_host = |key: &str| {
-            let host = if key.contains("://") { host_of(key) } else { key };
-            host == target.host || (is_hub(host) && is_hub(&target.host))
-        };
-
-        match self.config.keys_with_login().find(|key| *key == name || is_parent(key) || is_host(key)) {
+        match self.config.keys_with_login().find(|key| login_key_covers(key, target)) {
             Some(key) => Err(format!(
                 "Podman uses the login for {key} in {} instead of Pi. To remove that login: \
                  `podman logout --authfile {} {}`",
@@ -224,6 +219,31 @@ impl AuthFile {
             None => Ok(()),
         }
     }
+}
+
+/// Whether the `prefix` of a `[[registry]]` table applies to `target`. For
+/// `eu.example.com/team/app`, `*.example.com` and `eu.example.com/team` do, but `eu.example.com/te`
+/// does not.
+fn prefix_covers(prefix: &str, target: &PullSource) -> bool {
+    match prefix.strip_prefix('*') {
+        Some(domain) => target.host.split(':').next().is_some_and(|host| host.ends_with(domain)),
+        None => is_at_or_below(&target.name(), prefix),
+    }
+}
+
+/// Whether Podman uses the login under `key` of an auth file for `target`. For
+/// `example.com/team/app`, it uses those of `example.com/team` and `https://example.com/v1/`.
+fn login_key_covers(key: &str, target: &PullSource) -> bool {
+    if is_at_or_below(&target.name(), key) {
+        return true;
+    }
+    let host = if key.contains("://") { host_of(key) } else { key };
+    host == target.host || (is_hub(host) && is_hub(&target.host))
+}
+
+/// Whether `name` is `parent`, or continues it after a slash.
+fn is_at_or_below(name: &str, parent: &str) -> bool {
+    name.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Whether Podman takes a key of its auth files for Docker Hub. It knows fewer names than Pi does.
@@ -251,86 +271,10 @@ async fn major_version() -> Option<u32> {
     str::from_utf8(&out).ok()?.split_once("version ")?.1.split('.').next()?.parse().ok()
 }
 
-/// The files of Podman 6, in the order in which they apply: one main file, then the drop-ins of all
-/// directories by name. A drop-in hides those with the same name in earlier directories.
-fn conf_files(cx: &Context) -> Result<Vec<PathBuf>, String> {
-    let named = |variable| match cx.var(variable) {
-        Some(file) if !Path::new(file).exists() => Err(format!(
-            "{variable} names {file}, which does not exist. Unset the variable, or create the file"
-        )),
-        file => Ok(file.map(PathBuf::from)),
-    };
-
-    let mut files = Vec::from_iter(named("CONTAINERS_REGISTRIES_CONF")?);
-    if files.is_empty() {
-        let bases = SYSTEM_DIRECTORIES.map(PathBuf::from).into_iter().chain(own_directory(cx));
-        files.extend(bases.map(|base| base.join("registries.conf")).rfind(|file| file.exists()));
-
-        let directories = directories("registries", "conf.d", cx);
-        let drop_ins = directories.iter().flat_map(|directory| super::files_in(directory, &["conf"]));
-        let by_name = drop_ins.map(|file| (file.file_name().map(ToOwned::to_owned), file));
-        files.extend(BTreeMap::from_iter(by_name).into_values());
-    }
-    files.extend(named("CONTAINERS_REGISTRIES_CONF_OVERRIDE")?);
-    Ok(files)
-}
-
-/// The directories `NAME.SUFFIX` of Podman 6 and their variants for this user, by rising priority.
-fn directories(name: &str, suffix: &str, cx: &Context) -> Vec<PathBuf> {
-    let common = format!("{name}.{suffix}");
-    let mut names = vec![common.clone()];
-    match User::current() {
-        User(0) => names.push(format!("{name}.rootful.{suffix}")),
-        User(uid) => {
-            names.extend([format!("{name}.rootless.{suffix}"), format!("{name}.rootless.{suffix}/{uid}")])
-        }
-    }
-    let system =
-        SYSTEM_DIRECTORIES.iter().flat_map(|base| names.iter().map(|name| Path::new(*base).join(name)));
-    system.chain(own_directory(cx).map(|own| own.join(common))).collect()
-}
-
-fn own_directory(cx: &Context) -> Option<PathBuf> {
-    let base = cx.var("XDG_CONFIG_HOME").map(PathBuf::from).or_else(|| Some(cx.home()?.join(".config")));
-    Some(base?.join("containers"))
-}
-
-/// The files in the order in which they apply. A user's own `registries.conf` hides all of `/etc`.
-fn conf_files_before_6(cx: &Context) -> Vec<PathBuf> {
-    let system = PathBuf::from("/etc/containers");
-    let own = cx.home().map(|home| home.join(".config/containers"));
-    let named = cx.var("CONTAINERS_REGISTRIES_CONF").map(PathBuf::from);
-    let directories: Vec<PathBuf> = match own {
-        Some(own) if named.is_none() && own.join("registries.conf").exists() => vec![own],
-        own => std::iter::once(system).chain(own).collect(),
-    };
-
-    let mut files = vec![named.unwrap_or_else(|| directories[0].join("registries.conf"))];
-    for directory in directories {
-        files.extend(super::files_in(&directory.join("registries.conf.d"), &["conf"]));
-    }
-    files
-}
-
-/// Reads the auth files in Podman's order. Newer versions read only `REGISTRY_AUTH_FILE` if it is
-/// set, so no other file counts then.
+/// Reads the auth files that exist, in Podman's order.
 fn read_auth_files(cx: &Context) -> Result<Vec<AuthFile>, String> {
-    let directory = |variable: &str, in_home: &str| {
-        cx.var(variable).map(PathBuf::from).or_else(|| cx.home().map(|home| home.join(in_home)))
-    };
-    let mut paths = match cx.var("REGISTRY_AUTH_FILE") {
-        Some(only) => vec![Some(PathBuf::from(only))],
-        None => vec![
-            podman_login_file(|name| cx.var(name).map(PathBuf::from)),
-            own_directory(cx).map(|own| own.join("auth.json")),
-            directory("DOCKER_CONFIG", ".docker").map(|base| base.join("config.json")),
-        ],
-    };
-    // On macOS, the first two are usually one file.
-    paths.dedup();
-
     let mut files = Vec::new();
-    for path in paths.into_iter().flatten() {
+    for path in paths::auth_files(cx) {
         let Some(text) = read_text(&path)? else { continue };
         if text.trim().is_empty() {
             return Err(format!(
