@@ -3,7 +3,7 @@
 //! openraft counts the votes and keeps them safe. Its timers replace a failed leader too slowly, so
 //! the timing of elections is decided here (`docs/adr/0017`):
 //!
-//! - [`Election`] makes every decision. It has no I/O and reads no clock.
+//! - [`ElectionMachine`] makes every decision. It has no I/O and reads no clock.
 //! - [`Elections`] feeds it with events and carries out its actions. It holds every workaround for
 //!   openraft's elections, so an upgrade of openraft concerns only `adapter.rs`.
 //!
@@ -20,8 +20,8 @@ mod event;
 mod machine;
 mod timeouts;
 
-pub use adapter::{Elections, OpenStream, PendingVote, PendingVotes};
-pub(crate) use adapter::{SharedElection, configure};
+pub use adapter::{Candidacy, Elections, OpenStream, PendingVote, PendingVotes};
+pub(crate) use adapter::{SharedElectionMachine, configure};
 pub use event::{Action, Event, Observation};
-pub use machine::Election;
+pub use machine::ElectionMachine;
 pub use timeouts::Timing;

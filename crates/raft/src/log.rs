@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::tail::{Segment, Tail};
 use self::writer::Op;
 use crate::codec;
-use crate::election::{Event, SharedElection};
+use crate::election::{Event, SharedElectionMachine};
 use crate::fatal::FatalSignal;
 use crate::metrics::ReplicaMetrics;
 use crate::store::{LogRecord, Store};
@@ -43,7 +43,7 @@ const READ_ATTEMPTS_MAX: usize = 8;
 pub struct LogStore {
     pub(crate) reader: Arc<LogReader>,
     /// Learns of each vote before it is saved. `None` if the log is opened without running Raft.
-    pub(crate) election: Option<Arc<SharedElection>>,
+    pub(crate) election: Option<Arc<SharedElectionMachine>>,
     ops: mpsc::Sender<Op>,
 }
 

@@ -172,8 +172,9 @@ async fn read_index(group: &Group, elections: &Elections) -> RoundResult {
         return Err(unconfirmed);
     }
 
-    // The lease's length serves only as a timeout here. A majority confirms every round.
-    let confirmed = tokio::time::timeout(elections.lease(), group.get_read_linearizer(ReadPolicy::ReadIndex));
+    // A majority confirms every round.
+    let confirmed =
+        tokio::time::timeout(elections.majority_timeout(), group.get_read_linearizer(ReadPolicy::ReadIndex));
     match confirmed.await {
         Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index() + 1),
         Ok(Err(RaftError::APIError(ForwardToLeader(to)))) => {

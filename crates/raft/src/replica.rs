@@ -19,7 +19,7 @@ use tokio::time::{Duration, Instant};
 
 use crate::Group;
 use crate::credentials::Credentials;
-use crate::election::{Elections, SharedElection};
+use crate::election::{Elections, SharedElectionMachine};
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
@@ -130,7 +130,7 @@ impl Replica {
         let machine = Machine::with_progress(Arc::clone(&store), progress, options.threads)?;
         let progress = Arc::clone(&machine.progress);
 
-        let election = SharedElection::new(node_id, options.timing, store.read_vote()?);
+        let election = SharedElectionMachine::new(node_id, options.timing, store.read_vote()?);
         log.election = Some(Arc::clone(&election));
         let group = Group::new(node_id, config, network, log, machine).await;
         let group = group.map_err(|error| StartError::Group(chain(&error)))?;

@@ -13,6 +13,7 @@ use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
+use pi_raft::election::Candidacy;
 use pi_raft::election::OpenStream;
 use pi_raft::types::{NodeId, TypeConfig};
 use pi_runtime::shutdown::Shutdown;
@@ -129,7 +130,8 @@ impl RaftService {
     ) -> Result<pb::VoteResponse, Error> {
         self.node.join_group_of(from, request.peer.as_ref())?;
         let converted = convert::vote_request_from_proto(request, from)?;
-        let answer = with_timeout(self.node.elections.vote(converted, request.leader_transfer)).await?;
+        let candidacy = if request.leader_transfer { Candidacy::HandOver } else { Candidacy::Campaign };
+        let answer = with_timeout(self.node.elections.vote(converted, candidacy)).await?;
         Ok(convert::vote_response_to_proto(&answer))
     }
 

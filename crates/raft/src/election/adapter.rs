@@ -1,8 +1,9 @@
 //! Connects the election state machine to openraft, the clock and the transport.
 //!
-//! That state machine (`Election` in `machine.rs`) decides when this node sends heartbeats, starts
-//! an election and grants a *pre-vote*, a trial vote that raises no term. `Replica` spawns
-//! `Elections::run` to drive its timers, and `pi-transport` reports the requests of peers.
+//! [`ElectionMachine`] decides when this node sends heartbeats, starts an election and grants a
+//! *pre-vote*, a trial vote that raises no term. [`SharedElectionMachine`] puts it behind a lock.
+//! [`Elections`] sends it events and carries out its actions: `Replica` spawns [`Elections::run`]
+//! to drive the timers, and `pi-transport` reports the requests of peers.
 //!
 //! A `Vote` is a term and the node voted for. It is `committed` once that node has won, and then
 //! identifies the leader. A *hand-over* is a planned transfer of leadership.
@@ -19,7 +20,7 @@
 //!   entries (P27). `pauses_heartbeats` is used instead.
 //! - openraft abandons an election if a later pre-vote succeeds. `PendingVotes` prevents that.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -37,7 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::event::{Action, Event, Observation};
-use super::machine::Election;
+use super::machine::ElectionMachine;
 use super::timeouts::Timing;
 use crate::Group;
 use crate::types::{LogId, Member, NodeId, TypeConfig, Vote};
@@ -75,19 +76,22 @@ pub(crate) fn configure(timing: &Timing) -> Config {
 /// The last entry that a majority of each set of voters has; see [`Observation::replicated`].
 fn replicated(metrics: &Metrics) -> Option<LogId> {
     let known = metrics.replication.as_ref()?;
-    let of_majority = |voters: &BTreeSet<NodeId>| {
-        let mut positions: Vec<_> = voters.iter().map(|id| known.get(id).copied().flatten()).collect();
-        positions.sort_unstable();
-        // If three voters have the entries up to 5, 7 and 9, a majority has entry 7.
-        positions.into_iter().nth_back(voters.len() / 2)?
-    };
-    metrics.membership_config.membership().get_joint_config().iter().map(of_majority).min()?
+    let voter_sets = metrics.membership_config.membership().get_joint_config();
+    voter_sets.iter().map(|voters| last_at_majority(voters, known)).min()?
+}
+
+/// The last entry that a majority of `voters` has. `known` has the last entry of each node. If
+/// three voters have the entries up to 5, 7 and 9, a majority has entry 7.
+fn last_at_majority(voters: &BTreeSet<NodeId>, known: &BTreeMap<NodeId, Option<LogId>>) -> Option<LogId> {
+    let mut positions: Vec<_> = voters.iter().map(|id| known.get(id).copied().flatten()).collect();
+    positions.sort_unstable();
+    positions.into_iter().nth_back(voters.len() / 2)?
 }
 
 /// The state machine behind a lock. The log store needs it before openraft has started.
 #[derive(Debug)]
-pub(crate) struct SharedElection {
-    machine: Mutex<Election>,
+pub(crate) struct SharedElectionMachine {
+    machine: Mutex<ElectionMachine>,
     timing: Timing,
     /// The same moment as openraft's instant and as tokio's, for converting between them.
     started: (OpenraftInstant, Instant),
@@ -97,9 +101,9 @@ pub(crate) struct SharedElection {
     suspect: watch::Sender<Option<Vote>>,
 }
 
-impl SharedElection {
+impl SharedElectionMachine {
     pub(crate) fn new(node_id: NodeId, timing: Timing, stored: Option<Vote>) -> Arc<Self> {
-        let machine = Mutex::new(Election::new(node_id, timing.clone(), stored, Instant::now()));
+        let machine = Mutex::new(ElectionMachine::new(node_id, timing.clone(), stored, Instant::now()));
         Arc::new(Self {
             machine,
             timing,
@@ -137,7 +141,7 @@ impl SharedElection {
 
 /// Sends its event to the state machine when it is dropped.
 #[derive(Debug)]
-struct StepOnDrop(Arc<SharedElection>, Event);
+struct StepOnDrop(Arc<SharedElectionMachine>, Event);
 
 impl Drop for StepOnDrop {
     fn drop(&mut self) {
@@ -153,16 +157,25 @@ pub struct OpenStream {
     _open: StepOnDrop,
 }
 
+/// Why a candidate asks for votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Candidacy {
+    /// The candidate has no leader, or has given up on it.
+    Campaign,
+    /// The leader has chosen the candidate as its successor.
+    HandOver,
+}
+
 /// A replica's elections; cheap to clone. The transport passes peers' requests through it.
 #[derive(Clone)]
 pub struct Elections {
     group: Group,
-    shared: Arc<SharedElection>,
+    shared: Arc<SharedElectionMachine>,
 }
 
 /// Timers and leadership.
 impl Elections {
-    pub(crate) fn new(group: Group, shared: Arc<SharedElection>) -> Self {
+    pub(crate) fn new(group: Group, shared: Arc<SharedElectionMachine>) -> Self {
         Self { group, shared }
     }
 
@@ -266,9 +279,9 @@ impl Elections {
     }
 
     /// How long this leader accepts writes without an answer from a majority: 600 ms to 3 s by
-    /// default. This is not openraft's lease, during which followers refuse votes.
-    pub(crate) fn lease(&self) -> Duration {
-        self.shared.machine.lock().lease(Instant::now())
+    /// default.
+    pub(crate) fn majority_timeout(&self) -> Duration {
+        self.shared.machine.lock().majority_timeout(Instant::now())
     }
 
     /// The vote for another node that this node is still saving, if any.
@@ -289,11 +302,12 @@ impl Elections {
         metrics.state == ServerState::Leader && self.saving_vote_for_peer().is_none()
     }
 
-    /// Whether this leader had answers from a majority, but none within `self.lease()`. Never true
-    /// for the only voter, which is a majority by itself.
+    /// Whether this leader had answers from a majority, but none within [`Self::majority_timeout`].
+    /// Never true for the only voter, which is a majority by itself.
     pub(crate) fn has_lost_majority(&self, metrics: &Metrics) -> bool {
-        metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() > self.lease())
-            && !metrics.membership_config.voter_ids().eq([metrics.id])
+        let Some(answered_at) = metrics.last_quorum_acked else { return false };
+        let is_only_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
+        !is_only_voter && answered_at.elapsed() > self.majority_timeout()
     }
 
     /// Whether this leader must send no heartbeats now.
@@ -380,10 +394,10 @@ impl Elections {
     pub async fn vote(
         &self,
         mut request: VoteRequest<TypeConfig>,
-        is_hand_over: bool,
+        candidacy: Candidacy,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         let has_given_up = self.observe_and_step(Event::VoteRequested).contains(&Action::IgnoreLease);
-        if is_hand_over || has_given_up {
+        if candidacy == Candidacy::HandOver || has_given_up {
             // Present the request as part of a hand-over by this node's current leader. The only
             // effect is that openraft ignores that leader's lease.
             request.leadership_transfer_from = Some(self.newest_vote());

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use crate::types::{LogId, NodeId, Vote};
 
-/// The input of [`Election::step`](super::Election::step).
+/// The input of [`ElectionMachine::step`](super::ElectionMachine::step).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time has passed, so the timers are checked. The caller must send the next tick at
-    /// [`Election::deadline`](super::Election::deadline).
+    /// [`ElectionMachine::deadline`](super::ElectionMachine::deadline).
     Tick,
     /// openraft's current state. The state machine cannot query openraft, so the caller sends this
     /// before each event whose actions depend on that state.
@@ -69,7 +69,7 @@ pub enum Event {
     RuntimeLate(Duration),
 }
 
-/// The output of [`Election::step`](super::Election::step).
+/// The output of [`ElectionMachine::step`](super::ElectionMachine::step).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send a heartbeat to each member.

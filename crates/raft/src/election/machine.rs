@@ -46,7 +46,7 @@ const CAMPAIGN_LENGTH: Duration = Duration::from_millis(750);
 
 /// One node's part in elections.
 #[derive(Debug)]
-pub struct Election {
+pub struct ElectionMachine {
     node_id: NodeId,
     state: State,
     timeouts: Timeouts,
@@ -127,7 +127,7 @@ impl ElectionTimer {
     }
 }
 
-impl Election {
+impl ElectionMachine {
     /// A node that has just started with the `stored` vote.
     pub fn new(node_id: NodeId, timing: Timing, stored: Option<Vote>, now: Instant) -> Self {
         // A node that has never voted starts with term 0 and node id 0, which names no node.
@@ -201,8 +201,8 @@ impl Election {
     }
 
     /// How long a leader accepts writes and holds reads without an answer from a majority.
-    pub fn lease(&self, now: Instant) -> Duration {
-        self.timeouts.lease(now)
+    pub fn majority_timeout(&self, now: Instant) -> Duration {
+        self.timeouts.majority_timeout(now)
     }
 
     /// How long this leader has had pending entries while no majority advanced in the log. Zero for
@@ -336,8 +336,8 @@ impl Election {
                     leadership.progressed_at = now;
                 }
                 // A majority has answered again. Until now, the leader had to rely on the answer to
-                // its request of time `earlier`. Record that age, so that the lease grows to
-                // outlast such gaps, and a slow but healthy leader keeps accepting writes.
+                // its request of time `earlier`. Record that age, so that the majority timeout
+                // grows to outlast such gaps, and a slow but healthy leader keeps accepting writes.
                 if let (Some(earlier), Some(later)) = (before.majority_heard_at, self.raft.majority_heard_at)
                     && earlier != later
                 {
@@ -470,10 +470,10 @@ impl Election {
         match self.state {
             State::Following(_) | State::Voting { .. } => false,
             State::GivenUp(..) | State::Campaigning(..) => true,
-            // A leader supports a successor only after two leases without an answer from a
-            // majority. Two, because the target of a hand-over may need that long to ask for votes.
+            // A leader supports a successor only after twice the majority timeout. Twice, because
+            // the target of a hand-over may need that long to ask for votes.
             State::Leading(_) | State::HandingOver => {
-                let is_overdue = |heard_at| now - heard_at > 2 * self.lease(now);
+                let is_overdue = |heard_at| now - heard_at > 2 * self.majority_timeout(now);
                 self.raft.majority_heard_at.is_some_and(is_overdue) && !self.is_only_voter()
             }
         }

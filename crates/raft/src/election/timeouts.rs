@@ -1,6 +1,6 @@
-//! The election timeout and the leader's lease, which adapt to the delays that a node measures.
+//! The election timeout and the majority timeout, which adapt to the delays that a node measures.
 //!
-//! The *lease* is how long a leader accepts writes without an answer from a majority.
+//! The *majority timeout* is how long a leader accepts writes without an answer from a majority.
 //!
 //! Each is `MARGIN` times the longest recent delay. It grows to at most `patience_ms`, and is never
 //! shorter than configured. For example, a gap of 500 ms between two heartbeats raises the default
@@ -28,7 +28,7 @@ pub struct Timing {
     /// The election timeout is midway between this and `election_max_ms`. It must exceed two
     /// heartbeat intervals.
     pub election_min_ms: u64,
-    /// Also the leader's lease: how long it accepts writes without an answer from a majority.
+    /// Also the majority timeout: how long a leader accepts writes without a majority's answer.
     pub election_max_ms: u64,
     /// The longest delay that counts as slowness and not as a failure. Deadlines for peers' answers
     /// derive from it, and the timeouts grow up to it.
@@ -76,8 +76,8 @@ pub(super) struct Timeouts {
     pub(super) timing: Timing,
     /// Normal delays, such as gaps between heartbeats, that must not cause an election.
     pub(super) delays: Peak,
-    /// On a leader, how old a majority's last answer was when the next one arrived. The lease
-    /// must outlast these gaps.
+    /// On a leader, how old a majority's last answer was when the next one arrived. The majority
+    /// timeout must outlast these gaps.
     pub(super) answer_ages: Peak,
 }
 
@@ -93,7 +93,7 @@ impl Timeouts {
     }
 
     /// How long a leader accepts writes and holds reads without an answer from a majority.
-    pub(super) fn lease(&self, now: Instant) -> Duration {
+    pub(super) fn majority_timeout(&self, now: Instant) -> Duration {
         self.stretch(self.timing.election_max_ms, self.answer_ages.at(now))
     }
 
@@ -166,6 +166,6 @@ mod tests {
         let mut timeouts = Timeouts::new(timing, now);
 
         timeouts.delays.record(Duration::from_secs(60), now);
-        assert_eq!((timeouts.election(now).as_secs(), timeouts.lease(now).as_secs()), (9, 10));
+        assert_eq!((timeouts.election(now).as_secs(), timeouts.majority_timeout(now).as_secs()), (9, 10));
     }
 }

@@ -6,14 +6,14 @@ mod scripts;
 use std::time::Duration;
 
 use openraft::ServerState;
-use pi_raft::election::{Action, Election, Event, Observation};
+use pi_raft::election::{Action, ElectionMachine, Event, Observation};
 use pi_raft::types::{LogId, Vote};
 use pi_raft::{NodeId, Timing};
 use tokio::time::Instant;
 
 /// A state machine with default timing, its clock, and what openraft would report to it.
 struct Node {
-    election: Election,
+    election: ElectionMachine,
     raft: Observation,
     started: Instant,
     now: Instant,
@@ -39,7 +39,7 @@ impl Node {
             majority_heard_at: None,
         };
 
-        let election = Election::new(id, Timing::default(), Some(vote), now);
+        let election = ElectionMachine::new(id, Timing::default(), Some(vote), now);
         let mut node = Self { election, raft, started: now, now };
         node.step(Event::ListenerOpened);
         node

@@ -227,7 +227,7 @@ async fn a_partitioned_leader_refuses_reads_and_reports_writes_as_unknown() {
     let node = cluster.nodes[&old].clone();
     cluster.router.isolate(old);
     let ahead = node.read_ahead(soon()).expect("the node still considers itself the leader");
-    // The lease still holds, so the old leader appends the entry, but it cannot commit it.
+    // Within the majority timeout, the old leader appends the entry, but it cannot commit it.
     let lost = create("acme", "lost");
     let write = tokio::spawn({
         let (node, lost) = (node.clone(), lost.clone());
@@ -245,7 +245,7 @@ async fn a_partitioned_leader_refuses_reads_and_reports_writes_as_unknown() {
                 .any(|node| node.node_id() != old && node.members().leader == Some(node.node_id()))
         })
         .await;
-    // After its lease has expired, the old leader refuses proposals without appending them.
+    // After the majority timeout, the old leader refuses proposals without appending them.
     let refused = node.propose(create("acme", "refused"), soon()).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NotLeader { .. }), "{refused:?}");
 

@@ -22,7 +22,7 @@ const CREATE: &str = "pi.secrets.v1.Secrets/Create";
 const ACCESS: &str = "pi.secrets.v1.Secrets/Access";
 /// How often a majority is asked to confirm this leader. Watches end without a recent confirmation.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
-/// A read may need three round trips. Without a majority it fails sooner, with the leader's lease.
+/// A read may need three round trips. Without a majority it fails sooner, at the majority timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long gateways get to see NOT_SERVING before connections close.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
-//! Property tests of `Election`, which decides when a node starts an election (*campaigns*) and
-//! when it grants a rival's trial vote (*pre-vote*).
+//! Property tests of `ElectionMachine`, which decides when a node starts an election (*campaigns*)
+//! and when it grants a rival's trial vote (*pre-vote*).
 //!
 //! Each test runs a node through random events, and then makes it a follower of node 1 in term 100.
 //! No state left over from those events may break the rule under test.

@@ -1,8 +1,8 @@
 //! Runs the golden scripts in `tests/elections`. `UPDATE_GOLDENFILES=1` rewrites their output: each
 //! action and each change of state, with the milliseconds since the start.
 //!
-//! A script sends events to one node's `Election`, the state machine that times heartbeats and
-//! elections; `src/election/event.rs` explains them. By default that is node 2 of three, with
+//! A script sends events to one node's `ElectionMachine`, the state machine that times heartbeats
+//! and elections; `src/election/event.rs` explains them. By default that is node 2 of three, with
 //! entries up to 10, whose last leader was node 1 in term 1. `TERM NODE` names a leader or
 //! candidate: `request 1 1` is a heartbeat of that leader. The commands, by subject:
 //!
@@ -13,7 +13,7 @@
 //! - A leader: `request`, `resigned` and `dead`, each with `TERM NODE`; `open NODE` and
 //!   `closed NODE` for its streams.
 //! - A candidate: `pre_vote TERM NODE [log=N]`, `vote`.
-//! - Queries: `lease`, `commit_wait`.
+//! - Queries: `majority_timeout`, `commit_wait`.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -143,7 +143,9 @@ impl Script {
                     self.print_changes(actions);
                 }
             }
-            "lease" => self.print(&format!("the lease is {:?}", election.lease(*now))),
+            "majority_timeout" => {
+                self.print(&format!("the majority timeout is {:?}", election.majority_timeout(*now)))
+            }
             "commit_wait" => self.print(&format!("entries wait for {:?}", election.commit_wait(*now))),
             _ => return Err(format!("unknown command {name}").into()),
         }
