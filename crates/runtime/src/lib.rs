@@ -1,6 +1,7 @@
 //! Infrastructure that all binaries share: configuration, process hardening, key files, logging,
 //! signals, supervised tasks, backoff, proxy rules, limits on rates and concurrency, atomic
-//! replacement of files ([`partial`]), and the chain of an error's causes ([`causes`]).
+//! replacement of files ([`partial`]), the output of credential programs ([`program`]), and the
+//! chain of an error's causes ([`causes`]).
 //!
 //! The calling crates decide what a setting means, what to retry and what to log.
 //!
@@ -28,6 +29,7 @@ pub mod partial;
 pub mod permits;
 pub mod platform;
 pub mod process;
+pub mod program;
 pub mod proxy;
 pub mod random;
 pub mod rate;

@@ -60,6 +60,25 @@ fn helpers_of_single_registries_and_inline_entries_are_used() {
 }
 
 #[test]
+fn a_helper_may_leave_a_child_running_that_keeps_its_output_open() {
+    // The child ends when the test deletes the home directory.
+    let script = r#"#!/bin/sh
+while [ -d "$HOME" ]; do sleep 1; done 2>/dev/null &
+echo '{"ServerURL":"x","Username":"bob","Secret":"pw"}'
+"#;
+    let home = docker_config::home_with_helper(r#"{"credsStore":"fake"}"#, script);
+    assert_eq!(payload(&home, &["--docker-server=quay.io"]), QUAY);
+}
+
+#[test]
+fn a_helper_that_prints_too_much_is_reported_without_its_output() {
+    let home = docker_config::home_with_helper(r#"{"credsStore":"fake"}"#, "#!/bin/sh\nexec yes canary\n");
+    let refused = docker_config::create(&home, Some("quay.io"));
+    refused.fails(Exit::Error, "docker-credential-fake (it printed more than 262144 bytes)");
+    assert!(!refused.err.contains("canary"), "{}", refused.err);
+}
+
+#[test]
 fn unusable_docker_credentials_are_explained() {
     let create = |home: &Home, server: &str| docker_config::create(home, Some(server));
     let home = docker_home(r#"{"auths":{"token.io":{},"empty.io":{}},"credsStore":"fake"}"#);

@@ -4,20 +4,18 @@
 //! started it, and a failed one is not repeated immediately. Dropping all clients kills it.
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use pi_auth::{NoToken, Token};
+use pi_runtime::program;
 use pi_runtime::time::now_ms;
-use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
-use zeroize::Zeroizing;
 
 use super::exec_credential::{self, ExecCredential, Gateway};
 use crate::model::keyless::{InteractiveMode, LoginCommand};
@@ -25,11 +23,6 @@ use crate::private_file::plain;
 
 /// Long enough to log in with a browser and a second factor.
 const RUN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// How long output is read after the command has exited. A browser that it has started may keep the
-/// pipes open.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
-/// Several times the longest token.
-const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// A token is renewed this long before it expires, so that it survives a request.
 const RENEW_BEFORE_MS: i64 = 10_000;
 /// The minimum time between two runs, unless a region has refused the token.
@@ -111,7 +104,7 @@ async fn run(
     let unavailable = |what: String| NoToken::Unavailable(describe(command, &what));
 
     let child = spawn(command, gateway, audience).map_err(invalid)?;
-    let (status, output) = match timeout(RUN_TIMEOUT, finish(child)).await {
+    let (status, output) = match timeout(RUN_TIMEOUT, program::finish(child, pass_on)).await {
         Ok(Ok(ended)) => ended,
         Ok(Err(cause)) => return Err(invalid(format!("failed: {}", plain(&cause)))),
         Err(_) => return Err(unavailable(format!("did not finish within {} s", RUN_TIMEOUT.as_secs()))),
@@ -164,42 +157,7 @@ fn spawn(command: &LoginCommand, gateway: &Gateway, audience: Option<String>) ->
     Ok(child)
 }
 
-/// Waits for the command, passes on its standard error, and returns its standard output.
-async fn finish(mut child: Child) -> io::Result<(ExitStatus, Zeroizing<Vec<u8>>)> {
-    let mut stdout = child.stdout.take().expect("`spawn` asks for a pipe").take(OUTPUT_BYTES_MAX as u64 + 1);
-    let stderr = child.stderr.take();
-    // Allocated once: growing would leave copies of the token behind in freed memory.
-    let mut output = Zeroizing::new(Vec::with_capacity(OUTPUT_BYTES_MAX + 1));
-
-    let collect = async {
-        while stdout.read_buf(&mut *output).await? > 0 {
-            if output.len() > OUTPUT_BYTES_MAX {
-                return Err(io::Error::other(format!("it printed more than {OUTPUT_BYTES_MAX} bytes")));
-            }
-        }
-        Ok(())
-    };
-    let pass_on = async {
-        let Some(mut stderr) = stderr else { return Ok(()) };
-        let mut chunk = vec![0; 4096];
-        while let count @ 1.. = stderr.read(&mut chunk).await? {
-            _ = io::stderr().write_all(&chunk[..count]);
-        }
-        Ok(())
-    };
-
-    let status = {
-        let mut read = pin!(async { tokio::try_join!(collect, pass_on) });
-        tokio::select! {
-            read = &mut read => {
-                read?;
-                child.wait().await?
-            }
-            status = child.wait() => {
-                timeout(DRAIN_TIMEOUT, read).await.ok().transpose()?;
-                status?
-            }
-        }
-    };
-    Ok((status, output))
+/// Copies a piece of the command's standard error to that of this process.
+fn pass_on(piece: &[u8]) {
+    _ = io::stderr().write_all(piece);
 }

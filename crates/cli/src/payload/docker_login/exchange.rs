@@ -4,12 +4,13 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use pi_runtime::program;
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-/// Maximum size of the output, enough for thousands of registries. The rest is cut off.
-const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+/// How much of a program's standard error is kept. The rest is discarded.
+const STDERR_BYTES_MAX: usize = 256 * 1024;
 
 /// What a program has returned.
 pub(crate) struct Exchange {
@@ -28,8 +29,10 @@ impl Exchange {
                 // The program may exit without reading its input. Only its result matters.
                 _ = stdin.write_all(input.as_bytes()).await;
             }
-            let (out, err) = tokio::try_join!(read(child.stdout.take()), read(child.stderr.take()))?;
-            Ok(Self { status: child.wait().await?, out, err })
+            // A buffer that grows would leave unwiped copies behind.
+            let mut err = Zeroizing::new(Vec::with_capacity(STDERR_BYTES_MAX));
+            let (status, out) = program::finish(child, |piece| append_within_limit(&mut err, piece)).await?;
+            Ok(Self { status, out, err })
         };
 
         let timed_out = |_| io::Error::other(format!("it did not exit within {} s", timeout.as_secs()));
@@ -37,11 +40,23 @@ impl Exchange {
     }
 }
 
-async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Zeroizing<Vec<u8>>> {
-    // A buffer that grows would leave unwiped copies behind.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(OUTPUT_BYTES_MAX + 1));
-    if let Some(pipe) = pipe {
-        pipe.take(OUTPUT_BYTES_MAX as u64).read_to_end(&mut bytes).await?;
+fn append_within_limit(err: &mut Vec<u8>, piece: &[u8]) {
+    let count = piece.len().min(STDERR_BYTES_MAX - err.len());
+    err.extend_from_slice(&piece[..count]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_gets_its_input_and_may_print_more_errors_than_are_kept() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "head -c 1000000 /dev/zero >&2 && cat"]).stderr(Stdio::piped());
+
+        let ended = Exchange::run(&mut command, "request", Duration::from_secs(60)).await.unwrap();
+        assert!(ended.status.success());
+        assert_eq!(ended.out.as_slice(), b"request");
+        assert_eq!((ended.err.len(), ended.err.capacity()), (STDERR_BYTES_MAX, STDERR_BYTES_MAX));
     }
-    Ok(bytes)
 }
