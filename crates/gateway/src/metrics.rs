@@ -14,7 +14,6 @@ use pi_runtime::shutdown::Shutdown;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
-use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::region::Region;
@@ -44,8 +43,8 @@ impl Page {
     ) -> Self {
         let mut counted = Registry::with_prefix(PREFIX);
         let requests = Requests::new(&mut counted, "region", []);
-        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        counted.register("build", "The gateway's version", version);
+        let version = counted.sub_registry_with_label(("version".into(), env!("CARGO_PKG_VERSION").into()));
+        version.register("build_info", "The gateway's version", ConstGauge::new(1_i64));
         let help = "Number of connections and unauthenticated requests refused for exceeding a gateway limit";
         counted.register("refusals", help, sources.refusals.clone());
         Self { counted, requests, regions, certificates, shutdown }

@@ -9,9 +9,8 @@ use pi_net::monitor::{Check, CheckResult, Monitored};
 use pi_runtime::shutdown::Shutdown;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::plan::{PullFailure, Pulled};
@@ -52,8 +51,8 @@ impl Metrics {
              pi-kubelet pauses image pulls and status reports";
         registry.register("acting", help, acting.clone());
 
-        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("build", "pi-kubelet's version", version);
+        let version = registry.sub_registry_with_label(("version".into(), env!("CARGO_PKG_VERSION").into()));
+        version.register("build_info", "pi-kubelet's version", ConstGauge::new(1_i64));
         Self { registry, shutdown, pulls, durations, pods, pods_waiting, watching, acting }
     }
 

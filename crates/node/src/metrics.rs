@@ -11,7 +11,7 @@ use pi_raft::ReplicaMetrics;
 use pi_seal::kms::Kms;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::info::Info;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -37,7 +37,8 @@ impl Metrics {
         }
         let help = "Refused requests by reason (see /usr/share/doc/pi-secrets/reference/errors.md)";
         registry.register("refusals", help, Family::clone(&refusals));
-        registry.register("build", "The node's version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+        let version = registry.sub_registry_with_label(("version".into(), env!("CARGO_PKG_VERSION").into()));
+        version.register("build_info", "The node's version", ConstGauge::new(1_i64));
         count_replica(&mut registry, replica);
         let operations = OPERATIONS.map(str::to_owned);
         let kms = Requests::new(registry.sub_registry_with_prefix("kms"), "operation", operations);

@@ -4,8 +4,7 @@
 
 use pi_net::monitor::{Check, CheckResult, Monitored};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::info::Info;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 pub(crate) struct Metrics {
@@ -43,11 +42,8 @@ impl Metrics {
             writes.clone(),
         );
         registry.register("errors", "Failed attempts to update or watch Kubernetes objects", errors.clone());
-        registry.register(
-            "build",
-            "The version of `pi sync`",
-            Info::new([("version", env!("CARGO_PKG_VERSION"))]),
-        );
+        let version = registry.sub_registry_with_label(("version".into(), env!("CARGO_PKG_VERSION").into()));
+        version.register("build_info", "The version of `pi sync`", ConstGauge::new(1_i64));
         Self { registry, region_connected, kubernetes_connected, namespaces, out_of_date, writes, errors }
     }
 }

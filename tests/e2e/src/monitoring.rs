@@ -1,6 +1,7 @@
 //! Asks the monitoring ports of processes, and compares metrics with `docs/reference/metrics.md`.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use pi_dev::{Process, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -33,8 +34,15 @@ pub async fn answers(process: &Process, path: &str, status: u16, words: &str) ->
     eventually(&what, fits).await.unwrap().1
 }
 
-/// Asserts that the reference lists exactly these metrics among those that start with `prefix`.
+/// Asserts that the reference lists exactly these metrics among those that start with `prefix`,
+/// and that they have a format that all scrapers read.
 pub fn assert_matches_reference(metrics: &str, prefix: &str) {
+    assert_classic_format(metrics);
+    let version = concat!("version=\"", env!("CARGO_PKG_VERSION"), "\"} 1");
+    let is_version =
+        |line: &str| line.starts_with(&format!("{prefix}build_info{{")) && line.ends_with(version);
+    assert!(metrics.lines().any(is_version), "{metrics}");
+
     let (metrics, listed) = (rows(metrics), reference(prefix));
     let only = |these: &BTreeSet<String>, those: &BTreeSet<String>| {
         these.difference(those).cloned().collect::<Vec<_>>().join("\n")
@@ -45,6 +53,19 @@ pub fn assert_matches_reference(metrics: &str, prefix: &str) {
         only(&metrics, &listed),
         only(&listed, &metrics)
     );
+}
+
+/// Asserts that promtool, which has the parser of Prometheus' classic format, reads these metrics.
+fn assert_classic_format(metrics: &str) {
+    if pi_test_report::lacks(&["promtool"]) {
+        return;
+    }
+    let page = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&page, metrics).unwrap();
+    let checked =
+        Command::new("promtool").args(["check", "metrics"]).stdin(page.reopen().unwrap()).output().unwrap();
+    // With 3, promtool has parsed the page, and has remarks on its style.
+    assert!(matches!(checked.status.code(), Some(0 | 3)), "{}", String::from_utf8_lossy(&checked.stderr));
 }
 
 /// The reference's rows for metrics that start with `prefix`.
@@ -62,11 +83,7 @@ fn rows(metrics: &str) -> BTreeSet<String> {
     let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let row = |name: &str| {
         let kind = about("TYPE", name);
-        let suffix = match kind.as_str() {
-            "counter" => "_total",
-            "info" => "_info",
-            _ => "",
-        };
+        let suffix = if kind == "counter" { "_total" } else { "" };
         format!("| `{name}{suffix}` | {kind} | {} | {} |", about("UNIT", name), about("HELP", name))
     };
     names.map(row).collect()
