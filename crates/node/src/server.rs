@@ -54,8 +54,9 @@ const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// Generous, because on a slow link the ping waits behind the data of a backup.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
-/// The limit on streams that a client resets before they are accepted (HTTP/2 rapid reset attack).
-const PENDING_RESETS_MAX: usize = 64;
+/// The least limit on streams that a gateway resets before they are accepted. More close the
+/// connection, as a defence against HTTP/2's rapid reset attack.
+const PENDING_RESETS_MIN: u32 = 64;
 
 /// The margin between the longest handler deadline and the server's hard timeout.
 const BODY_GRACE: Duration = Duration::from_secs(1);
@@ -151,12 +152,14 @@ pub(crate) async fn serve(
     let gateways = ClientAuth::Required(Expected::gateway(&config.identity.cluster));
     let acceptor = security.acceptor(gateways).context("cannot set up TLS for client connections")?;
     let incoming = pi_net::incoming(listener, Some(KEEPALIVE_EVERY), acceptor, "client_listen");
+    // While the node pauses, all new watches may expire. Other clients share their connection.
+    let pending_resets_max = limits.streams_per_connection_max.max(PENDING_RESETS_MIN);
     let server = Server::builder()
         .max_concurrent_streams(limits.streams_per_connection_max)
         .http2_max_header_list_size(limits.header_bytes_max)
         .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
+        .http2_max_pending_accept_reset_streams(Some(pending_resets_max as usize))
         // Handlers have shorter deadlines. This one ends requests whose body never arrives.
         .timeout(Duration::from_millis(limits.deadline_max_ms) + BODY_GRACE)
         .add_routes(routes)

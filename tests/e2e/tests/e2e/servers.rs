@@ -8,6 +8,7 @@ mod lifecycle;
 mod monitoring;
 mod prometheus;
 mod readiness;
+mod resets;
 mod scale;
 mod sealing;
 mod signals;
