@@ -19,6 +19,7 @@ const PREVIOUS: &str = "previous";
 /// The build or a stage failed.
 pub fn run(args: &[String]) -> Result<()> {
     setup::tools::kubernetes()?;
+    setup::tools::object_store()?;
     let pi_chart = step::optimised_program("pi-chart")?;
     run_stages(&pi_chart, args)?;
     if args.is_empty() {
@@ -30,7 +31,6 @@ pub fn run(args: &[String]) -> Result<()> {
 
 fn run_stages(pi_chart: &Path, args: &[String]) -> Result<()> {
     let mut program = Command::new(pi_chart);
-    program.env("PI_RCLONE", setup::tools::rclone()?);
     program.env("PI_ARGOCD_BIN", setup::tools::argo_cd()?);
     if args.iter().any(|arg| arg == PREVIOUS) {
         let release = compat::previous_release(Profile::Optimised)?;

@@ -4,7 +4,8 @@
 //!   those of [`kubelet`], [`tokens`] and [`released`].
 //! - Clients: [`Load`], [`Pi`], [`shell`], [`request`], and [`raw`] for malformed requests.
 //! - Observing servers: [`status`], [`monitoring`], [`process`].
-//! - Environment: [`Registry`], [`gitea`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
+//! - Environment: [`Registry`], [`gitea`], [`object_store`], [`Containerd`], [`ControlPlane`],
+//!   [`Prometheus`].
 //! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
 //!
 //! A function that returns no `Result` panics if it fails or times out.
@@ -28,6 +29,7 @@ pub mod kubelet;
 mod load;
 pub mod mask;
 pub mod monitoring;
+pub mod object_store;
 mod pi;
 pub mod process;
 mod prometheus;

@@ -12,7 +12,9 @@ const KUBERNETES: &str = "1.34";
 const HELM: &str = "4.2";
 const HELM_3: &str = "3.19";
 const ARGO_CD: &str = "3.4";
+/// `tests/e2e/src/object_store.rs` looks for these two versions in the same place.
 const RCLONE: &str = "1.73";
+const MINIO: &str = "2025";
 /// One program of each package.
 const KUBERNETES_PROGRAMS: [&str; 6] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm", "coredns"];
 /// `tests/e2e/src/gitea.rs` looks for this version in the same place.
@@ -24,13 +26,14 @@ const ACTIONLINT: &str = "1.7";
 const SEMVER_CHECKS: &str = "0.51.0";
 const CARGO_FUZZ: &str = "0.13.2";
 
-/// Installs what the end-to-end tests need from conda-forge: [`kubernetes`] and Gitea. Without
-/// micromamba it prints what to do, and the tests that need them are skipped.
+/// Installs what the end-to-end tests need from conda-forge: [`kubernetes`], [`object_store`] and
+/// Gitea. Without micromamba it prints what to do, and the tests that need them are skipped.
 ///
 /// # Errors
 /// micromamba fails.
 pub fn for_tests() -> Result<()> {
     kubernetes()?;
+    object_store()?;
     if single_program("gitea", GITEA)?.is_none() {
         eprintln!(
             "warning: the tests with Gitea will be skipped, because neither gitea nor micromamba is on PATH. \
@@ -64,6 +67,24 @@ pub fn kubernetes() -> Result<()> {
     Ok(())
 }
 
+/// Installs MinIO, its client and rclone if they are missing. Without micromamba it prints what to
+/// do, and the tests that need them are skipped.
+///
+/// # Errors
+/// micromamba fails.
+pub fn object_store() -> Result<()> {
+    let packages = ["server", "client"].map(|part| format!("minio-{part}={MINIO}"));
+    let minio = from_conda_forge(&format!("minio-{MINIO}"), &packages, &["minio", "mc"])?;
+    let rclone = from_conda_forge(&format!("rclone-{RCLONE}"), &[format!("rclone={RCLONE}")], &["rclone"])?;
+    if minio.is_none() || rclone.is_none() {
+        eprintln!(
+            "warning: the tests with a bucket will be skipped, because micromamba is not on PATH. Install \
+             micromamba and run `cargo xtask setup`, which installs MinIO and rclone from conda-forge."
+        );
+    }
+    Ok(())
+}
+
 /// The directory of Helm 3, which is installed if it is missing.
 ///
 /// # Errors
@@ -81,15 +102,6 @@ pub fn argo_cd() -> Result<PathBuf> {
     let packages = [format!("argocd-cli={ARGO_CD}"), "redis-server".to_owned()];
     from_conda_forge(&format!("argocd-{ARGO_CD}"), &packages, &["argocd", "redis-server"])?
         .context("cannot install Argo CD, because micromamba is not on PATH")
-}
-
-/// The path of `rclone`, which is installed if it is missing.
-///
-/// # Errors
-/// micromamba is missing or fails.
-pub fn rclone() -> Result<PathBuf> {
-    let bin = from_conda_forge(&format!("rclone-{RCLONE}"), &[format!("rclone={RCLONE}")], &["rclone"])?;
-    Ok(bin.context("cannot install rclone, because micromamba is not on PATH")?.join("rclone"))
 }
 
 /// The path of `buf`, or `None` if neither it nor micromamba is available.

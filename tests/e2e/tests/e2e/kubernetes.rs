@@ -1,6 +1,7 @@
 //! An operator uses Pi with a real Kubernetes: the sync, the kubelet's plugin, and the regions'
 //! chart.
 
+mod bucket;
 mod pod_identity;
 mod region_chart;
 mod several_regions;

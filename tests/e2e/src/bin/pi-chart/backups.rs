@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use pi_e2e::object_store::Key;
 use serde_json::{Value, json};
 
-use crate::bucket::{self, Bucket, READ_KEY, UPLOAD_KEY};
-use crate::guide;
 use crate::site::Site;
 use crate::stages::{self, CHANGE, RESTORE, UID};
+use crate::{bucket, guide};
 
 pub const SCHEDULE: &str = "Schedule backups";
 const FETCH: &str = "Fetch a backup from the bucket";
@@ -24,12 +24,12 @@ const JOBS: &str = "kubectl get jobs -n pi -l app=pi-backup";
 /// Follows the guide from the keys' files to the values, which it does not apply.
 pub async fn prepare(site: &mut Site<'_>) -> Result<()> {
     let example = guide::block(SCHEDULE, "ini", 0)?;
-    site.write("keys/backup-upload.env", &bucket::key_file(&example, UPLOAD_KEY))?;
-    site.write("backup-read.env", &bucket::key_file(&example, READ_KEY))?;
+    site.write("keys/backup-upload.env", &site.bucket.key_file(&example, Key::Upload))?;
+    site.write("backup-read.env", &site.bucket.key_file(&example, Key::Read))?;
     site.follow(SCHEDULE, 1).await?;
 
     let mut values: Value = serde_saphyr::from_str(&guide::block(SCHEDULE, "yaml", 0)?)?;
-    values["backup"]["upload"]["image"] = Bucket::IMAGE.into();
+    values["backup"]["upload"]["image"] = bucket::IMAGE.into();
     site.values["backup"] = values["backup"].take();
     Ok(())
 }
@@ -62,8 +62,8 @@ pub async fn run_now(site: &Site<'_>) -> Result<String> {
 /// bucket is back, and succeeds without one of the nodes.
 pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
     turn_on(site).await?;
-    site.bucket.stop();
     let (pods, files) = (site.pods(UID).await?, site.bucket.files()?);
+    site.bucket.stop();
 
     site.values["backup"]["schedule"] = EVERY_MINUTE.into();
     site.values["backup"]["timeoutSeconds"] = 40.into();
@@ -75,8 +75,10 @@ pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
     site.values["backup"]["timeoutSeconds"] = 3600.into();
     site.follow(CHANGE, 0).await?;
     let job = await_failed_upload(site).await?;
-    ensure!(site.follow(SCHEDULE, 4).await?.contains("connection refused"), "the logs do not show the cause");
-    ensure!(site.bucket.files()? == files, "a failed run has changed the bucket");
+    let shown = site.follow(SCHEDULE, 4).await?;
+    for cause in ["DeadlineExceeded", "connection refused"] {
+        ensure!(shown.contains(cause), "the guide's commands do not show {cause:?}");
+    }
 
     let node = site.nodes[0];
     let scale = |count| format!("kubectl scale -n pi statefulset/pi-node-{node} --replicas={count}");
@@ -84,7 +86,9 @@ pub async fn outlast_an_outage(site: &mut Site<'_>) -> Result<()> {
         .await?;
     site.bucket.start().await?;
     site.run(&format!("kubectl wait -n pi job/{job} --for=condition=Complete --timeout 10m")).await?;
-    ensure!(site.bucket.files()?.len() > files.len(), "the run has stored no backup");
+    let after = site.bucket.files()?;
+    ensure!(files.iter().all(|name| after.contains(name)), "a backup was lost during the outage");
+    ensure!(after.len() > files.len(), "the run has stored no backup");
 
     site.run(&scale(1)).await?;
     use_default_schedule(site).await

@@ -4,8 +4,9 @@
 //! `site.rs` is the operator's directory, `guide.rs` finds the commands, and `stages.rs` has the
 //! steps and checks. A full run takes too long for CI, which only runs `region_chart.rs`.
 //!
-//! xtask passes the tools in variables: `PI_RCLONE` is rclone, and `PI_HELM_BIN` the directory of
-//! another Helm. `PI_RELEASED_BIN_DIR` and `PI_RELEASED_SOURCE` have the previous release.
+//! xtask passes the tools in variables: `PI_ARGOCD_BIN` is the directory of Argo CD, and
+//! `PI_HELM_BIN` that of another Helm. `PI_RELEASED_BIN_DIR` and `PI_RELEASED_SOURCE` have the
+//! previous release.
 
 mod backups;
 mod bucket;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use pi_client::{Client, KeyFile};
+use pi_e2e::object_store::ObjectStore;
 use pi_e2e::{History, KubeCluster, Load, US};
 use serde_json::{Value, json};
 
-use crate::bucket::Bucket;
-use crate::guide;
 use crate::pulls::Pulls;
+use crate::{bucket, guide};
 
 /// How long a condition may take. Unoptimised programs share the machine with Kubernetes.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -44,7 +44,7 @@ impl Release {
 /// A region's files, and the cluster that it runs in.
 pub struct Site<'a> {
     pub cluster: &'a KubeCluster,
-    pub bucket: Bucket,
+    pub bucket: ObjectStore,
     release: Release,
     dir: tempfile::TempDir,
     pub nodes: Vec<u64>,
@@ -73,7 +73,7 @@ impl<'a> Site<'a> {
         let dir = tempfile::Builder::new().prefix("pi-chart-").tempdir()?;
         let (removed, second_region, sections, histories) = Default::default();
         let (nodes, trusted) = (vec![1, 2, 3], "keys/ca/ca.crt");
-        let bucket = Bucket::new(cluster).await?;
+        let bucket = bucket::create(cluster).await?;
 
         let mut this = Self {
             cluster,
@@ -212,7 +212,7 @@ impl<'a> Site<'a> {
     fn environment(&self) -> Result<[(&str, String); 5]> {
         let text = |path: &Path| path.display().to_string();
         let mut path = Vec::from_iter(std::env::var("PI_HELM_BIN").ok());
-        path.extend([&*self.release.programs, &KubeCluster::clients(), self.bucket.bin_dir()].map(text));
+        path.extend([&*self.release.programs, &KubeCluster::clients(), &ObjectStore::rclone_dir()].map(text));
         path.push(std::env::var("PATH")?);
         Ok([
             ("PATH", path.join(":")),
