@@ -1,9 +1,11 @@
 //! The CronJob `pi-backup`, with the values of the guide. `cargo xtask chart` lets it run.
 
 use std::fs;
+use std::process::Command;
 
-use pi_e2e::Exit;
-use pi_e2e::files::read;
+use pi_e2e::command::{output_of, succeed};
+use pi_e2e::files::{read, write_in};
+use pi_e2e::{ControlPlane, Exit, Prometheus, Supervised, eventually};
 use pi_test_report::markdown;
 use serde_json::{Value, json};
 
@@ -14,9 +16,7 @@ const WARNING: &str = "this region takes no backups";
 impl Release {
     /// Saves the guide's values, and returns the option that passes them to Helm.
     fn backup_values(&self) -> String {
-        let guide = read("docs/operating/kubernetes-backups.md");
-        let examples = markdown::texts_of(markdown::section(&guide, "Schedule backups"), "yaml");
-        fs::write(self.path("backup.yaml"), &examples[0]).unwrap();
+        fs::write(self.path("backup.yaml"), guide_block("yaml", 0)).unwrap();
         format!("--values={}", self.path("backup.yaml"))
     }
 
@@ -24,6 +24,12 @@ impl Release {
     async fn cron_job(&self) -> Value {
         self.get("apis/batch/v1", "cronjobs/pi-backup").await["spec"].take()
     }
+}
+
+/// The block of this kind with this index, in the guide's section on the CronJob.
+fn guide_block(kind: &str, index: usize) -> String {
+    let guide = read("docs/operating/kubernetes-backups.md");
+    markdown::texts_of(markdown::section(&guide, "Schedule backups"), kind).swap_remove(index)
 }
 
 /// The names of the objects in a list.
@@ -126,4 +132,77 @@ async fn backups_need_only_an_image_and_a_command_even_without_the_charts_defaul
         let ran = render(option).await;
         assert!(ran.code != Exit::Success && ran.err.contains(expected), "{option}: {ran:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_guide_shows_why_a_run_without_a_pod_has_failed() {
+    let Some(release) = Release::new().await else { return };
+
+    // The shared control plane has no controller for Jobs. Without a kubelet, no pod starts.
+    let kube = ControlPlane::start(&[]).await.unwrap();
+    let config = format!("--kubeconfig={}", kube.kubeconfig().display());
+    let flags = [&config, "--controllers=job,resourcequota", "--leader-elect=false", "--secure-port=0"];
+    let program = ControlPlane::bin_dir().join("kube-controller-manager");
+    let _controllers =
+        Supervised::start(&release.dir.path().join("controllers.log"), &program, &flags).unwrap();
+    kube.create_namespace(&release.namespace, &[]).await.unwrap();
+
+    let shell = async |commands: &str| {
+        let (kubectl, namespace) = (ControlPlane::bin_dir().join("kubectl"), &release.namespace);
+        let definition = format!(r#"pi_kubectl() {{ {kubectl:?} {config} -n {namespace} "$@"; }}"#);
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &format!("{definition}\n{commands}")]).env("HOME", release.dir.path());
+        output_of(bash).await.unwrap()
+    };
+
+    let quota = "pi_kubectl create quota compute --hard=limits.cpu=20";
+    for (timeout, prepare, cause) in
+        [(1, "true", "DeadlineExceeded"), (3600, quota, "must specify limits.cpu")]
+    {
+        let timeout_value = format!("--set=backup.timeoutSeconds={timeout}");
+        let options = ["--show-only=templates/backup.yaml", &release.backup_values(), &timeout_value];
+        let chart = write_in(
+            release.dir.path(),
+            "rendered.yaml",
+            release.helm("template", &options).await.succeeded(),
+        );
+        let start = format!("pi_kubectl create job pi-backup-{timeout} --from=cronjob/pi-backup");
+        shell(&format!("{prepare} && pi_kubectl apply -f {chart} && {start}")).await.succeeded();
+
+        let shows_cause =
+            || async { shell(&guide_block("sh skip", 4)).await.out.contains(cause).then_some(()) };
+        eventually(cause, shows_cause).await.unwrap();
+    }
+}
+
+#[test]
+fn the_guides_query_has_a_row_only_for_a_region_with_both_metrics_of_the_alert() {
+    if let Some(why) = Prometheus::skip_reason() {
+        return pi_test_report::skip(why);
+    }
+    let (created, succeeded) = ("kube_cronjob_created", "kube_cronjob_status_last_successful_time");
+    let alerts = read("deploy/prometheus/alerts.yml");
+    assert!(alerts.contains(created) && alerts.contains(succeeded), "the alert uses other metrics");
+
+    let series = |metric, namespace, job| format!(r#"{metric}{{namespace="{namespace}",cronjob="{job}"}}"#);
+    let input = [
+        series(created, "both", "pi-backup"),
+        series(succeeded, "both", "pi-backup"),
+        series(created, "first", "pi-backup"),
+        series(succeeded, "second", "pi-backup"),
+        series(created, "both", "other"),
+        series(succeeded, "both", "other"),
+    ];
+    let test = json!({"tests": [{
+        "interval": "1m",
+        "input_series": Vec::from_iter(input.iter().map(|series| json!({"series": series, "values": "1"}))),
+        "promql_expr_test": [{"expr": guide_block("promql", 0), "exp_samples": [{"labels": input[0], "value": 1}]}],
+    }]});
+
+    let dir = tempfile::tempdir().unwrap();
+    succeed(Command::new("promtool").args([
+        "test",
+        "rules",
+        &write_in(dir.path(), "test.yml", test.to_string()),
+    ]));
 }
