@@ -206,6 +206,37 @@ fn fail_if_left_changes_nothing_while_a_login_would_keep_the_old_password() {
 }
 
 #[test]
+fn fail_if_left_finds_the_old_password_as_a_token_or_as_a_username() {
+    let home = two_regions();
+    let strict = format!("{ROTATE} --fail-if-left");
+    store(&home, "regcred", &[OLD]);
+    store(&home, "left", &[NEW]);
+    // At another registry, this is the name of an unrelated user.
+    store(&home, "unrelated", &["m.test=old-pw:his-pw"]);
+
+    for entry in [
+        json!({"username": "bob", "password": "unused", "identitytoken": "old-pw"}),
+        json!({"username": "bob", "password": "new-pw", "identitytoken": "old-pw"}),
+        json!({"identitytoken": "other", "registrytoken": "old-pw"}),
+        json!({"username": "old-pw", "password": "x-oauth-basic"}),
+    ] {
+        write(&home, "update", "left", &json!({"auths": {"r.test": entry}}));
+        let refused = home.run_stdin(&strict, "new-pw");
+        refused.reports("error: --fail-if-left: nothing was changed").exits(Exit::Differs);
+        assert_eq!(rows(&refused)[1..], ["us-central1 default left r.test old password"], "{entry}");
+
+        // Without this option, the advised update would keep the old password as the username.
+        assert_eq!(refused.err.contains("--docker-username=USER"), entry["username"] == "old-pw", "{entry}");
+    }
+
+    let advised =
+        "secret update left --merge --docker-server=r.test --docker-username=bob --docker-password-stdin";
+    home.run_stdin(advised, "new-pw").succeeded();
+    rotate(&home, &strict);
+    assert_eq!([logins(&home, "regcred"), logins(&home, "left")], [[NEW], [NEW]]);
+}
+
+#[test]
 fn all_names_of_docker_hub_are_one_host() {
     let home = two_regions();
     let names = ["https://index.docker.io/v1/", "docker.io/team", "registry-1.docker.io"];

@@ -16,7 +16,10 @@ pub(crate) struct Login {
     /// The address for messages.
     pub shown: String,
     pub username: String,
+    /// The password, or else the first token.
     password: Text,
+    /// The identity token and the registry token, which Docker prefers to the password.
+    tokens: Vec<Text>,
 }
 
 impl Login {
@@ -47,20 +50,23 @@ impl Login {
         let fields = fields.iter().map(|(name, value)| (name.to_ascii_lowercase().into(), value.clone()));
         let entry = Node::Map(fields.collect());
 
-        let token = ["identitytoken", "registrytoken"].into_iter().find_map(|name| match entry.get(name) {
-            Some(Node::String(token)) if !token.is_empty() => Some(token.clone()),
-            _ => None,
-        });
+        let tokens =
+            ["identitytoken", "registrytoken"].into_iter().filter_map(|name| match entry.get(name) {
+                Some(Node::String(token)) if !token.is_empty() => Some(token.clone()),
+                _ => None,
+            });
+        let tokens: Vec<_> = tokens.collect();
 
         let auths = Node::Map(vec![(key.clone(), entry)]);
         let payload = Node::Map(vec![(AUTHS.to_owned().into(), auths)]).to_bytes();
         let keyring = Keyring::parse([payload.as_slice()]).ok()?;
         let password = keyring.entries().find(|it| !it.password().is_empty());
-        let password = password.map(|it| Text::new(it.password().to_owned())).or(token)?;
+        let password =
+            password.map(|it| Text::new(it.password().to_owned())).or_else(|| tokens.first().cloned())?;
 
         let logins = Logins::parse(&payload).ok()?;
         let info = logins.iter().next()?;
-        Some(Login { key: key.clone(), shown: info.shown(), username: info.username, password })
+        Some(Login { key: key.clone(), shown: info.shown(), username: info.username, password, tokens })
     }
 
     /// Whether both have the same user and password, at any address.
@@ -68,9 +74,17 @@ impl Login {
         self.username == other.username && self.password == other.password
     }
 
-    /// Whether both have the same password or token, under any username.
+    /// Whether the login has the password of `other`: as its password, as a token or as its user.
     pub(crate) fn has_password_of(&self, other: &Login) -> bool {
         self.password == other.password
+            || self.tokens.contains(&other.password)
+            || self.is_named_by_password_of(other)
+    }
+
+    /// Whether the username is the password of `other`, as some registries take a token. At another
+    /// registry, it is more likely a user whose name equals a weak password.
+    pub(crate) fn is_named_by_password_of(&self, other: &Login) -> bool {
+        self.username == *other.password && self.serves_registry_of(other)
     }
 
     /// Whether the login has the host and port of `server`, under any path or spelling. A pattern

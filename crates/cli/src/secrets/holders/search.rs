@@ -50,10 +50,12 @@ impl Search<'_> {
     /// it belongs to another user, is for another registry, and lacks the old password.
     pub(crate) fn judge(&self, login: &Login) -> Option<Finding> {
         let mut users = self.current.iter().map(|it| it.username.as_str()).chain(self.former_user);
+        let has_old = |login: &Login| self.old.is_some_and(|old| login.has_password_of(old));
 
-        if self.current.iter().any(|current| current.equals(login)) {
+        // A login with the new password can still have the old one as its token.
+        if self.current.iter().any(|current| current.equals(login) && (has_old(current) || !has_old(login))) {
             None
-        } else if self.old.is_some_and(|old| login.has_password_of(old)) {
+        } else if has_old(login) {
             Some(Finding::OldPassword)
         } else if users.any(|user| user == login.username) {
             Some(Finding::SameUser)

@@ -11,8 +11,9 @@ use crate::session::Session;
 /// The logins with the user, the registry or the old password that a rotation does not replace.
 pub(super) struct Left<'a> {
     rows: Vec<Row<'a, Holder>>,
-    /// Whether the new password may belong to another user than the old one.
-    has_new_user: bool,
+    /// Whether a row may need another username: the new password belongs to another user, or the
+    /// row's username is the old password.
+    needs_username: bool,
 }
 
 impl<'a> Left<'a> {
@@ -29,7 +30,10 @@ impl<'a> Left<'a> {
         let mut rows = search.rows(holders, |holder| &holder.logins);
         rows.retain(|row| !is_replaced(row.login));
 
-        Self { rows, has_new_user: old.map_or(username.is_some(), |old| old.username != new.username) }
+        let needs_username = old.map_or(username.is_some(), |old| {
+            old.username != new.username || rows.iter().any(|row| row.login.is_named_by_password_of(old))
+        });
+        Self { rows, needs_username }
     }
 
     /// Prints the list, as a rotation does when it has ended.
@@ -68,7 +72,7 @@ impl<'a> Left<'a> {
         }
 
         // Do not advise another rotation, which would change the row's login in all namespaces.
-        let user = if self.has_new_user { " --docker-username=USER" } else { "" };
+        let user = if self.needs_username { " --docker-username=USER" } else { "" };
         cx.warn(&format!(
             "these logins are left unchanged. To give one of them the new password, use the values of its row: \
              `pi secret update NAME --merge --docker-server=REGISTRY{user} --docker-password-stdin -n NAMESPACE \
