@@ -6,6 +6,10 @@ use crate::Refused;
 pub const BAD_LOGIN: &str = "Check that the password is complete, and was issued for this registry. An \
     ECR token is valid only in its own AWS region";
 
+/// Follows [`BAD_LOGIN`] if the request was for an image, which may be the cause instead.
+pub const OR_BAD_IMAGE: &str =
+    ". If the password is right, check the image's name and the registry's policies";
+
 /// For [`Refused::Unasked`] with the status 401 or 403.
 pub fn unasked(code: u16) -> &'static str {
     if code == 401 {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pi_types::docker_config::Entry;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response, Url};
+use serde::de::IgnoredAny;
 
 use crate::{Connections, MANIFESTS, Peer, Refused, Session, challenge};
 
@@ -32,6 +33,15 @@ pub enum Checked {
     Unproven(String),
 }
 
+/// When a registry whose root answers without a login is offered the login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offer {
+    /// Only if the root's answer has a challenge, which a pulling program may follow too.
+    IfChallenged,
+    /// Also without a challenge, as Basic over HTTPS. This can reveal a wrong password.
+    EvenUnasked,
+}
+
 /// The test of one login. No `Debug`: it holds a password.
 pub struct Check<'a> {
     /// The connections, with the rules for TLS and for token servers.
@@ -40,6 +50,8 @@ pub struct Check<'a> {
     pub registry: &'a str,
     /// The login to test.
     pub login: &'a Entry,
+    /// When an open registry gets the login.
+    pub offer: Offer,
     /// The limit for each request of the test, including its login and its redirects.
     pub timeout: Duration,
     /// The option that raises `timeout`, for messages.
@@ -67,7 +79,7 @@ impl Check<'_> {
         session.follows_redirects = false;
         if checked == Checked::Open
             && let Err(Refused::Status(code @ (401 | 403))) =
-                self.in_time(&session, offer_login(&session, response)).await
+                self.in_time(&session, offer_login(&session, response, self.offer)).await
         {
             return Err(Refused::Login(code));
         }
@@ -90,7 +102,7 @@ impl Check<'_> {
                 Ok(matches!(self.image(wanted, None).await, Err(Refused::Status(401 | 403 | 404))))
             }
             Ok(Checked::Open | Checked::Redirected(_)) => Ok(false),
-            Err(Refused::Status(400)) if self.without_image().await != Ok(Checked::Accepted) => {
+            Err(Refused::Status(400)) if matches!(self.without_image().await, Err(Refused::Login(_))) => {
                 Err(Refused::Login(400))
             }
             Err(refused) => Err(refused),
@@ -144,9 +156,10 @@ async fn request_image(session: &Session<'_>, version: Option<&str>) -> Result<C
     };
 
     // Some registries do not support HEAD, and only a body shows what an unexpected type means.
+    // The types of manifests end in `+json`, while any server may claim `application/json`.
     let mut result = request(session, method.clone(), &url, accept).await;
     let needs_get = match &result {
-        Ok(response) => !content_type(response).contains("json"),
+        Ok(response) => !content_type(response).contains("+json"),
         Err(refused) => matches!(refused.status(), Some(400 | 405 | 501)),
     };
     if method == Method::HEAD && needs_get {
@@ -166,14 +179,14 @@ async fn request_image(session: &Session<'_>, version: Option<&str>) -> Result<C
 }
 
 /// Sends the login to a registry whose root has given the `open` response without one.
-async fn offer_login(session: &Session<'_>, open: Response) -> Result<(), Refused> {
+async fn offer_login(session: &Session<'_>, open: Response, offer: Offer) -> Result<(), Refused> {
     let challenges = challenge::of(open.headers());
     if *open.url() != session.base || is_web_page(open).await {
         return Ok(());
     }
 
     let has_login = if challenges.is_empty() {
-        session.base.scheme() == "https" && session.use_basic_unasked().await?
+        offer == Offer::EvenUnasked && session.base.scheme() == "https" && session.use_basic_unasked().await?
     } else {
         session.answer(challenges, None).await.map_err(|failure| failure.refused)?
     };
@@ -203,16 +216,18 @@ async fn proved(session: &Session<'_>, url: &Url) -> Checked {
     }
 }
 
-/// Whether a response is a web page. The body decides if it can, because servers mislabel both JSON
-/// and HTML.
+/// Whether a response is a web page: HTML, or any other text that no registry would send. The body
+/// decides if it can, because servers mislabel both JSON and HTML.
 async fn is_web_page(mut response: Response) -> bool {
     let start = response.chunk().await.ok().flatten().unwrap_or_default();
+    // The first chunk may end in the middle of the JSON.
+    let is_json_or_empty = serde_json::from_slice::<IgnoredAny>(&start).err().is_none_or(|it| it.is_eof());
     match start.trim_ascii_start().first() {
-        Some(b'{') => false,
+        Some(b'{') if is_json_or_empty => false,
         Some(b'<') => true,
         // Quay's root has the type of a web page, but also the header of a registry.
         _ if response.headers().contains_key("docker-distribution-api-version") => false,
-        _ => content_type(&response).contains("html"),
+        _ => !is_json_or_empty || content_type(&response).contains("html"),
     }
 }
 

@@ -10,6 +10,7 @@
 //! - No text from a registry reaches an error or a log, because the registry received the
 //!   credential and may echo it. The one exception is the host and port of a server that cannot be
 //!   reached, in a field of [`Refused::Unreachable`], and only without the password or a token.
+//!   `pi-net` logs the name of any host whose DNS lookup fails or is slow.
 
 #![warn(unreachable_pub)]
 
@@ -26,7 +27,7 @@ mod session;
 mod tests;
 mod time;
 
-pub use check::{Check, Checked, Wanted};
+pub use check::{Check, Checked, Offer, Wanted};
 pub use connections::{Connections, Options, Settings, TokenServers};
 pub use failure::{Refused, RequestError, Retry, status};
 pub use pi_net::https::Cause;

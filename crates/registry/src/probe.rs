@@ -31,7 +31,7 @@ pub async fn may_need_client_certificate(connections: &Connections, registry: &s
         // nginx completes the handshake, and then answers with 400.
         Ok(response) => response.status() == 400,
         // In TLS 1.3, the client finishes its handshake first, and may see only a closed
-        // connection.
-        Err(error) => matches!(Cause::of(&error), Cause::Handshake | Cause::HandshakeClosed | Cause::Broken),
+        // connection. One that closes earlier is more likely a load balancer without a backend.
+        Err(error) => matches!(Cause::of(&error), Cause::Handshake | Cause::Broken),
     }
 }

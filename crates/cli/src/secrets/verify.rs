@@ -11,7 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::join_all;
 use pi_registry::{
-    Check, Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, advice, reference, status,
+    Check, Checked, Connections, Offer, Options, Refused, Settings, TokenServers, Wanted, advice, reference,
+    status,
 };
 use pi_types::RegionName;
 use pi_types::docker_config::{self, Entry, Keyring};
@@ -332,8 +333,8 @@ impl Verifier {
     }
 
     fn at<'a>(&'a self, registry: &'a str, login: &'a Entry) -> Check<'a> {
-        let (connections, timeout) = (&self.connections, self.timeout);
-        Check { connections, registry, login, timeout, timeout_option: Some("--request-timeout") }
+        let (connections, offer, timeout) = (&self.connections, Offer::EvenUnasked, self.timeout);
+        Check { connections, registry, login, offer, timeout, timeout_option: Some("--request-timeout") }
     }
 }
 

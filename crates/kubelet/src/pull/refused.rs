@@ -71,9 +71,11 @@ impl Login {
             (None, None) => format!("{registry} has no image {repository}"),
         };
         match (code, self) {
-            (400, Self::Of(login)) => {
-                format!("{registry} refused the request for {repository} with {login}. {}", advice::BAD_LOGIN)
-            }
+            (400, Self::Of(login)) => format!(
+                "{registry} refused the request for {repository} with {login}. {}{}",
+                advice::BAD_LOGIN,
+                advice::OR_BAD_IMAGE
+            ),
             (401, Self::Of(login)) => format!(
                 "{registry} rejected {login}. Check the password, and that the user is allowed to pull \
                  {repository}"

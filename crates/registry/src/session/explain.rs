@@ -33,7 +33,11 @@ impl Session<'_> {
             }
             // The token server checks logins on behalf of the registry.
             (400, Peer::TokenServer) if has_login && auth.redirected_by.is_none() => {
-                Refused::Unclear(format!("{server} returned {status} for the login. {}", advice::BAD_LOGIN))
+                let or_image = self.repository.map_or("", |_| advice::OR_BAD_IMAGE);
+                Refused::Unclear(format!(
+                    "{server} returned {status} for the login. {}{or_image}",
+                    advice::BAD_LOGIN
+                ))
             }
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
             (404, Peer::RedirectTarget) if self.repository.is_some() => {

@@ -77,6 +77,7 @@ async fn a_400_in_answer_to_a_login_names_the_secret_and_the_next_login_is_tried
 
     let message = machine.pull_with(host, vec![wrong.clone()]).await.unwrap_err().message;
     assert!(message.contains("secret default/ecr") && message.contains("AWS region"), "{message}");
+    assert!(message.contains("check the image's name"), "{message}");
     machine.pull_with(host, vec![wrong, secret("hub", host)]).await.unwrap();
 }
 

@@ -233,6 +233,35 @@ async fn a_web_page_is_no_image_but_a_wrong_type_alone_fails_no_test() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_answers_with_other_text_than_json_gets_no_login_and_has_no_image() {
+    let tester = Tester::new().await;
+    for answer in [
+        Answer::body("ok\n").with("content-type", "text/plain"),
+        Answer::body("ok").with("content-type", "application/json"),
+        Answer::body("\u{feff}<!doctype html><p>Welcome"),
+        Answer::body("{{greeting}}"),
+    ] {
+        let server = tester.registry(move |_, _| answer.clone()).await;
+        assert_has(&tester.test(&server, RIGHT, "--verify", Exit::Success).await, &[NOT_TESTED]);
+        for option in ["--verify-image=HOST/app", "--verify-image=HOST/app:1"] {
+            assert_has(&tester.test(&server, RIGHT, option, Exit::Error).await, &["no image can be pulled"]);
+        }
+        assert!(got_password(&server).is_empty(), "{:?}", server.seen());
+    }
+
+    // These may be registries. The last body is the first chunk of a longer one.
+    let with_header = Answer::body("ok").with("docker-distribution-api-version", "registry/2.0");
+    for answer in [with_header, Answer::status(200), Answer::body("true"), Answer::body(r#"{"tags":["v"#)] {
+        let registry = tester.registry(move |_, _| answer.clone()).await;
+        assert_has(
+            &tester.test(&registry, RIGHT, "--verify-image=HOST/app", Exit::Success).await,
+            &["is public"],
+        );
+        assert_eq!(got_password(&registry), ["/v2/"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_test_without_an_image_notes_once_that_no_pull_was_tested() {
     let tester = Tester::new().await;
     let registry = tester.registry(|_, request| behind_login(request, json())).await;
@@ -293,6 +322,26 @@ async fn a_400_in_answer_to_a_login_points_to_the_login() {
             assert!(!printed.contains("address"), "{printed}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_400_for_an_image_is_not_blamed_on_a_login_that_the_root_has_not_refused() {
+    let tester = Tester::new().await;
+    let open_root = tester.registry(|_, request| match request.path.as_str() {
+        "/v2/" => json(),
+        _ => behind_login(request, Answer::status(400)),
+    });
+    let printed = tester.test(&open_root.await, RIGHT, "--verify-image=HOST/app:1", Exit::Error).await;
+    assert_has(&printed, &["400 Bad Request", "refused the request for"]);
+    assert!(!printed.contains("rejects the login"), "{printed}");
+
+    // A token server's 400 does not show whether it refuses the login or the repository.
+    let with_tokens = tester.registry(|own, request| match request.path.starts_with("/token") {
+        true => Answer::status(400),
+        false => bearer(401, own),
+    });
+    let printed = tester.test(&with_tokens.await, RIGHT, "--verify-image=HOST/app:1", Exit::Error).await;
+    assert_has(&printed, &["the password is complete", "check the image's name"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

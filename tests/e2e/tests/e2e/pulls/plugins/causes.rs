@@ -6,6 +6,7 @@ use pi_e2e::request::store;
 use pi_e2e::{Exit, TestCluster, US, assert_has, eventually, shared, tenant};
 use pi_test_support::certificates::{Authority, Identity};
 use pi_test_support::http::{Answer, Request, Server};
+use tokio::io::{AsyncWriteExt as _, sink};
 
 use super::{Machine, payload};
 
@@ -60,7 +61,7 @@ async fn the_check_names_the_cause_of_a_refused_image() {
             ("page:1", "answers with a web page", false),
             ("firewall:1", "the login was not sent", false),
             ("blocked:1", &format!("(that server is {silent})"), false),
-            ("ecr:1", "its own AWS region", true),
+            ("ecr:1", "the registry returned 400", false),
             ("app:1", "a token's scopes", true),
             ("app", "To test a pull, name a tag", true),
         ] {
@@ -93,6 +94,67 @@ async fn the_check_does_not_blame_an_accepted_login_for_a_400() {
         let printed = check(&machine, &format!("{registry}/{image}"), code).await;
         assert!(printed.contains(expected) && !printed.contains("pi secret update"), "{printed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_check_blames_a_login_to_which_the_root_answers_400() {
+    let cluster = shared().await.unwrap();
+    let like_ecr = Server::start(|_, request| match request.header("authorization") {
+        "" => Answer::status(401).with("www-authenticate", "Basic realm=r"),
+        _ => Answer::status(400),
+    });
+    let registry = like_ecr.await.address;
+    let machine = machine_for(&cluster, &registry, &Identity::new("127.0.0.1", false).pem()).await;
+
+    let printed = check(&machine, &format!("{registry}/app:1"), Exit::Error).await;
+    assert_has(&printed, &["its own AWS region", "pi secret update"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_check_of_a_public_image_offers_the_login_only_after_a_challenge() {
+    let cluster = shared().await.unwrap();
+    let identity = Identity::new("127.0.0.1", false);
+
+    for (has_challenge, code, expected) in
+        [(false, Exit::Success, "the image is public"), (true, Exit::Error, "the registry rejects the login")]
+    {
+        let mirror =
+            Server::start_with(Some(&identity), move |_, request| match request.header("authorization") {
+                "" if has_challenge => Answer::body("{}").with("www-authenticate", "Basic realm=r"),
+                "" => Answer::body("{}"),
+                _ => Answer::status(401).with("www-authenticate", "Basic realm=r"),
+            });
+        let mirror = mirror.await;
+        let machine = machine_for(&cluster, &mirror.address, &identity.pem()).await;
+
+        assert_has(&check(&machine, &format!("{}/public:1", mirror.address), code).await, &[expected]);
+        let got_login = mirror.requests().iter().any(|request| !request.header("authorization").is_empty());
+        assert_eq!(got_login, has_challenge);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_client_certificate_does_not_excuse_a_server_that_closes_during_the_handshake() {
+    let cluster = shared().await.unwrap();
+    // As a load balancer without a backend does.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let registry = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut connection, _)) = listener.accept().await {
+            _ = connection.shutdown().await;
+            // Unread data would turn the close into a reset.
+            _ = tokio::io::copy(&mut connection, &mut sink()).await;
+        }
+    });
+
+    let machine = machine_for(&cluster, &registry, &Identity::new("127.0.0.1", false).pem()).await;
+    for name in ["client.cert", "client.key"] {
+        machine.write(&certs(&registry, name), "");
+    }
+    assert_has(&check(&machine, &format!("{registry}/app:1"), Exit::Error).await, &["cannot test the login"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
