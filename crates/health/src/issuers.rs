@@ -37,7 +37,9 @@ fn check_keys(issuer: &IssuerStatus, id: NodeId, now_ms: i64) -> Option<Alarm> {
         text,
         format!(
             "check that the token issuer is up and reachable from the node, and that the node's [[issuers]] \
-             settings are correct ({MANUAL})"
+             settings are correct. If the issuer answers 401, replace the token in its token_file: a \
+             Kubernetes token stops working when its signing key is withdrawn or its Secret is deleted \
+             ({MANUAL})"
         ),
     ))
 }

@@ -35,7 +35,8 @@ const INSTALLED: &str = "pi-secrets/kubernetes-1.34/bin";
 const START_WITHIN: Duration = Duration::from_secs(180);
 
 /// The controllers that every control plane runs.
-const CONTROLLERS: &str = "namespace,serviceaccount,root-ca-cert-publisher,clusterrole-aggregation";
+const CONTROLLERS: &str =
+    "namespace,serviceaccount,serviceaccount-token,root-ca-cert-publisher,clusterrole-aggregation";
 
 const ADMIN_TOKEN: &str = "token-of-the-admin";
 const NODE_TOKEN: &str = "token-of-the-node";

@@ -14,12 +14,22 @@ pub const PAGE: &str = "docs/operating/oidc.md";
 /// A token of the service account `default` for the credential `acme:pod`.
 const POD_TOKEN: &str = "$(kubectl create token default --audience pi/acme:pod)";
 
+const CREATE_TOKEN: &str = "Create a token for the API server";
+
+/// Leaves what a withdrawn signing key leaves: a Secret `pi-issuer` whose token the API server
+/// refuses. With the same account and key, Kubernetes would issue the very same token again, so the
+/// account goes too.
+const END_THE_TOKEN: &str = "
+kubectl delete secret/pi-issuer serviceaccount/pi-issuer
+kubectl create secret generic pi-issuer --from-file=token=keys/prod-cluster.token";
+
 pub fn follow(site: &mut Site) {
     let without_github = site.read("cluster.toml");
     pull_in_a_github_job(site);
     remove_github(site, &without_github);
 
     trust_gitlab_and_kubernetes(site);
+    replace_the_token_for_the_api_server(site);
     save_the_keys_of_kubernetes(site);
     trust_entra(site);
 }
@@ -71,8 +81,8 @@ fn trust_gitlab_and_kubernetes(site: &mut Site) {
     let sections = text_of(PAGE, HEADING, "toml")
         .replace("https://kubernetes.default.svc.cluster.local", site.kube.url())
         .replace("https://prod.example.com:6443", site.kube.url());
-    let files = "(umask 077; kubectl create token default >keys/prod-cluster.token)";
-    site.must_run(&Anyone, &format!("cp {:?} prod-cluster.crt\n{files}", site.kube.ca()));
+    let [create_token] = blocks(PAGE, CREATE_TOKEN);
+    site.follow(&create_token);
 
     let [deploy] = blocks(PAGE, HEADING);
     for region in [US, EU] {
@@ -89,6 +99,24 @@ fn trust_gitlab_and_kubernetes(site: &mut Site) {
         "issuer: prod-cluster, claims: {sub: 'system:serviceaccount:default:default'}",
         POD_TOKEN,
     );
+}
+
+fn replace_the_token_for_the_api_server(site: &mut Site) {
+    site.must_run(&Anyone, END_THE_TOKEN);
+
+    // A reload makes the node fetch. The API server remembers a valid token for 10 s.
+    let node = site.machines.cluster.host(1);
+    let status = format!("ssh {node} systemctl reload pi-region; pi cluster status -r {US} || true");
+    site.await_output(&Operator, &status, |status| status.contains("ISSUER_UNREACHABLE"));
+    assert_has(&site.must_run(&Operator, &status), &["401", "replace the token in its token_file"]);
+
+    let [create_token] = blocks(PAGE, CREATE_TOKEN);
+    let [deploy] = blocks(PAGE, "When Kubernetes rotates its signing key");
+    site.follow(&create_token);
+    site.follow(&deploy);
+    for region in [US, EU] {
+        site.await_issuers(region);
+    }
 }
 
 fn save_the_keys_of_kubernetes(site: &mut Site) {
