@@ -1,5 +1,5 @@
 //! A real Gitea on loopback, with sqlite and TLS. One server runs until the test process ends, and
-//! each test gets a [`Team`] of its own in it.
+//! each test gets a [`Team`] of its own in it. It serves as a registry and as an identity provider.
 //!
 //! `cargo xtask setup` installs the program. Otherwise it comes from `PATH`.
 
@@ -46,6 +46,15 @@ pub struct Team {
     pub user: String,
     /// The image's full name.
     pub image: String,
+}
+
+/// A team of a new organisation, as a group for single sign-on.
+pub struct Group {
+    /// Its name in the claim `groups` of a member's ID token.
+    pub name: String,
+    organisation: String,
+    /// The team's path in the API.
+    path: String,
 }
 
 impl Gitea {
@@ -120,13 +129,42 @@ impl Gitea {
         name
     }
 
-    /// Creates a team, and pushes its image.
-    pub async fn create_team(&self) -> Team {
-        let (user, organisation) = (self.create_user(), tenant("team"));
+    /// Forbids an account to log in.
+    pub fn block_user(&self, user: &str) {
+        let change = json!({"login_name": user, "source_id": 0, "prohibit_login": true});
+        self.api("PATCH", &format!("admin/users/{user}"), &change);
+    }
+
+    /// Creates a private organisation, and a team in it whose members may pull its images.
+    pub fn create_group(&self, members: &[&str]) -> Group {
+        let organisation = tenant("team");
         self.api("POST", "orgs", &json!({"username": organisation, "visibility": "private"}));
         let rights = json!({"name": "pullers", "permission": "read", "units_map": {"repo.packages": "read"}});
         let team = self.api("POST", &format!("orgs/{organisation}/teams"), &rights);
-        self.api("PUT", &format!("teams/{}/members/{user}", team["id"]), &Value::Null);
+
+        let path = format!("teams/{}", team["id"]);
+        for user in members {
+            self.api("PUT", &format!("{path}/members/{user}"), &Value::Null);
+        }
+        Group { name: format!("{organisation}:pullers"), organisation, path }
+    }
+
+    /// Removes a member from a group.
+    pub fn remove_from_group(&self, group: &Group, user: &str) {
+        self.api("DELETE", &format!("{}/members/{user}", group.path), &Value::Null);
+    }
+
+    /// Registers a public client of OIDC, and returns its client id.
+    pub fn register_application(&self, redirect_url: &str) -> String {
+        let client =
+            json!({"name": tenant("app"), "redirect_uris": [redirect_url], "confidential_client": false});
+        self.api("POST", "user/applications/oauth2", &client)["client_id"].as_str().unwrap().to_owned()
+    }
+
+    /// Creates a team, and pushes its image.
+    pub async fn create_team(&self) -> Team {
+        let user = self.create_user();
+        let organisation = self.create_group(&[&user]).organisation;
 
         let source = Registry::start(&[(ADMIN, PASSWORD)]).await.unwrap();
         source.push("app", "v1", 1_000).await.unwrap();

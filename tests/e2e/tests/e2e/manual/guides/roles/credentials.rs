@@ -80,6 +80,11 @@ fn replace_a_leaked_key(site: &mut Site) {
     let get = "docker-credential-pi --config builds2.yaml get <<<registry.example.com";
     assert_has(&site.must_run(&Anyone, get), &["AWS"]);
 
+    // A holder who has imported the old file must switch to the new one.
+    site.must_run(&Anyone, "pi config import builds.yaml; pi config import builds2.yaml");
+    assert_has(&site.must_fail(&Anyone, &format!("pi auth whoami -r {US}")), &["disabled"]);
+    site.must_run(&Anyone, "pi config use-context builds2; pi auth whoami; rm -r .pi");
+
     site.must_run(&Operator, "pi credential delete acme:builds acme:builds2; rm builds.yaml builds2.yaml");
 }
 

@@ -15,6 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_e2e::files::root;
 use pi_e2e::generated::GATEWAY;
+use pi_e2e::gitea::Gitea;
 use pi_e2e::ssh::Machines;
 use pi_e2e::{ControlPlane, EU, Issuer, PATIENCE, Registry, US};
 use serde_json::json;
@@ -26,7 +27,6 @@ use crate::manual::guides::{BE_PATIENT, output, shell_in};
 pub const GITHUB: &str = "https://token.actions.githubusercontent.com";
 pub const GITLAB: &str = "https://gitlab.com";
 pub const ENTRA: &str = "https://login.microsoftonline.com/TENANT_ID/v2.0";
-pub const SSO: &str = "https://sso.example.com";
 
 /// Each region, and the machine of its only node.
 const NODES: [(&str, u8); 2] = [(US, 1), (EU, 2)];
@@ -53,7 +53,9 @@ pub struct Site {
     pub choice: Choice,
     pub kube: ControlPlane,
     pub registry: Registry,
-    /// A local issuer for each URL of the pages.
+    /// The identity provider.
+    pub gitea: &'static Gitea,
+    /// A local issuer for each other platform of the pages, by its URL.
     pub issuers: BTreeMap<&'static str, Issuer>,
     shell: Shell,
     pub machines: Machines,
@@ -64,16 +66,16 @@ pub struct Site {
 impl Site {
     /// Starts everything, and stores the secret `regcred`. `None` after a skip.
     pub async fn start() -> Option<Self> {
-        if pi_test_report::lacks(&["jq", "skopeo"]) {
+        if pi_test_report::lacks(&["jq", "openssl", "skopeo"]) {
             return None;
         }
         if let Some(reason) = ControlPlane::skip_reason() {
             pi_test_report::skip(reason);
             return None;
         }
-        let issuers =
-            [GITHUB, GITLAB, ENTRA, SSO].into_iter().map(|url| Some((url, Issuer::start_or_skip()?)));
+        let issuers = [GITHUB, GITLAB, ENTRA].into_iter().map(|url| Some((url, Issuer::start_or_skip()?)));
         let issuers = issuers.collect::<Option<BTreeMap<_, _>>>()?;
+        let gitea = Gitea::shared_or_skip().await?;
         let machines = Machines::start().await?;
 
         let (kube, ()) = tokio::join!(ControlPlane::start(&ADMISSION_POLICIES), form_regions(&machines));
@@ -83,7 +85,8 @@ impl Site {
 
         let shell = readers_shell(&machines, &kube, &registry);
         let followed = BTreeSet::new();
-        let mut site = Self { choice: Choice::User, kube, registry, issuers, shell, machines, followed };
+        let mut site =
+            Self { choice: Choice::User, kube, registry, gitea, issuers, shell, machines, followed };
 
         let login = json!({"auths": {site.registry.address(): {"auth": personal_auth()}}});
         site.write(".docker/config.json", &login.to_string());
