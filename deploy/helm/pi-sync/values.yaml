@@ -31,7 +31,7 @@ adopt: false
 credential:
   # An existing Secret with the file credential.yaml.
   secret: pi-sync
-  # If set, such as to pi/acme:sync, the pod logs in with its own token, and needs no Secret.
+  # If set, such as to pi/acme:sync-keyless, the pod logs in with its own token and needs no Secret.
   audience: ""
 
 # Required with an audience. Otherwise these replace the settings of the credential's file.

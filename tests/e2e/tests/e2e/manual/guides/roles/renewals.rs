@@ -18,6 +18,7 @@ pub const PAGE: &str = "docs/renewing.md";
 const HELPER: &str = "docker-credential-ecr-login";
 const HOUR: Duration = Duration::from_secs(3_600);
 
+/// Leaves the jobs installed.
 pub async fn follow(site: &mut Site) {
     site.must_run(&Reader::admin(), "pi secret delete regcred --purge --all-regions");
     let [create_secret, create_credential] = blocks(PAGE, "Prepare");
@@ -29,16 +30,15 @@ pub async fn follow(site: &mut Site) {
     // A job replaces a token that has less than half the time of the new one.
     let values = text_of(PAGE, "In Kubernetes", "yaml");
     site.must_run(&Anyone, &format!("cat >values.yaml <<'END'\n{values}END"));
-    let [install] = blocks(PAGE, "In Kubernetes");
-    site.follow(&install);
+    install_without_a_key(site);
     let token = issue_token(site, 3 * HOUR);
     run_job(site).await;
     assert_stored(site, &token);
 
-    let uninstall = "helm uninstall pi-sync -n pi-sync; pi credential delete acme:renew";
-    site.must_run(&Operator, &format!("{uninstall}; kubectl delete secret pi-renew -n pi-sync"));
-    let [install_without_key] = blocks(PAGE, "Without a stored key");
-    site.follow(&install_without_key);
+    // The same release changes to a key. Each credential's name is unique, so it can be deleted.
+    let [install] = blocks(PAGE, "In Kubernetes");
+    site.follow(&install);
+    site.must_run(&Operator, "pi credential delete acme:renew-keyless");
     let token = issue_token(site, 11 * HOUR);
     run_job(site).await;
     assert_stored(site, &token);
@@ -50,8 +50,11 @@ pub async fn follow(site: &mut Site) {
     let [replace] = blocks(PAGE, "When the job keeps the stored token");
     site.follow(&replace);
     assert_stored(site, &next_token);
+}
 
-    site.must_run(&Operator, uninstall);
+pub fn install_without_a_key(site: &mut Site) {
+    let [install] = blocks(PAGE, "Without a stored key");
+    site.follow(&install);
 }
 
 /// Returns a new token in the format of ECR. The helper prints it, and the registry accepts no

@@ -1,5 +1,7 @@
 //! Follows the guide to `pi sync`, once without a key and once with one. The sync is a process with
 //! the arguments and files of the pod that Helm has installed, so the test does a kubelet's work.
+//!
+//! The first installation comes after that of the renewal jobs, and the second one before it.
 
 use std::fs;
 
@@ -8,6 +10,7 @@ use pi_e2e::{EU, Supervised, US, assert_has};
 
 use super::block::Reader::{self, Anyone, Operator};
 use super::block::{blocks, text_of};
+use super::renewals;
 use super::site::{Choice, Site};
 
 pub const PAGE: &str = "docs/operating/kubernetes-sync.md";
@@ -61,10 +64,13 @@ pub async fn follow(site: &mut Site) {
     remove_a_personal_login(site, &sync).await;
     drop(sync);
 
-    remove_an_entry(site);
     add_the_secret_to_new_pods(site);
     store_a_copy_again(site);
     move_to_another_region(site).await;
+    remove_an_entry(site);
+
+    renewals::install_without_a_key(site);
+    assert_eq!(workloads(site), "Deployment CronJob");
 
     let [uninstall, _] = blocks(PAGE, "Uninstall");
     site.follow(&uninstall.with("acme:sync", "acme:sync2"));
@@ -81,6 +87,16 @@ async fn install_without_a_key_and_uninstall(site: &mut Site) {
         await_copy(site, namespace, "regcred", "first");
     }
     await_names(site, "regcred");
+    assert_eq!(workloads(site), "Deployment CronJob");
+    drop(sync);
+
+    // The same release changes to a key. Each credential's name is unique, so it can be deleted.
+    let [install_with_key] = blocks(PAGE, "Install");
+    site.follow(&install_with_key);
+    site.must_run(&Operator, "pi credential delete acme:sync-keyless");
+    let sync = Running::start(site).await;
+    assert_follows(site, US, "with-a-key");
+    assert_eq!(workloads(site), "Deployment CronJob");
     drop(sync);
 
     let [uninstall, delete_copies] = blocks(PAGE, "Uninstall");
@@ -200,15 +216,26 @@ async fn move_to_another_region(site: &mut Site) {
     let replicas = "kubectl get deployment pi-sync -n pi-sync -o jsonpath='{.spec.replicas}'";
     assert_eq!(site.must_run(&Anyone, replicas), "1");
     let _sync = Running::start(site).await;
-    assert_follows(site, EU, "from-the-new-region");
+    for namespace in ["prod", "test"] {
+        assert_follows_in(site, namespace, EU, "from-the-new-region");
+    }
+}
+
+/// The kinds of the release's workloads.
+fn workloads(site: &mut Site) -> String {
+    site.must_run(&Anyone, "kubectl get deployments,cronjobs -n pi-sync -o jsonpath='{.items[*].kind}'")
 }
 
 /// Changes the password of `regcred` in one region, and waits until the copy in `prod` has it.
 fn assert_follows(site: &mut Site, region: &str, password: &str) {
+    assert_follows_in(site, "prod", region, password);
+}
+
+fn assert_follows_in(site: &mut Site, namespace: &str, region: &str, password: &str) {
     let update =
-        format!("pi secret update regcred -n prod -r {region} --docker-password-stdin <<<{password}");
+        format!("pi secret update regcred -n {namespace} -r {region} --docker-password-stdin <<<{password}");
     site.must_run(&Reader::admin(), &update);
-    await_copy(site, "prod", "regcred", password);
+    await_copy(site, namespace, "regcred", password);
 }
 
 fn await_copy(site: &mut Site, namespace: &str, name: &str, text: &str) {
