@@ -75,8 +75,10 @@ impl DiskMeter {
 
 #[derive(Debug, Default)]
 struct LinkMeter {
-    /// `None` unless the last probe has succeeded.
-    round_trips_ms: Option<Samples>,
+    /// Kept when a probe fails. Otherwise a slow link that often fails would always seem fast.
+    round_trips_ms: Samples,
+    /// Whether the last probe has succeeded.
+    is_measured: bool,
     /// Why the last probe got no answer.
     failure: Option<String>,
     is_probing: bool,
@@ -93,11 +95,10 @@ impl LinkMeter {
     }
 
     fn end_probe(&mut self, began: Instant, answer: Result<(), PeerError>) {
-        let mut samples = std::mem::take(self).round_trips_ms.unwrap_or_default();
+        *self = Self { round_trips_ms: self.round_trips_ms, is_measured: answer.is_ok(), ..Self::default() };
         match answer {
             Ok(()) => {
-                samples.push(millis(began.elapsed()));
-                self.round_trips_ms = Some(samples);
+                self.round_trips_ms.push(millis(began.elapsed()));
                 self.next_probe = Some(began + PROBE_LINK_EVERY);
             }
             // A refusal is an answer, so the link works.
@@ -112,7 +113,7 @@ impl LinkMeter {
 
     /// One fast answer shows that the link is not slow, whatever delayed the others.
     fn round_trip_ms(&self) -> Option<u64> {
-        self.round_trips_ms.map(|samples| samples.usual().min(samples.last()))
+        self.is_measured.then(|| self.round_trips_ms.usual().min(self.round_trips_ms.last()))
     }
 }
 
@@ -275,17 +276,37 @@ mod tests {
         assert_eq!(usual, [0, 0, 1, 300, 300, 1, 1]);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_link_is_slow_after_three_slow_probes_and_fast_after_one_fast_probe() {
+    /// The round trips that a link reports after each probe. A probe of `None` gets no answer.
+    async fn reported(probes_ms: &[Option<u64>]) -> Vec<u64> {
         let mut link = LinkMeter::default();
         let mut measured = Vec::new();
-        for ms in [300, 300, 300, 300, 2] {
+        for ms in probes_ms {
             let began = Instant::now();
-            tokio::time::advance(Duration::from_millis(ms)).await;
-            link.end_probe(began, Ok(()));
+            tokio::time::advance(Duration::from_millis(ms.unwrap_or(0))).await;
+            link.end_probe(began, ms.map(drop).ok_or(PeerError { reason: None, text: String::new() }));
             measured.extend(link.round_trip_ms());
         }
-        assert_eq!(measured, [0, 0, 300, 300, 2]);
+        measured
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_is_slow_after_three_slow_probes_and_fast_after_one_fast_probe() {
+        assert_eq!(reported(&[300, 300, 300, 300, 2].map(Some)).await, [0, 0, 300, 300, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_link_on_which_every_third_probe_fails_is_slow() {
+        let probes_ms = [Some(2_000), Some(2_000), None].repeat(3);
+        assert_eq!(reported(&probes_ms).await, [0, 0, 2_000, 2_000, 2_000, 2_000]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_link_to_a_restarted_node_is_fast_from_the_first_answer() {
+        for (before_ms, first_ms) in [(250, 750), (2_000, 250)] {
+            // The first answer on a new connection includes the handshake.
+            let probes_ms = [[Some(before_ms); 5], [None; 5], [Some(first_ms), None, None, None, None]];
+            assert_eq!(reported(probes_ms.as_flattened()).await.last(), Some(&250));
+        }
     }
 
     #[test]
