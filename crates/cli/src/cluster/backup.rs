@@ -52,7 +52,8 @@ impl Download {
     async fn for_output(region: Region<'_>, output: &Path) -> Result<(Self, PathBuf)> {
         if !output.is_dir() {
             check_replaceable(output)?;
-            return Ok((Self::to(region, output).await?, output.to_owned()));
+            let path = follow_link(output)?;
+            return Ok((Self::to(region, &path).await?, path));
         }
 
         // The name has the time and the Raft group, which only the download reveals.
@@ -111,6 +112,22 @@ pub(super) async fn run(region: Region<'_>, output: &Path) -> Result {
         shell_word(shown)
     ));
     Ok(())
+}
+
+/// The file that the new backup replaces. A link's target must exist, because it may be missing
+/// only while its disk is not mounted.
+fn follow_link(output: &Path) -> Result<PathBuf> {
+    let Ok(target) = output.read_link() else { return Ok(output.to_owned()) };
+    let shown = &output.display().to_string();
+    output.canonicalize().map_err(|cause| {
+        Failure::local(format!(
+            "cannot follow the symbolic link {shown} to {}: {}. Check that the target's disk is mounted. \
+             Before the first backup to a file there, create that file: `touch {}`",
+            target.display(),
+            plain(&cause),
+            shell_word(shown)
+        ))
+    })
 }
 
 fn check_replaceable(path: &Path) -> Result {

@@ -2,6 +2,7 @@
 //! backup` and changes of the configuration.
 
 use std::io::Write as _;
+use std::os::unix::fs::symlink;
 
 use pi_proto::admin::v1::admin_server::Admin;
 use pi_proto::admin::v1::*;
@@ -163,6 +164,40 @@ fn a_backup_into_a_directory_is_named_by_its_region_time_and_raft_group() {
     home.file(name, "a key", 0o600);
     home.run("cluster backup --output out").fails(Exit::Error, "exists and is not a backup");
     assert_eq!((home.read(name).as_str(), files()), ("a key", 1));
+}
+
+#[test]
+fn a_backup_is_written_where_a_symbolic_link_points_if_that_place_exists() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    let new = backup("pi", "us-central1", "new");
+    let back_up = || home.run("cluster backup --output links/out");
+    let names_in = |dir| std::fs::read_dir(home.path(dir)).unwrap().count();
+    std::fs::create_dir(home.path("links")).unwrap();
+    symlink("next", home.path("links/out")).unwrap();
+    symlink("../share/west", home.path("links/next")).unwrap();
+
+    // First the directory is missing, and then only the file, as below an empty mount point.
+    back_up().fails(Exit::Error, "cannot follow the symbolic link links/out to next");
+    std::fs::create_dir(home.path("share")).unwrap();
+    back_up().fails(Exit::Error, "`touch links/out`");
+    assert_eq!(names_in("share"), 0);
+
+    for before in ["", &format!("{new}, older")] {
+        home.file("share/west", before, 0o600);
+        back_up().succeeded();
+        assert_eq!(home.read("share/west"), new);
+    }
+
+    let other = backup("pi", "eu-west1", "AAAA");
+    home.file("share/west", &other, 0o600);
+    back_up().exits(Exit::Success).reports("share/west.41414141");
+    assert_eq!((home.read("share/west"), home.read("share/west.41414141")), (new, other));
+
+    home.file("share/west", "a key", 0o600);
+    back_up().fails(Exit::Error, "links/out exists and is not a backup");
+    assert_eq!(home.read("share/west"), "a key");
+    assert!(home.path("links/out").is_symlink() && home.path("links/next").is_symlink());
+    assert_eq!((names_in("links"), names_in("share")), (2, 2));
 }
 
 #[test]
