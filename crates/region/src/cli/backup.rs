@@ -78,11 +78,15 @@ fn verify_directory(dir: &Path, seal: Option<&pi_seal::Config>) -> anyhow::Resul
     let mut paths: Vec<PathBuf> = fs::read_dir(dir)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
         .with_context(|| format!("cannot list {shown}"))?;
-    paths.retain(|path| path.to_string_lossy().ends_with(EXTENSION));
+
+    // Hidden files are no backups: macOS keeps a file's attributes in `._NAME` beside it.
+    let is_backup = |name: &str| name.ends_with(EXTENSION) && !name.starts_with('.');
+    paths.retain(|path| path.file_name().is_some_and(|name| is_backup(&name.to_string_lossy())));
     paths.sort();
     ensure!(
         !paths.is_empty(),
-        "{shown} has no file whose name ends with {EXTENSION}. If the backup has another name, pass the file"
+        "{shown} has no file whose name ends with {EXTENSION}. If the backup is hidden or has another name, \
+         pass the file"
     );
 
     let mut failures = 0;

@@ -107,6 +107,8 @@ async fn verify_checks_every_backup_in_a_directory_and_fails_without_one() {
     // A killed download leaves such a file.
     std::fs::create_dir(machine.path("all")).unwrap();
     write("us-central1.partial-1", &backup);
+    // A Mac puts the attributes of b.pibackup into such a file.
+    write("._b.pibackup", b"attributes");
     machine.assert_fails("backup verify all", "all has no file whose name ends with .pibackup");
 
     write("b.pibackup", &backup);
