@@ -15,6 +15,7 @@
 //! it may hide a password.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -187,22 +188,32 @@ impl<'a> Passwords<'a> {
     }
 
     /// Whether the text contains one of the passwords. The shorter a password is, the more evidence
-    /// it needs: see `SUBSTRING_MATCH_BYTES_MIN` and `WORD_MATCH_BYTES_MIN`.
+    /// it needs ([`SUBSTRING_MATCH_BYTES_MIN`], [`WORD_MATCH_BYTES_MIN`]). For the user `bob`:
+    ///
+    /// | password | found in | not found in |
+    /// |---|---|---|
+    /// | `sunshine` | `mysunshine1` | `sun shine` |
+    /// | `winter` | `last winter` | `winters` |
+    /// | `test` | `bob:test`, `password=test` | `a test`, `bob:tests` |
     fn is_in(&self, text: &str, budget: &mut Budget) -> Result<bool, OverBudget> {
         let bytes = text.as_bytes();
         let mut whole_words = BTreeSet::new();
         for (at, first) in bytes.iter().enumerate() {
+            // Most positions are skipped here, because no word starts with their two bytes.
             let candidates = &self.by_first_byte[usize::from(*first)];
-            if candidates.second_bytes & bit(bytes.get(at + 1).copied().unwrap_or_default()) == 0 {
+            let second = bytes.get(at + 1).copied().unwrap_or_default();
+            if candidates.second_bytes & bit(second) == 0 {
                 continue;
             }
+
             for &(word, is_password) in &candidates.words {
                 budget.spend(1 + word.len() / COMPARED_BYTES_PER_STEP)?;
                 if !bytes[at..].starts_with(word.as_bytes()) {
                     continue;
                 }
-                let is_whole = !text[..at].ends_with(char::is_alphanumeric)
-                    && !text[at + word.len()..].starts_with(char::is_alphanumeric);
+
+                // A long password is evidence by itself. A short one or a username is only noted.
+                let is_whole = is_whole_word(text, at..at + word.len());
                 let bytes_min = if is_whole { WORD_MATCH_BYTES_MIN } else { SUBSTRING_MATCH_BYTES_MIN };
                 if is_password && word.len() >= bytes_min {
                     return Ok(true);
@@ -213,13 +224,33 @@ impl<'a> Passwords<'a> {
                 }
             }
         }
-
-        // A short password, such as "test", counts only with "passw" or its username in the text.
-        let mut found = whole_words.iter().filter_map(|word| self.short.get_key_value(word)).peekable();
-        Ok(found.peek().is_some()
-            && (["passw", "Passw", "PASSW"].into_iter().any(|word| text.contains(word))
-                || found.any(|(secret, users)| users.intersection(&whole_words).any(|user| user != secret))))
+        Ok(self.has_short_password_in_context(text, &whole_words))
     }
+
+    /// Whether the `whole_words` of `text` include a short password, and the text also has that
+    /// password's username or "passw". A username that equals its password is no further evidence.
+    fn has_short_password_in_context(&self, text: &str, whole_words: &BTreeSet<&'a str>) -> bool {
+        let mut has_short_password = false;
+        for word in whole_words {
+            let Some(users) = self.short.get(word) else { continue };
+            if users.intersection(whole_words).any(|user| user != word) {
+                return true;
+            }
+            has_short_password = true;
+        }
+        has_short_password && mentions_a_password(text)
+    }
+}
+
+/// Whether no letter or digit directly precedes or follows this part of `text`.
+fn is_whole_word(text: &str, part: Range<usize>) -> bool {
+    !text[..part.start].ends_with(char::is_alphanumeric)
+        && !text[part.end..].starts_with(char::is_alphanumeric)
+}
+
+/// Whether the text has a word such as "password" or "PASSWD".
+fn mentions_a_password(text: &str) -> bool {
+    ["passw", "Passw", "PASSW"].into_iter().any(|word| text.contains(word))
 }
 
 /// Replaces the escapes that begin with `mark`. For the text after a mark, `decode` returns the

@@ -65,6 +65,23 @@ fn text_that_only_resembles_a_short_password_is_kept() {
     }
 }
 
+#[test]
+fn a_shorter_password_needs_more_evidence() {
+    for (password, annotation, expected) in [
+        ("sunshine", "mysunshine1", true),
+        ("sunshine", "sun shine", false),
+        ("winter", "last winter", true),
+        ("winter", "winters", false),
+        ("test", "bob:test", true),
+        ("test", "password=test", true),
+        ("test", "a test", false),
+        ("test", "bob:tests", false),
+        ("bob", "ask bob", false),
+    ] {
+        assert_eq!(is_dropped(annotation, "bob", password), expected, "{password} in {annotation}");
+    }
+}
+
 /// Text whose layers can be removed in hundreds of orders.
 fn nested(depth: usize) -> String {
     let escapes = format!("{}%25252525 {} \n", r"\\".repeat(8), r"'\''".repeat(4));
