@@ -290,7 +290,9 @@ impl Config {
     /// Plaintext, or the TLS files for connections to nodes.
     pub(crate) fn mode(&self) -> Result<Mode, Problems> {
         let files = self.tls.clone().map(|Tls { ca, certificate, key, .. }| Files { ca, certificate, key });
-        pi_net::config::check(files.as_ref(), self.insecure_plaintext, &[("listen", self.listen)])
+        let settings =
+            pi_net::config::Unchecked { tls: files.as_ref(), insecure_plaintext: self.insecure_plaintext };
+        pi_net::config::check(settings, &[("listen", self.listen)])
     }
 
     /// Validates the settings and returns all problems.

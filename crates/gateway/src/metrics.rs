@@ -123,7 +123,6 @@ impl Monitored for Page {
 
     fn checks(&self) -> Vec<Check> {
         let expired = self.certificates.all().any(Security::has_expired);
-        let files_work = !self.files_fail();
         let regions = self.regions.load();
         let any_answers = regions
             .values()
@@ -132,20 +131,19 @@ impl Monitored for Page {
         let own = [
             Check::new(
                 "running",
-                !self.shutdown.is_requested(),
-                CheckResult::Unready("the gateway is shutting down"),
+                self.shutdown.is_requested().then_some(CheckResult::Unready("the gateway is shutting down")),
             ),
             Check::new(
                 "certificate",
-                !expired,
-                CheckResult::Unready("the certificate has expired; replace its files"),
+                expired.then_some(CheckResult::Unready("the certificate has expired; replace its files")),
             ),
             Check::new(
                 "certificate files",
-                files_work,
-                CheckResult::Warning("cannot load the certificate files; see the gateway's log"),
+                self.files_fail().then_some(CheckResult::Warning(
+                    "cannot load the certificate files; see the gateway's log",
+                )),
             ),
-            Check::new("regions", any_answers, CheckResult::Unready("no region is reachable")),
+            Check::new("regions", (!any_answers).then_some(CheckResult::Unready("no region is reachable"))),
         ];
         let regions = regions.values().map(|region| {
             const NOT_FOUND: &str = "no seed address has responded since startup; check `seeds`";

@@ -80,14 +80,15 @@ impl Monitored for Metrics {
         vec![
             Check::new(
                 "running",
-                !self.shutdown.is_requested(),
-                CheckResult::Unready("pi-kubelet is shutting down"),
+                self.shutdown.is_requested().then_some(CheckResult::Unready("pi-kubelet is shutting down")),
             ),
-            Check::new("acknowledged", self.acting.get() == 1, CheckResult::Unready(unacknowledged)),
+            Check::new(
+                "acknowledged",
+                (self.acting.get() != 1).then_some(CheckResult::Unready(unacknowledged)),
+            ),
             Check::new(
                 "watching",
-                self.watching.get() == 1,
-                CheckResult::Warning("the pod watch is disconnected"),
+                (self.watching.get() != 1).then_some(CheckResult::Warning("the pod watch is disconnected")),
             ),
         ]
     }

@@ -37,14 +37,19 @@ const LOOPBACK: &str = "a loopback address (127.0.0.1 or ::1), because insecure_
 const TLS: &str = "a section [tls] with ca, certificate and key (create them with `pi-region cert`). For \
                    development on one machine, set insecure_plaintext = true instead";
 
+/// The two settings as a configuration file has them, before [`check`].
+#[derive(Clone, Copy, Debug)]
+pub struct Unchecked<'a> {
+    /// The section `[tls]`.
+    pub tls: Option<&'a Files>,
+    /// The key `insecure_plaintext`.
+    pub insecure_plaintext: bool,
+}
+
 /// Requires exactly one of `tls` and `insecure_plaintext`, and loopback listeners for plaintext.
-pub fn check(
-    files: Option<&Files>,
-    insecure_plaintext: bool,
-    listeners: &[(&'static str, SocketAddr)],
-) -> Result<Mode, Problems> {
+pub fn check(settings: Unchecked<'_>, listeners: &[(&'static str, SocketAddr)]) -> Result<Mode, Problems> {
     let mut problems = Problems::default();
-    match (files, insecure_plaintext) {
+    match (settings.tls, settings.insecure_plaintext) {
         (None, false) => problems.push(Problem::found("tls", "nothing", TLS).against("insecure_plaintext")),
         (Some(_), true) => {
             let expected = "either [tls] or insecure_plaintext, not both";
@@ -60,7 +65,7 @@ pub fn check(
             problems.absolute("tls.key", &files.key);
         }
     }
-    problems.finish().map(|()| files.cloned().map_or(Mode::Plaintext, Mode::Tls))
+    problems.finish().map(|()| settings.tls.cloned().map_or(Mode::Plaintext, Mode::Tls))
 }
 
 /// Parses a setting that must be a loopback address or empty.
@@ -96,18 +101,18 @@ mod tests {
         Files { ca: "/pki/ca.crt".into(), certificate: "/pki/a.crt".into(), key: "/pki/a.key".into() }
     }
 
-    fn at(address: &str) -> [(&'static str, SocketAddr); 1] {
-        [("listen", address.parse().unwrap())]
+    fn check_at(tls: Option<&Files>, insecure_plaintext: bool, address: &str) -> Result<Mode, Problems> {
+        check(Unchecked { tls, insecure_plaintext }, &[("listen", address.parse().unwrap())])
     }
 
     #[test]
     fn tls_allows_any_address_and_plaintext_only_loopback() {
-        assert_eq!(check(Some(&files()), false, &at("0.0.0.0:1")), Ok(Mode::Tls(files())));
+        assert_eq!(check_at(Some(&files()), false, "0.0.0.0:1"), Ok(Mode::Tls(files())));
         for address in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
-            assert_eq!(check(None, true, &at(address)), Ok(Mode::Plaintext), "{address}");
+            assert_eq!(check_at(None, true, address), Ok(Mode::Plaintext), "{address}");
         }
         for address in ["0.0.0.0:1", "[::]:1", "192.0.2.1:1", "[2001:db8::1]:1"] {
-            let message = check(None, true, &at(address)).unwrap_err().to_string();
+            let message = check_at(None, true, address).unwrap_err().to_string();
             assert!(message.starts_with(&format!("key `listen`: found {address}")), "{message}");
             assert!(message.contains("loopback") && message.contains("configure [tls]"), "{message}");
         }
@@ -115,13 +120,13 @@ mod tests {
 
     #[test]
     fn exactly_one_of_tls_and_plaintext_must_be_configured() {
-        let message = check(None, false, &at("127.0.0.1:1")).unwrap_err().to_string();
+        let message = check_at(None, false, "127.0.0.1:1").unwrap_err().to_string();
         assert!(
             message.contains("pi-region cert") && message.contains("insecure_plaintext = true"),
             "{message}"
         );
         let keys = |files: &Files, insecure| {
-            let problems = check(Some(files), insecure, &at("127.0.0.1:1")).unwrap_err();
+            let problems = check_at(Some(files), insecure, "127.0.0.1:1").unwrap_err();
             problems.iter().map(|problem| problem.key().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(keys(&files(), true), ["insecure_plaintext"]);

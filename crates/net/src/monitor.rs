@@ -97,9 +97,9 @@ pub enum CheckResult {
 }
 
 impl Check {
-    /// A check with the result `otherwise` unless it `passed`.
-    pub fn new(name: impl Into<String>, passed: bool, otherwise: CheckResult) -> Self {
-        Self { name: name.into(), result: if passed { CheckResult::Passed } else { otherwise } }
+    /// A check whose result is `problem`, or that has passed if there is none.
+    pub fn new(name: impl Into<String>, problem: Option<CheckResult>) -> Self {
+        Self { name: name.into(), result: problem.unwrap_or(CheckResult::Passed) }
     }
 }
 

@@ -330,7 +330,9 @@ impl Config {
         let raft_listen = problems.keep(listen("raft_listen", &self.raft_listen, 7102));
         let listeners = [("client_listen", client_listen), ("raft_listen", raft_listen)];
         let valid: Vec<_> = listeners.iter().filter_map(|&(key, address)| Some((key, address?))).collect();
-        let mode = problems.keep(pi_net::config::check(self.tls.as_ref(), self.insecure_plaintext, &valid));
+        let unchecked =
+            pi_net::config::Unchecked { tls: self.tls.as_ref(), insecure_plaintext: self.insecure_plaintext };
+        let mode = problems.keep(pi_net::config::check(unchecked, &valid));
         let member = self.check_advertised(listeners, &mut problems);
         let monitor_listen = problems.keep(monitor::address(&self.monitor_listen, &self.monitor));
 

@@ -59,9 +59,9 @@ impl Monitored for Metrics {
         let out_of_date =
             CheckResult::Warning("some Kubernetes objects are not in sync; see the log of pi sync");
         vec![
-            Check::new("region", self.region_connected.get() == 1, no_region),
-            Check::new("kubernetes", self.kubernetes_connected.get() == 1, no_kubernetes),
-            Check::new("copies", self.out_of_date.get() == 0, out_of_date),
+            Check::new("region", (self.region_connected.get() != 1).then_some(no_region)),
+            Check::new("kubernetes", (self.kubernetes_connected.get() != 1).then_some(no_kubernetes)),
+            Check::new("copies", (self.out_of_date.get() != 0).then_some(out_of_date)),
         ]
     }
 }

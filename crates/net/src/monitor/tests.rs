@@ -29,7 +29,7 @@ impl Monitored for Unready {
     }
 
     fn checks(&self) -> Vec<Check> {
-        vec![Check::new("leader", false, CheckResult::Unready("unknown"))]
+        vec![Check::new("leader", Some(CheckResult::Unready("unknown")))]
     }
 }
 

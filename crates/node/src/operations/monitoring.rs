@@ -110,23 +110,23 @@ impl Monitored for Monitoring {
         let stalls = "a disk is stalled: an fsync takes 1 s or more \
              (/usr/share/doc/pi-secrets/reference/alarms.md#slow-parts)";
         vec![
-            Check::new("running", !self.shutdown.is_requested(), Unready("the node is stopping")),
-            Check::new("in service", !node.is_drained, Unready(drained)),
+            Check::new("running", self.shutdown.is_requested().then_some(Unready("the node is stopping"))),
+            Check::new("in service", node.is_drained.then_some(Unready(drained))),
             Check { name: "member".to_owned(), result: self.membership() },
             Check::new(
                 "certificate",
-                !node.has_expired_certificate,
-                Unready("the certificate has expired; replace its files"),
+                node.has_expired_certificate
+                    .then_some(Unready("the certificate has expired; replace its files")),
             ),
-            Check::new("certificate files", node.certificate_failure.is_none(), Warning(bad_files)),
+            Check::new("certificate files", node.certificate_failure.is_some().then_some(Warning(bad_files))),
             Check { name: "leader".to_owned(), result: self.leadership() },
             // With a full disk or no KMS a node still lists and deletes, and the other nodes may
             // have the same problem. It therefore stays in service.
-            Check::new("disk", node.room == Room::Enough, Warning(disk_full)),
-            Check::new("disk syncs", !has_stalled_disk(&node.speed), Warning(stalls)),
-            Check::new("payloads sealed", node.seal.seals, Warning(cannot_seal)),
-            Check::new("payloads open", node.seal.opens, Warning(cannot_open)),
-            Check::new("audit trail", node.audits(), Warning(cannot_audit)),
+            Check::new("disk", (node.room != Room::Enough).then_some(Warning(disk_full))),
+            Check::new("disk syncs", has_stalled_disk(&node.speed).then_some(Warning(stalls))),
+            Check::new("payloads sealed", (!node.seal.seals).then_some(Warning(cannot_seal))),
+            Check::new("payloads open", (!node.seal.opens).then_some(Warning(cannot_open))),
+            Check::new("audit trail", (!node.audits()).then_some(Warning(cannot_audit))),
         ]
     }
 }
