@@ -142,7 +142,7 @@ async fn a_backup_is_uploaded_and_fetched_with_the_buckets_kms_key() {
     assert_has(&administer(format!("mc stat store/{BUCKET}/{NAME}")), &["SSE-KMS"]);
     operator.assert_fetches("");
 
-    // A file that was uploaded in one piece has an ETag that looks like an MD5 checksum, but is not.
+    // The ETag of a file that was uploaded in one piece only looks like its MD5 checksum.
     let file = operator.home.path().join("backup").join(NAME);
     administer(format!("mc cp {file:?} store/{BUCKET}/"));
     operator.assert_fetches("");
