@@ -129,14 +129,14 @@ fn standing(file: &Path, cluster: &Cluster, region: &RegionName, id: &str, is_em
 
 async fn look_up(client: &Client, region: &RegionName, id: &str) -> Result<Standing, pi_client::Error> {
     let request = GetCallerRequest { region: region.to_string() };
-    let caller = client.get_caller(request, running::briefly()).await?.credential.unwrap_or_default();
+    let caller = client.get_caller(request, running::short_deadline()).await?.credential.unwrap_or_default();
     if !matches!(caller.grant, Some(Grant::Operator(_))) {
         return Ok(Standing::CallerRefused("the credential is not an operator's".to_owned()));
     }
 
     let mut request = ListCredentialsRequest { region: region.to_string(), ..Default::default() };
     loop {
-        let page = client.list_credentials(request.clone(), running::briefly()).await?;
+        let page = client.list_credentials(request.clone(), running::short_deadline()).await?;
         if page.credentials.iter().any(|it| it.access_key_id == id && !it.disabled) {
             return Ok(Standing::Enabled);
         }

@@ -89,7 +89,7 @@ pub(crate) fn run(file: &Path, options: &Options<'_>) -> Result<String> {
         return Ok(generated + &ca::check_retired(&rotation, limit)?);
     }
 
-    let text = generated + &advice + &rotation.install();
+    let text = generated + &advice + &rotation.how_to_install();
     let next = match reached {
         Step::Add => Step::Activate,
         Step::Activate => Step::Retire,
@@ -124,7 +124,7 @@ impl Rotation<'_> {
     }
 
     /// The line with the commands that bring a step to the servers.
-    fn install(&self) -> String {
+    fn how_to_install(&self) -> String {
         let next_steps = |options| self.directory.next_steps(options, self.options.region);
         match self.options.step {
             Step::Abandon if self.directory.cluster.is_in_kubernetes() => {

@@ -73,7 +73,10 @@ pub(super) fn check_retired(rotation: &Rotation<'_>, limit: Duration) -> Result<
 
     for region in rotation.directory.cluster.regions.keys() {
         if let Err(unready) = Poller::new(rotation, region)?.poll(limit, check) {
-            bail!("the rotation is not finished: {unready}\n{}Then repeat the command", rotation.install());
+            bail!(
+                "the rotation is not finished: {unready}\n{}Then repeat the command",
+                rotation.how_to_install()
+            );
         }
     }
     Ok("No server trusts an old CA.\n".to_owned())

@@ -1,5 +1,10 @@
-//! Asks a region which keys its servers have loaded. It calls with the operator credential that
-//! `pi-region generate` has made.
+//! Asks a running region's servers, on behalf of the commands that work on a cluster file.
+//!
+//! - [`Running`] holds the keys that the servers have loaded.
+//! - [`wait_until`] and [`Poller`] repeat that question until a step of a rotation is safe.
+//! - [`ask_once`] and [`members`] make single calls, for commands that also work offline.
+//!
+//! The calls use the operator credential that `pi-region generate` has created ([`settings`]).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -88,19 +93,20 @@ impl Running {
 pub(super) struct Unready {
     region: RegionName,
     cause: anyhow::Error,
+    /// Whether all nodes answered, so that `cause` comes from the check.
     has_answered: bool,
 }
 
 impl Unready {
-    /// How to continue. `install` says how the servers get the previous step.
-    fn advice(&self, install: &str) -> String {
+    /// How to continue. `how_to_install` says how the servers get the previous step.
+    fn advice(&self, how_to_install: &str) -> String {
         let name = &self.region;
         if self.cause.is::<Outdated>() {
             format!(
                 "{IF_OUTDATED}. If it is the latest, `pi cluster status -r {name}` shows how to repair the node"
             )
         } else if self.has_answered {
-            format!("{install}Then repeat the command. {FORCE}")
+            format!("{how_to_install}Then repeat the command. {FORCE}")
         } else {
             format!("{IF_OUTDATED}. Otherwise repeat the command when all servers answer. {FORCE}")
         }
@@ -108,15 +114,19 @@ impl Unready {
 }
 
 /// Accepts a region's answer if it passes `check`.
-fn judge(
+fn check_answer(
     region: &RegionName,
     answer: Result<Running>,
     check: impl Fn(&Running) -> Result<()>,
 ) -> Result<Running, Unready> {
-    let unready = |cause, has_answered| Unready { region: region.clone(), cause, has_answered };
-    let running = answer.map_err(|cause| unready(cause, false))?;
-    check(&running).map_err(|cause| unready(cause, true))?;
-    Ok(running)
+    let running = match answer {
+        Ok(running) => running,
+        Err(cause) => return Err(Unready { region: region.clone(), cause, has_answered: false }),
+    };
+    match check(&running) {
+        Ok(()) => Ok(running),
+        Err(cause) => Err(Unready { region: region.clone(), cause, has_answered: true }),
+    }
 }
 
 /// Waits before a step until a region passes `check`. `None` with `--force`, which does not ask.
@@ -128,7 +138,7 @@ pub(super) fn wait_until(
     let Some(limit) = rotation.options.wait else { return Ok(None) };
 
     let running = Poller::new(rotation, name)?.poll(limit, check).map_err(|unready| {
-        let advice = unready.advice(&rotation.install());
+        let advice = unready.advice(&rotation.how_to_install());
         anyhow!("this step is not safe yet, so {NO_CHANGE_CLAUSE}: {unready}\n{advice}")
     })?;
     Ok(Some(running))
@@ -162,7 +172,7 @@ impl<'a> Poller<'a> {
             let mut noted = String::new();
             loop {
                 let answer = ask(&self.client, self.region).await;
-                let cause = match judge(&self.region.name, answer, &check) {
+                let cause = match check_answer(&self.region.name, answer, &check) {
                     Err(unready) if started.elapsed() < limit => unready.to_string(),
                     result => return result,
                 };
@@ -180,7 +190,7 @@ impl<'a> Poller<'a> {
 /// Asks a region once for its members.
 pub(in crate::setup) fn members(file: &Path, cluster: &Cluster, region: &RegionName) -> Result<Vec<Member>> {
     let request = InspectRegionRequest { region: region.to_string() };
-    let inspect = async |client: Client| client.inspect_region(request, briefly()).await;
+    let inspect = async |client: Client| client.inspect_region(request, short_deadline()).await;
     let nodes = ask_once(file, cluster, region, inspect)?.nodes;
     Ok(nodes.into_iter().filter_map(|node| node.member).collect())
 }
@@ -196,7 +206,7 @@ pub(in crate::setup) fn ask_once<T>(
 }
 
 /// The options of a call whose region may be down.
-pub(in crate::setup) fn briefly() -> CallOptions {
+pub(in crate::setup) fn short_deadline() -> CallOptions {
     CallOptions { deadline: Some(ANSWER_WITHIN), ..CallOptions::default() }
 }
 
@@ -236,7 +246,9 @@ mod tests {
     #[test]
     fn only_servers_that_answer_with_known_keys_are_advised_to_get_the_previous_step() {
         let advice = |answer, check: fn(&Running) -> Result<()>| {
-            judge(&"eu".parse().unwrap(), answer, check).err().map(|unready| unready.advice("Deploy. "))
+            check_answer(&"eu".parse().unwrap(), answer, check)
+                .err()
+                .map(|unready| unready.advice("Deploy. "))
         };
         let answer = || Ok(Running::default());
         assert_eq!(advice(answer(), |_| Ok(())), None);
