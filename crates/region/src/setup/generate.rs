@@ -27,12 +27,14 @@ use super::edit::Edit;
 use super::import::EMERGENCIES;
 use super::keys::Keys;
 use super::kubernetes::Release;
+use super::operator::IfUnchecked;
 use super::output::Output;
 use super::stages::{Rotated, unsaved_seal_keys};
 use super::{clients, disk, import, kubernetes, operator, restore, servers, shipped};
 
-/// The generated files that contain keys, as lines of `.gitignore`.
-const IGNORED: [&str; 5] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml"];
+/// The generated files that contain keys, and backups, as lines of `.gitignore`. The last rule also
+/// covers a backup that is unfinished or was set aside, such as `NAME.pibackup.revision-7`.
+const IGNORED: [&str; 6] = ["/keys/", "/hosts/", "/config", "*.key", "/*/secrets.yaml", "*.pibackup*"];
 
 /// The options of the command line.
 #[derive(Default)]
@@ -234,7 +236,10 @@ impl<'a> Directory<'a> {
             clients::write_pi_config(output, cluster, keys, trusted)?;
         }
         if config.exists() {
-            output.changes.extend(operator::review(file, cluster, keys, &empty)?);
+            // A backup records which operators are disabled, and no other region can know more.
+            let restores_only_region = options.backup.is_some() && cluster.regions.len() == 1;
+            let if_unchecked = if restores_only_region { IfUnchecked::Continue } else { IfUnchecked::Warn };
+            output.changes.extend(operator::review(file, cluster, keys, &empty, if_unchecked)?);
         }
         Ok(())
     }

@@ -38,13 +38,22 @@ enum Standing {
     Revoked,
 }
 
+/// What [`review`] does if no region can report on the configured operator.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfUnchecked {
+    /// Warn, because the next step may form an empty region.
+    Warn,
+    Continue,
+}
+
 /// Replaces the configured operator if a region has disabled it. `empty` has the regions that start
-/// without data. Returns a line about the change. Warns if the operator cannot be checked.
+/// without data. Returns a line about the change.
 pub(super) fn review(
     file: &Path,
     cluster: &Cluster,
     keys: &Keys,
     empty: &[&RegionName],
+    if_unchecked: IfUnchecked,
 ) -> Result<Option<String>> {
     let section = keys.operator_section()?;
     let configured = setting(&section, "operator.access_key_id").and_then(Value::as_str).unwrap_or_default();
@@ -59,6 +68,9 @@ pub(super) fn review(
 
     let path = keys.operator();
     let keep_unchecked = |cause: &str| {
+        if if_unchecked == IfUnchecked::Continue {
+            return Ok(None);
+        }
         errln!(
             "warning: cannot check whether the operator {configured} of {} is still enabled, because {cause}\n\
              A region without data accepts only that operator. If it was disabled, replace the configured \

@@ -2,9 +2,11 @@
 //! `region_chart.rs` gives the release's Helm values to the chart.
 
 use std::fs;
+use std::process::Command;
 
 use pi_e2e::Exit;
-use pi_e2e::files::{assert_unchanged, files_below};
+use pi_e2e::command::succeed;
+use pi_e2e::files::{Files, assert_unchanged, files_below};
 use pi_e2e::released::Directories;
 
 /// The releases whose fixtures have cluster directories.
@@ -22,6 +24,26 @@ const TWO_REGIONS_IN_KUBERNETES: &str = "several";
 const INSTALLED: &str = "roots";
 /// A place for root directories that the archive does not have.
 const EMPTY_MACHINES: &str = "new";
+
+/// The files of a cluster directory, without `.gitignore`, which gains rules.
+fn generated_files(released: &Directories, name: &str) -> Files {
+    let mut files = files_below(&released.path(name));
+    files.remove(&released.path(name).join(".gitignore"));
+    files
+}
+
+#[test]
+#[ignore = "slow"]
+fn git_ignores_the_backups_in_a_directory_of_a_release() {
+    let released = Directories::of("0.11.1");
+    released.generate(ONE_REGION_IN_KUBERNETES);
+
+    let dir = released.path(ONE_REGION_IN_KUBERNETES);
+    succeed(Command::new("git").arg("init").current_dir(&dir));
+    for name in ["us.pibackup", "us.pibackup.revision-7", "us.pibackup.partial-9", "fetched/us.pibackup"] {
+        succeed(Command::new("git").args(["check-ignore", name]).current_dir(&dir));
+    }
+}
 
 #[test]
 #[ignore = "slow"]
@@ -55,7 +77,7 @@ fn the_host_files_of_a_release_give_a_new_machine_the_same_keys() {
 #[ignore = "slow"]
 fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
     let released = Directories::of("0.7.1");
-    let files = files_below(&released.path(ONE_REGION_IN_KUBERNETES));
+    let files = generated_files(&released, ONE_REGION_IN_KUBERNETES);
 
     released.generate(ONE_REGION_IN_KUBERNETES);
     assert_unchanged(&files);
@@ -65,7 +87,7 @@ fn a_single_region_in_kubernetes_gets_the_same_bytes_as_from_0_7_1() {
 #[ignore = "slow"]
 fn several_regions_in_kubernetes_get_the_same_bytes_as_from_0_8_0_and_later() {
     for released in ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.11.1"].map(Directories::of) {
-        let files = files_below(&released.path(TWO_REGIONS_IN_KUBERNETES));
+        let files = generated_files(&released, TWO_REGIONS_IN_KUBERNETES);
 
         released.generate(TWO_REGIONS_IN_KUBERNETES);
         assert_unchanged(&files);
