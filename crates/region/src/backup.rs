@@ -23,6 +23,17 @@ use pi_types::terminal::shell_word;
 /// The timeout for probing whether another node is still running.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The step after a restore or a recovery in a [held pod](is_in_held_pod).
+const RELEASE_HOLD: &str = "Remove `hold` from the chart's values, and run `roll_out` or commit that change. \
+     That starts this node, and adds the other nodes \
+     (/usr/share/doc/pi-secrets/operating/kubernetes-backups.md)";
+
+/// Whether this is a pod that the Helm chart has started without its server. The chart then starts
+/// and stops the nodes, so the advice for machines does not apply.
+fn is_in_held_pod() -> bool {
+    std::env::var_os("CHART_HELD").is_some()
+}
+
 /// Refuses to start a new Raft group while another member is running, or as a user whose files the
 /// node could not open.
 fn check_new_group<'a>(
@@ -30,6 +41,12 @@ fn check_new_group<'a>(
     members: impl Iterator<Item = (&'a NodeId, &'a Member)>,
 ) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
+    let stop_others = if is_in_held_pod() {
+        "put that node into the cluster file's `removed`, roll that out with `hold`, and wait until its pod is gone"
+    } else {
+        "run `systemctl disable --now pi-region` on every other node, also on a new node at that address"
+    };
+
     for (id, member) in members.filter(|(id, _)| **id != config.identity.node_id) {
         let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();
         let runs = addresses
@@ -39,8 +56,7 @@ fn check_new_group<'a>(
             !runs,
             "node {id} is still running at {}. Continuing would split the region into two independent \
              copies and lose writes. If the region is already restored or recovered, do not repeat that. To \
-             check: `pi cluster status -r {}`. Otherwise run `systemctl disable --now pi-region` on every \
-             other node, also on a new node at that address, then retry",
+             check: `pi cluster status -r {}`. Otherwise {stop_others}, then retry",
             member.raft_address,
             config.identity.region
         );

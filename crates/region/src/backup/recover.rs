@@ -6,6 +6,7 @@
 //! Recovery is refused if another log is later, or if the survivors are a majority.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,8 +21,16 @@ use pi_storage::marker::{Marker, Rebootstrap};
 use pi_storage::rocks::{Options, RocksStore};
 use serde::{Deserialize, Serialize};
 
-use super::check_owner;
 use super::restore::new_group;
+use super::{RELEASE_HOLD, check_owner, is_in_held_pod};
+
+/// The steps that bring a recovered region back to its full size, unless the Helm chart does.
+const STEPS_ON_MACHINES: [&str; 3] = [
+    "Start this node: `pi-region serve`",
+    "Save the audit trails of the other nodes, then empty their data directories. Do not start those nodes with \
+     their old data.",
+    "Add them as new nodes: `pi cluster deploy -f FILE`, or without a cluster file `pi cluster add-node`",
+];
 
 /// A summary of a surviving node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +102,7 @@ pub(crate) fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyh
             mode == Mode::AcceptLoss,
             "an earlier recovery on this node was interrupted; rerun `pi-region recover` with --accept-loss"
         );
-        return rebootstrap_alone(config, &Membership::default());
+        return rebootstrap_alone(config, &Membership::default(), others);
     }
 
     check_owner(&config.plain.data_dir)?;
@@ -108,7 +117,7 @@ pub(crate) fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyh
         me.last_written()
     );
     if mode == Mode::AcceptLoss {
-        return Ok(found + &rebootstrap_alone(config, &members)?);
+        return Ok(found + &rebootstrap_alone(config, &members, others)?);
     }
 
     // A dry run prints the line that the operator passes to the chosen node.
@@ -168,14 +177,18 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
 
     // A majority can continue by itself, without losing writes.
     let left: BTreeSet<_> = others.iter().chain([me]).map(|survivor| survivor.node).collect();
+    let continue_steps = if is_in_held_pod() {
+        "Instead, remove `hold` from the chart's values, and run `roll_out` or commit that change"
+    } else {
+        "1. If node addresses have changed, list the new ones in `raft.moved` on each node \
+         (/usr/share/doc/pi-secrets/operating/scaling.md).\n\
+         2. Start the surviving nodes: `pi-region serve`\n\
+         3. Replace the lost nodes: `pi cluster replace-node`"
+    };
     ensure!(
         QuorumState::of(&me.voters, &left).missing > 0,
         "recovery is not needed, and nothing is lost: the surviving nodes {left:?} are a majority of the \
-         voters {:?}.\n\
-         1. If node addresses have changed, list the new ones in `raft.moved` on each node \
-         (/usr/share/doc/pi-secrets/operating/scaling.md).\n\
-         2. Start the surviving nodes: `pi-region serve`\n\
-         3. Replace the lost nodes: `pi cluster replace-node`",
+         voters {:?}.\n{continue_steps}",
         me.voters
     );
 
@@ -195,7 +208,7 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     )
 }
 
-fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
+fn rebootstrap_alone(config: &Checked, members: &Membership, others: &[Survivor]) -> anyhow::Result<String> {
     super::check_new_group(config, members.nodes())?;
 
     // This marks the directory, so that no node starts on it until the new Raft group is complete.
@@ -212,17 +225,37 @@ fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<S
             .context("cannot create the region's new Raft group")?;
     store.finish_rebootstrap()?;
 
-    Ok(format!(
-        "recovered: node {} is now the region's only member, at Raft log entry {}\n\
-         next:\n\
-         1. Start this node: `pi-region serve`\n\
-         2. Save the audit trails of the other nodes, then empty their data directories. Do not start those \
-         nodes with their old data.\n\
-         3. Add them as new nodes: `pi cluster deploy -f FILE`, or without a cluster file `pi cluster add-node`\n\
-         4. The lost writes may include revocations and purges. Review the credentials: `pi credential \
-         list`\n",
+    let mut text = format!(
+        "recovered: node {} is now the region's only member, at Raft log entry {}\nnext:\n",
         config.identity.node_id, group.at.index
-    ))
+    );
+    for (number, step) in (1..).zip(next_steps(others)) {
+        writeln!(text, "{number}. {step}")?;
+    }
+    Ok(text)
+}
+
+/// What the operator does after a recovery. `others` are the survivors that were not chosen.
+fn next_steps(others: &[Survivor]) -> Vec<String> {
+    let mut steps = Vec::new();
+    if is_in_held_pod() {
+        if !others.is_empty() {
+            let ids = Vec::from_iter(others.iter().map(|other| other.node));
+            steps.push(format!(
+                "The other survivors {ids:?} must not start again. Move them to the cluster file's `removed`, add \
+                 new ids, and roll that out with only this node in `hold`"
+            ));
+        }
+        steps.push(RELEASE_HOLD.to_owned());
+    } else {
+        steps.extend(STEPS_ON_MACHINES.map(str::to_owned));
+    }
+
+    steps.push(
+        "The lost writes may include revocations and purges. Review the credentials: `pi credential list`"
+            .to_owned(),
+    );
+    steps
 }
 
 #[cfg(test)]

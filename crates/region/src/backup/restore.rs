@@ -97,6 +97,7 @@ pub(crate) fn restore(config: &Checked, input: &Input, options: Options) -> anyh
 
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();
     let next = match &others[..] {
+        _ if super::is_in_held_pod() => super::RELEASE_HOLD.to_owned(),
         [] => {
             "start this node (`pi-region serve`). It is the region's only member. Then add more nodes with \
              empty data directories (`pi cluster deploy -f FILE`, or without a cluster file `pi cluster add-node`)"

@@ -102,7 +102,9 @@ spec:
         {{- if $isHeld }}
         - name: held
           command: [pi-region, pod, hold]
-          {{- include "pi.container" (list $ $node) | nindent 10 }}
+          {{- /* With this variable, `pi-region restore` and `recover` print the chart's next step. */}}
+          {{- $env := append ($node.env | default list) (dict "name" "CHART_HELD" "value" "true") }}
+          {{- include "pi.container" (list $ (set (deepCopy $node) "env" $env)) | nindent 10 }}
           volumeMounts:
             {{- toYaml (append $mounts (dict "name" "tmp" "mountPath" "/tmp")) | nindent 12 }}
         {{- else }}
