@@ -3,17 +3,23 @@ The CAs are in Secrets that kubectl applies, and servers load them within a minu
 server can refuse a secrets.yaml that brings a retired CA back. `pi-region generate` annotates each
 Secret with the stages of its CAs.
 
-Helm keeps both objects, because outdated values and a rollback would otherwise delete them.
+Helm and Argo CD keep both objects, because outdated values and a rollback would otherwise delete
+them. Without IgnoreExtraneous, Argo CD would then report the application as out of sync.
 */}}
 {{- if .Values.protectCa }}
 {{- $name := printf "pi-ca.%s.%s" .Release.Namespace .Release.Name }}
+{{- $keep := dict
+  "helm.sh/resource-policy" "keep"
+  "argocd.argoproj.io/sync-options" "Prune=false"
+  "argocd.argoproj.io/compare-options" "IgnoreExtraneous" }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $name }}
   labels:
     {{- include "pi.labels" . | nindent 4 }}
-  annotations: {helm.sh/resource-policy: keep}
+  annotations:
+    {{- toYaml $keep | nindent 4 }}
 spec:
   matchConstraints:
     namespaceSelector:
@@ -57,7 +63,8 @@ metadata:
   name: {{ $name }}
   labels:
     {{- include "pi.labels" . | nindent 4 }}
-  annotations: {helm.sh/resource-policy: keep}
+  annotations:
+    {{- toYaml $keep | nindent 4 }}
 spec:
   policyName: {{ $name }}
   validationActions: [Deny]
