@@ -1,16 +1,18 @@
 //! What `generate` writes for each region in Kubernetes: `secrets.yaml` for kubectl, and
-//! `values.yaml` for the chart `deploy/helm/pi-secrets`.
+//! `values.yaml` for the chart `deploy/helm/pi-secrets`. This file chooses the Secrets. `secret` and
+//! `values` write the YAML, and `defaults` has the settings that servers need in pods.
 //!
 //! - **Invariant:** the values contain no key. Helm stores them in every release, and users in Git.
 //! - **Invariant:** a region's Secrets have no key of another region's nodes, gateways or Jobs.
 
+mod defaults;
+mod secret;
+mod values;
+
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use pi_auth::Grant;
 use pi_auth::pki::Description;
 use pi_client::{Connection, KeyFile};
@@ -19,66 +21,20 @@ use pi_cluster_file::phrases::NEXT;
 use pi_cluster_file::stages::Stages;
 use pi_cluster_file::{Cluster, Gateway, Host, Kubernetes, Region};
 use pi_runtime::errln;
-use toml::{Table, toml};
 
+pub(super) use self::defaults::adapt;
+use self::secret::Secret;
 use super::bundle::{Bundle, CA_FILE, Program, SEAL_FILE, Server};
 use super::certificates::Pem;
+use super::disk;
 use super::disk::Content;
 use super::keys::Keys;
 use super::output::Output;
-use super::pod::FORMAT_UNTIL_FILE;
-use super::stages::{Rotated, is_record};
-use super::{disk, servers};
+use super::stages::Rotated;
 
 /// Prefix of the annotations in which a Secret records each CA's stage in a rotation, by CA id.
 const CA_ANNOTATION: &str = "ca.secrets.pi/";
 const GENERATED: &str = "Written by `pi-region generate`; do not edit.";
-
-/// Adds the settings that servers need in pods. The operator's settings win.
-///
-/// A listener on `[::]` serves IPv4 and IPv6, so the values fit every cluster.
-pub(super) fn adapt(cluster: &mut Cluster) {
-    if !cluster.is_in_kubernetes() {
-        return;
-    }
-
-    // `stop_delay_ms`: a load balancer keeps sending connections for some seconds after SIGTERM.
-    let gateway = toml! {
-        listen = "[::]:7100"
-        monitor_listen = "[::]:7104"
-        limits.stop_delay_ms = 10_000
-        log.format = "json"
-    };
-    add_defaults(&mut cluster.gateway_settings, gateway);
-
-    // New gateways that cannot reach their own region must not replace working ones. They do not
-    // wait for another region, which may be gone.
-    if cluster.has_several_releases() {
-        for Gateway { region, settings, .. } in &mut cluster.gateways {
-            let region = region.as_ref().expect("a gateway in Kubernetes has a region");
-            add_defaults(settings, toml! { nodes.own_region = (region.as_str()) });
-        }
-    } else {
-        add_defaults(&mut cluster.gateway_settings, toml! { nodes.ready_needs = "every-region" });
-    }
-
-    // A pod has no volume for scheduled backups, unless the operator adds one.
-    for region in cluster.regions.values_mut() {
-        let node = toml! {
-            client_listen = "[::]:7101"
-            raft_listen = "[::]:7102"
-            monitor_listen = "[::]:7103"
-            backup.dir = ""
-            log.format = "json"
-        };
-        add_defaults(&mut region.settings, node);
-    }
-}
-
-fn add_defaults(settings: &mut Table, mut defaults: Table) {
-    servers::merge(&mut defaults, settings);
-    *settings = defaults;
-}
 
 /// A region of a cluster file with its gateways, as one Helm release.
 pub(super) struct Release<'a> {
@@ -132,41 +88,45 @@ impl<'a> Release<'a> {
         for (id, node) in &self.region.nodes {
             nodes.insert(*id, find_server(bundles, &node.host, Program::Node)?);
         }
-        let seal = nodes.values().find_map(|node| node.files.get(SEAL_FILE)).map(|keys| seal_secret(keys));
+        let seal_keys = nodes.values().find_map(|node| node.files.get(SEAL_FILE));
+        let seal = seal_keys.map(|keys| Secret::of_seal_keys(keys));
         self.warn_if_jobs_are_locked_out(gateway);
 
-        let mut secrets: Vec<_> = nodes.iter().map(|(id, node)| node_secret(*id, node)).collect();
+        let mut secrets = Vec::new();
+        for (id, node) in &nodes {
+            secrets.push(Secret::of_node(*id, node));
+        }
         secrets.extend(seal.clone());
         secrets.push(Secret::new("pi-gateway-keys", gateway.files.clone()));
         secrets.push(Secret::new(ROLLOUT, [("config", self.rollout_config(&output.dir, trusted)?.as_str())]));
-        secrets.extend(scraper.map(|scraper| {
-            Secret::new(
-                "pi-scraper",
-                [
-                    (CA_FILE, trusted),
-                    ("scraper-prometheus.crt", scraper.certificate.as_str()),
-                    ("scraper-prometheus.key", scraper.key.as_str()),
-                ],
-            )
-        }));
+        if let Some(scraper) = scraper {
+            let files = [
+                (CA_FILE, trusted),
+                ("scraper-prometheus.crt", scraper.certificate.as_str()),
+                ("scraper-prometheus.key", scraper.key.as_str()),
+            ];
+            secrets.push(Secret::new("pi-scraper", files));
+        }
 
-        // The file has no Namespace object: `kubectl delete -f` would delete the volumes with it.
+        let name = &self.region.name;
         let cas = Rotated::Cas.in_files(&gateway.files, &output.dir)?;
+        output.write(&format!("{name}/secrets.yaml"), &self.secrets_yaml(&secrets, &cas)?, Content::Key)?;
+
+        let values = self.values(gateway, &nodes, seal.as_ref())?;
+        output.write(&format!("{name}/values.yaml"), &values, Content::Public)
+    }
+
+    /// The text of `secrets.yaml`. It has no Namespace object, because `kubectl delete -f` would
+    /// delete the volumes with it.
+    fn secrets_yaml(&self, secrets: &[Secret], cas: &Stages) -> Result<String> {
         let annotations = cas.0.iter().map(|(id, stage)| (format!("{CA_ANNOTATION}{id}"), *stage));
         let annotations = serde_json::to_string(&Stages(annotations.collect()))?;
-        let to_yaml = |secret: &Secret| secret.to_yaml(self.kubernetes.namespace(), &annotations);
-        let documents: String = secrets.iter().map(to_yaml).collect();
-        let name = &self.region.name;
-        output.write(
-            &format!("{name}/secrets.yaml"),
-            &format!("# Contains private keys. {GENERATED}\n{documents}"),
-            Content::Key,
-        )?;
-        output.write(
-            &format!("{name}/values.yaml"),
-            &self.values(gateway, &nodes, seal.as_ref())?,
-            Content::Public,
-        )
+
+        let mut text = format!("# Contains private keys. {GENERATED}\n");
+        for secret in secrets {
+            text += &secret.to_yaml(self.kubernetes.namespace(), &annotations);
+        }
+        Ok(text)
     }
 
     /// The Jobs trust only the cluster's CA, and a gateway prefers the certificate for users.
@@ -195,57 +155,6 @@ impl<'a> Release<'a> {
         )
     }
 
-    fn values(
-        &self,
-        gateway: &Server,
-        nodes: &BTreeMap<u64, &Server>,
-        seal: Option<&Secret>,
-    ) -> Result<String> {
-        let config = |server: &Server| toml::to_string(&server.config_below(Path::new("/")));
-
-        let mut text = format!("# {GENERATED}\ngenerated:\n");
-        writeln!(text, "  region: \"{}\"", self.region.name)?;
-        writeln!(text, "  namespace: \"{}\"", self.kubernetes.namespace())?;
-        if let Some(seal) = seal {
-            writeln!(text, "  sealSecret: {}", seal.name)?;
-        }
-        if let Some(node) = nodes.values().find(|node| node.files.contains_key(SEAL_FILE)) {
-            let stages = Rotated::SealKeys.in_files(&node.files, Path::new(""))?;
-            writeln!(text, "  sealStages: {}", serde_json::to_string(&stages)?)?;
-        }
-        if let Some(domain) = &self.kubernetes.domain {
-            writeln!(text, "  domain: \"{domain}\"")?;
-        }
-        let others = Vec::from_iter(self.cluster.regions.keys().filter(|name| **name != self.region.name));
-        if !others.is_empty() {
-            writeln!(text, "  otherRegions: {}", serde_json::to_string(&others)?)?;
-        }
-        writeln!(text, "  gatewayPort: {}", self.gateway.port)?;
-        text += &text_block("  ", "clusterFile", &self.cluster_file()?);
-        text += &text_block("  ", "gatewayConfig", &config(gateway)?);
-        text += "  nodes:\n";
-        for (id, node) in nodes {
-            text += &text_block("    ", &format!("\"{id}\""), &config(node)?);
-        }
-        Ok(text)
-    }
-
-    /// The part of the cluster file that the chart's Jobs need for `pi cluster rollout`.
-    fn cluster_file(&self) -> Result<String> {
-        let ids = |ids: Vec<&u64>| ids.into_iter().map(|id| id.cast_signed()).collect::<Vec<_>>();
-        let region = toml! {
-            nodes = (ids(self.region.nodes.keys().collect()))
-            removed = (ids(self.region.removed.iter().collect()))
-            kubernetes.namespace = (self.kubernetes.namespace())
-        };
-        let file = toml! {
-            name = (self.cluster.name.as_str())
-            gateways = (vec![self.kubernetes.gateway_host().to_string()])
-            regions = (Table::from_iter([(self.region.name.to_string(), region.into())]))
-        };
-        Ok(toml::to_string(&file)?)
-    }
-
     /// The Jobs' credential with their connection settings. Creates it if it is missing.
     fn rollout_config(&self, dir: &Path, trusted: &str) -> Result<String> {
         let path = KeyPaths { dir: dir.join(KEYS) }.job_credential(&self.region.name);
@@ -268,56 +177,4 @@ impl<'a> Release<'a> {
 fn find_server<'b>(bundles: &'b [Bundle], host: &Host, program: Program) -> Result<&'b Server> {
     let mut servers = bundles.iter().filter(|it| it.host == host.as_str()).flat_map(|it| &it.servers);
     servers.find(|it| it.program == program).with_context(|| format!("{host} has no {}", program.name()))
-}
-
-/// A key of a YAML mapping whose value is a text of several lines.
-fn text_block(indent: &str, key: &str, text: &str) -> String {
-    let line = |line: &str| if line.is_empty() { "\n".to_owned() } else { format!("{indent}  {line}\n") };
-    format!("{indent}{key}: |\n{}", text.lines().map(line).collect::<String>())
-}
-
-/// A Kubernetes Secret.
-#[derive(Clone)]
-struct Secret {
-    name: String,
-    /// The node that alone mounts it.
-    node: Option<u64>,
-    is_immutable: bool,
-    files: BTreeMap<String, String>,
-}
-
-fn node_secret(id: u64, node: &Server) -> Secret {
-    let mut files = node.files.clone();
-    files.remove(SEAL_FILE);
-    files.extend(node.format_until.map(|until| (FORMAT_UNTIL_FILE.to_owned(), until.to_string())));
-    Secret { node: Some(id), ..Secret::new(&Kubernetes::node_name(id), files) }
-}
-
-/// The Secret with the seal keys. It is named by its hash, so other keys can never overwrite it.
-fn seal_secret(keys: &str) -> Secret {
-    let name = format!("pi-seal-{}", &blake3::hash(keys.as_bytes()).to_hex()[..16]);
-    Secret { is_immutable: true, ..Secret::new(&name, [(SEAL_FILE, keys)]) }
-}
-
-impl Secret {
-    fn new<T: Into<String>>(name: &str, files: impl IntoIterator<Item = (T, T)>) -> Self {
-        let files = files.into_iter().map(|(name, text)| (name.into(), text.into())).collect();
-        Self { name: name.to_owned(), node: None, is_immutable: false, files }
-    }
-
-    /// `annotations` is JSON. An immutable Secret does not get them.
-    fn to_yaml(&self, namespace: &str, annotations: &str) -> String {
-        let Self { name, node, is_immutable, files } = self;
-        let annotations =
-            if *is_immutable { String::new() } else { format!("  annotations: {annotations}\n") };
-        let files = files.iter().filter(|(name, _)| !is_record(name));
-        let labels = node.map(|id| format!("  labels: {{{}: \"{id}\"}}\n", Kubernetes::NODE_LABEL));
-        let entry = |(name, text): (&String, &String)| format!("  {name}: \"{}\"\n", BASE64.encode(text));
-        format!(
-            "---\napiVersion: v1\nkind: Secret\nmetadata:\n  name: {name}\n  namespace: \"{namespace}\"\n{}\
-             {annotations}immutable: {is_immutable}\ndata:\n{}",
-            labels.unwrap_or_default(),
-            files.map(entry).collect::<String>()
-        )
-    }
 }
