@@ -11,7 +11,8 @@ imagePullSecrets: []
 generated: {}
 
 # Ids of nodes whose new pods start no server, for `pi-region restore` and `pi-region recover`.
-# While a node is held, no Job changes the region, and no scheduled backup starts.
+# While a node is held, no Job changes the region, and no scheduled backup starts. Unless a node that
+# stays still serves, the nodes in the cluster file's `removed` stop, even if they are all members.
 hold: []
 
 # Creates a cluster-wide ValidatingAdmissionPolicy, which refuses a secrets.yaml that would bring a

@@ -6,16 +6,19 @@
 //! - `pi-rollout` runs `run` once Helm has applied the new objects.
 //!
 //! `pods` talks to Kubernetes, [`order`] chooses the next pod to restart, `revision` cleans up
-//! after earlier Helm revisions, and the members change as in [`super::file::apply`].
+//! after earlier Helm revisions, and the members change as in [`super::file::apply`]. `values`
+//! checks the chart's values, and `held` decides whether a release is a restore or a recovery.
 //!
 //! The *cluster file* lists the nodes that the region should have after the upgrade. The command
 //! keeps no state, so it can be interrupted at any point.
 //!
 //! **Invariant:** it never creates a region's Raft group. Of a member's Kubernetes objects, it
-//! deletes only pods with an outdated template.
+//! deletes only pods with an outdated template, unless the release is a restore or a recovery.
 
+mod held;
 mod pods;
 mod revision;
+mod values;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -43,6 +46,12 @@ pub(crate) const CHECK_WAIT: Duration = Duration::from_secs(30);
 const BALANCER_WAIT: Duration = Duration::from_secs(120);
 const NO_LEADER: &str = "the gateway does not reach the region's leader";
 const RESTORE_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-backups.md";
+/// Ends the refusals that an operator meets who tries a restore as an ordinary upgrade.
+const RESTORE_STEPS: &str = "To start from a backup or a surviving node, set the chart's value `hold`: \
+     /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region";
+/// Replaces [`RESTORE_STEPS`] if the operator has already set `hold`.
+const STILL_SERVES: &str = "The value `hold` does not stop those nodes, because a node that stays still serves. \
+     Repair the cause, or restore a backup with only new ids in `nodes`";
 
 /// The outcome of one look at the pods and the region.
 enum Step {
@@ -187,18 +196,28 @@ async fn restart(id: u64, pods: &Pods, namespace: &Namespace, cx: &Context) -> R
 
 /// `--check`: runs before Helm changes the pods, and refuses an outdated cluster file. If Helm is
 /// about to delete the pods of running members, this first removes those members from the region.
+/// For a restore or a recovery, it stops the old nodes instead.
 pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
     let (region, kubernetes) = in_kubernetes(file)?;
     let namespace = Namespace::in_cluster(kubernetes)?;
-    revision::check_volumes(&namespace, region, cx).await?;
-    revision::check_seal_keys(&namespace, cx).await?;
+    values::check_volumes(&namespace, region, cx).await?;
+    values::check_seal_keys(&namespace, region, cx).await?;
     // Stop earlier Jobs, which could otherwise add a node after this check has read the members.
-    Revision::take_over(&namespace, cx).await?;
+    let revision = Revision::take_over(&namespace, cx).await?;
 
     let deployed = namespace.nodes().await?;
     let wanted: BTreeSet<u64> = region.nodes.keys().copied().collect();
     if deployed.is_empty() || deployed == wanted {
         cx.line("no node is added or removed".to_owned());
+        return Ok(());
+    }
+
+    if values::holds_a_node(cx) && held::starts_region_again(file, region, &namespace, &deployed, cx).await? {
+        // Helm does not delete the nodes of a failed revision, and a GitOps tool may not prune.
+        if let Some(revision) = revision {
+            revision.delete_other_nodes(&wanted, cx).await?;
+        }
+        cx.line("a node is held, so the old nodes stop. Their volumes stay".to_owned());
         return Ok(());
     }
 
@@ -213,17 +232,19 @@ pub(crate) async fn check(file: &ClusterFile<'_>, cx: &Context) -> Result {
         Err(failure) => {
             return Err(Failure::local(format!(
                 "the release deletes the pods of the nodes {:?}, and the region cannot confirm that this is \
-                 safe. Nothing was changed. To start from a backup or a surviving node, uninstall the release \
-                 first ({RESTORE_GUIDE}). The cause: {}",
+                 safe. Nothing was changed. The cause: {}\n{}",
                 Vec::from_iter(&deployed - &wanted),
-                explain(&failure, region)
+                explain(&failure, region),
+                if values::holds_a_node(cx) { STILL_SERVES } else { RESTORE_STEPS }
             )));
         }
     };
 
     let unchanged = |why: String| Failure::local(why + "\nNothing was changed");
     plan::check(region, &seen).map_err(|refusal| unchanged(target.refused(&refusal)))?;
-    match without_new_nodes(region, &seen).map_err(unchanged)? {
+    let smaller = without_new_nodes(region, &seen).map_err(unchanged)?;
+    values::check_new_nodes_can_start(&namespace, region, &seen, cx).await?;
+    match smaller {
         Some(smaller) => FileRegion { region: &smaller, ..target }.converge(cx).await?,
         None => cx.line("no running node leaves the region".to_owned()),
     }
@@ -244,9 +265,11 @@ fn without_new_nodes(region: &Region, seen: &Observed) -> Result<Option<Region>,
 
     let staying = seen.voters().into_iter().filter(|id| region.nodes.contains_key(id)).count();
     if staying == 0 || staying + 1 < region.nodes.len() {
+        let restore =
+            if staying == 0 { format!(". That keeps the data. {RESTORE_STEPS}") } else { String::new() };
         return Err(format!(
             "region {} would have only {staying} of {} voters until its new nodes have joined. Add the new \
-             nodes in one upgrade, and remove the old ones in the next",
+             nodes in one upgrade, and remove the old ones in the next{restore}",
             region.name,
             region.nodes.len()
         ));

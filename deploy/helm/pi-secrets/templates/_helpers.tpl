@@ -182,6 +182,8 @@ spec:
           env:
             - {name: PI_CONFIG, value: /etc/pi/config}
             - {name: CHART_JOB, value: {{ .name }}-{{ $hash }}}
+            - {name: CHART_FORMAT_UNTIL, value: {{ toJson $values.generated.formatUntil | quote }}}
+            - {name: CHART_HOLD, value: {{ join "," $values.hold | quote }}}
             - {name: CHART_SEAL_SECRET, value: {{ $values.generated.sealSecret | default "" | quote }}}
             - {name: CHART_SEAL_STAGES, value: {{ toJson $values.generated.sealStages | quote }}}
             - {name: CHART_STORAGE, value: {{ include "pi.storage" $root | quote }}}

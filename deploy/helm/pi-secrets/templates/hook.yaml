@@ -1,6 +1,7 @@
 {{- /*
 Runs before an upgrade or a rollback changes anything. It refuses an outdated cluster file, and takes
-nodes out of the region before Helm deletes their pods.
+nodes out of the region before Helm deletes their pods. For a restore or a recovery, which holds a
+node, it deletes the old nodes itself.
 
 Argo CD also runs it before the first installation. Its permissions are therefore hooks, too, and it
 starts without the Secret pi-rollout.
@@ -9,5 +10,10 @@ starts without the Secret pi-rollout.
 {{- $ofAccess := merge (dict "helm.sh/hook-weight" "-1") $hook }}
 {{- $ofJob := merge (dict "helm.sh/hook-output-log-policy" "hook-failed") $hook }}
 {{- $rules := list (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "list")) }}
+{{- if .Values.hold }}
+{{- $rules = list
+  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "list" "delete"))
+  (dict "apiGroups" (list "") "resources" (list "services") "verbs" (list "list" "delete")) }}
+{{- end }}
 {{- $jobSpec := dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 86400 }}
 {{- include "pi.job" (dict "root" . "name" "pi-check" "options" (list "--check") "rules" $rules "jobSpec" $jobSpec "ofJob" $ofJob "ofAccess" $ofAccess) }}

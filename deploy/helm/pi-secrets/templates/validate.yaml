@@ -26,12 +26,16 @@
 {{- end }}
 {{- end }}
 
-{{- /* Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. */}}
-{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md" }}
+{{- /*
+Outdated values must not take a seal key back. In a rollback, the Job pi-check does this. A restore,
+which holds a node, gives up the old nodes' data, so it does not need their keys.
+*/}}
+{{- $latest := "Get the latest cluster file and `keys`, run `pi-region generate FILE`, and upgrade with its values. If the release was installed with the wrong keys, uninstall it first. For that, or if there is no later copy, see /usr/share/doc/pi-secrets/operating/kubernetes-keys.md. To start from a backup or a surviving node, set the chart's value `hold`: /usr/share/doc/pi-secrets/operating/kubernetes-backups.md#restore-a-region" }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $annotations := .metadata.annotations | default dict }}
 {{- $secret := get $annotations "secrets.pi/seal-secret" }}
-{{- if and $secret (ne $secret ($generated.sealSecret | default "")) }}
+{{- $isGivenUp := and $.Values.hold (not (hasKey $generated.nodes (dig "labels" "secrets.pi/node" "" .metadata))) }}
+{{- if and $secret (not $isGivenUp) (ne $secret ($generated.sealSecret | default "")) }}
 {{- $present := get $annotations "secrets.pi/seal-stages" | fromJson }}
 {{- $wanted := $generated.sealStages | required (print "the values have other seal keys than the nodes, and do not record their stages. " $latest) }}
 {{- $isLater := false }}

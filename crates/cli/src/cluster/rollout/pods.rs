@@ -70,6 +70,21 @@ impl Namespace {
         Ok(region.nodes.keys().map(|id| (*id, pod(id).unwrap_or_default())).collect())
     }
 
+    /// The ids of the nodes whose servers run in ready pods. A held pod is ready too, but has no
+    /// server. A server without a leader is not ready.
+    pub(super) async fn serving_nodes(&self) -> Result<BTreeSet<u64>> {
+        let mut serving = BTreeSet::new();
+        for (id, pod) in self.of_nodes(PODS).await? {
+            let has_server = items(&pod["spec"]["containers"]).any(|it| it["name"] == "node");
+            let is_ready =
+                items(&pod["status"]["conditions"]).any(|it| it["type"] == "Ready" && it["status"] == "True");
+            if has_server && is_ready {
+                serving.insert(id);
+            }
+        }
+        Ok(serving)
+    }
+
     /// Deletes a node's pod, so that its StatefulSet creates it from the latest template. A newer
     /// pod of the same name has another uid, and is not deleted.
     pub(super) async fn delete(&self, id: u64, pod: &Pod) -> Result {
@@ -136,12 +151,17 @@ fn describe(set: &Value, pod: &Value) -> Option<Pod> {
         return None;
     }
 
-    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+    let mut containers = items(&pod["status"]["containerStatuses"]);
     Some(Pod {
         uid: pod["metadata"]["uid"].as_str()?.to_owned(),
         is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != set["status"]["updateRevision"],
         runs_node: containers.any(|it| it["name"] == "node" && it["state"]["running"].is_object()),
     })
+}
+
+/// The items of a list that may be missing.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }
 
 pub(super) fn name_of(object: &Value) -> &str {

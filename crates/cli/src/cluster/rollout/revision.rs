@@ -5,17 +5,14 @@
 //! the new objects.
 //!
 //! This module deletes what earlier revisions have left. Helm compares an upgrade with the last
-//! successful revision, so Helm forgets the Jobs and nodes that a failed one has created. The
-//! module also refuses a revision that changes the volumes, or undoes a step in the rotation of a
-//! seal key. The chart passes its values in the environment variables `CHART_*`.
+//! successful revision, so Helm forgets the Jobs and nodes that a failed one has created.
 //!
-//! **Invariant:** no member, no volume, and nothing newer than the running Job is deleted.
+//! **Invariant:** no volume, and nothing newer than the running Job is deleted. Nor is a member,
+//! with one exception: a restore or a recovery stops the old nodes ([`super::held`]).
 
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use pi_cluster_file::Region;
-use pi_cluster_file::stages::Stages;
 use serde_json::Value;
 
 use super::pods::{JOBS, Namespace, PODS, SERVICES, STATEFUL_SETS, name_of};
@@ -27,7 +24,6 @@ use crate::failure::{Failure, Result};
 const OF_CHART: &str = "app.kubernetes.io/name%3Dpi-secrets";
 const ROLLOUT_PREFIX: &str = "pi-rollout-";
 const CHECK_PREFIX: &str = "pi-check-";
-const KEYS_GUIDE: &str = "/usr/share/doc/pi-secrets/operating/kubernetes-keys.md";
 
 /// The revision whose Job runs this command.
 pub(super) struct Revision<'a> {
@@ -75,59 +71,6 @@ impl<'a> Revision<'a> {
         }
         Ok(())
     }
-}
-
-/// Refuses another size or class of the volumes, because a StatefulSet's claim template cannot
-/// change. The chart's templates check that too, with Helm's `lookup`, but that function returns
-/// nothing when Argo CD renders them.
-pub(super) async fn check_volumes(namespace: &Namespace, region: &Region, cx: &Context) -> Result {
-    let Some(wanted_size) = cx.var("CHART_STORAGE") else { return Ok(()) };
-    let wanted_class = cx.var("CHART_STORAGE_CLASS").unwrap_or_default();
-
-    for (id, set) in namespace.list(STATEFUL_SETS).await? {
-        let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
-        let size = claim["resources"]["requests"]["storage"].as_str().unwrap_or_default();
-        let class = claim["storageClassName"].as_str().unwrap_or_default();
-        if region.nodes.contains_key(&id) && (size != wanted_size || class != wanted_class) {
-            return Err(Failure::local(format!(
-                "`node.storage` and `node.storageClassName` cannot change: node {id} has {size:?} and \
-                 {class:?}, not {wanted_size:?} and {wanted_class:?}. Set them back. To grow a volume, edit \
-                 its claim"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Refuses Helm values that undo a step in the rotation of a *seal key*, which protects the
-/// region's encryption keys. Older values could take a key from the nodes that they now need. The
-/// chart's templates check that too, but not in a rollback or under Argo CD.
-pub(super) async fn check_seal_keys(namespace: &Namespace, cx: &Context) -> Result {
-    let parse = |json: &str| serde_json::from_str::<Stages>(json).ok();
-    let Some(secret) = cx.var("CHART_SEAL_SECRET") else { return Ok(()) };
-    // A key's *stage* is how far it has come in a rotation, such as new, active or retired.
-    // Compatibility with 0.5.0: its chart values do not record stages, so `wanted` is `None` for
-    // them.
-    let wanted = cx.var("CHART_SEAL_STAGES").and_then(parse);
-
-    for set in namespace.list(STATEFUL_SETS).await?.values() {
-        let annotation = |name: &str| set["metadata"]["annotations"][name].as_str();
-        let Some(present) = annotation("secrets.pi/seal-stages").and_then(parse) else { continue };
-        // The Secret is named by the hash of its seal keys, so the same name means the same keys.
-        let undone = match &wanted {
-            _ if annotation("secrets.pi/seal-secret") == Some(secret) => None,
-            Some(wanted) => present.undone_by(wanted, "seal key"),
-            None => Some("has other seal keys, in values of an earlier version".to_owned()),
-        };
-        if let Some(undone) = undone {
-            return Err(Failure::local(format!(
-                "the release {undone}, so nothing was changed. Get the latest cluster file and `keys`, run \
-                 `pi-region generate FILE`, and upgrade with its values. If the release was installed with \
-                 the wrong keys, uninstall it first. For that, or if there is no later copy, see {KEYS_GUIDE}"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// The Jobs that `own`, the running Job, must delete: the check and rollout Jobs created before it,

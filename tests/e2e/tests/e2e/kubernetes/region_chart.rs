@@ -2,6 +2,7 @@
 //! `cargo xtask chart` runs it on a cluster with a kubelet.
 
 mod backup;
+mod hook;
 mod outdated;
 mod regions;
 

@@ -1,6 +1,7 @@
 //! Outdated values and Secrets take no seal key or CA back.
 
 use std::fs;
+use std::process::Command;
 
 use pi_e2e::command::{program, succeed};
 use pi_e2e::{Exit, eventually};
@@ -51,6 +52,29 @@ async fn no_earlier_values_take_a_seal_key_back_and_a_restore_gets_its_key() {
     release.helm("upgrade", &["--no-hooks"]).await.succeeded();
     let keys = release.keys_of(&release.first_node().await).await;
     assert!(keys.iter().any(|(name, text)| name == "seal.keys" && text.ends_with(old_key.as_bytes())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_release_compares_seal_keys_only_with_the_nodes_that_stay() {
+    let Some(release) = Release::new().await else { return };
+    release.helm("install", &[]).await.succeeded();
+    succeed(Command::new("cp").args(["-a", &release.path("keys"), &release.path("earlier")]));
+    release.rotate("seal-key", "add", "values.yaml", 0).await;
+    fs::remove_dir_all(release.path("keys")).unwrap();
+    fs::rename(release.path("earlier"), release.path("keys")).unwrap();
+
+    let file = fs::read_to_string(release.path("cluster.toml")).unwrap();
+    for (ids, hold, is_accepted) in [
+        ("[11, 12, 13]\nremoved = [1, 2, 10]", "--set-json=hold=[]", false),
+        ("[1, 12, 13]\nremoved = [2, 10]", "--set-json=hold=[1]", false),
+        ("[11, 12, 13]\nremoved = [1, 2, 10]", "--set-json=hold=[11]", true),
+    ] {
+        fs::write(release.path("cluster.toml"), file.replace("[1, 2, 10]", ids)).unwrap();
+        release.generate(&[]).await;
+        let ran = release.helm("upgrade", &["--no-hooks", hold]).await;
+        assert_eq!(ran.code == Exit::Success, is_accepted, "{hold}: {ran:?}");
+        assert_eq!(ran.err.contains("the values are outdated"), !is_accepted, "{hold}: {ran:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,5 +133,6 @@ async fn only_protect_ca_creates_the_admission_policy() {
     {
         let rendered = release.helm("template", options).await.succeeded();
         assert_eq!(rendered.matches("kind: ValidatingAdmissionPolicy").count(), expected, "{options:?}");
+        assert_eq!(rendered.matches("argocd.argoproj.io/sync-options: Prune=false").count(), expected);
     }
 }
